@@ -148,9 +148,10 @@ lab: testsum build ## the tests with a real Linux kernel
 bench: bench-target ## Go benchmarks, and the target beside tgtd: make bench [PKG=./iscsi] [RUN=BenchmarkX]
 	$(GO) test -run '^$$' -bench '$(RUN)' -benchmem $(PKG)
 
-# BENCHARGS: -rows REGEXP, -time 2s, -reps 3, -out bin/bench-target.md, -json FILE; -help tells the rest.
+# What users get comes first. With BENCHARGS the target is measured alone, in the page cache:
+# -rows REGEXP, -time 2s, -reps 3, -out bin/bench-target.md, -json FILE; -help tells the rest.
 .PHONY: bench-target
-bench-target: ## our target beside tgtd, under 10 minutes: make bench-target [BENCHARGS='-out bin/bench-target.md']
+bench-target: $(if $(BENCHARGS),,bench-volumes) ## bench-volumes, then the bare target beside tgtd: make bench-target [BENCHARGS='-out bin/bench-target.md']
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench $(BENCHARGS)
 

@@ -37,11 +37,14 @@ func main() {
 	}
 }
 
-// patterns are the rows of the table.
-var patterns = []struct {
+// pattern is a load with its name.
+type pattern struct {
 	name string
 	p    load.Pattern
-}{
+}
+
+// patterns are the rows of the table.
+var patterns = []pattern{
 	{"randread 4k qd1", load.Pattern{Random: true, Size: 4 << 10, Depth: 1}},
 	{"randread 4k qd32", load.Pattern{Random: true, Size: 4 << 10, Depth: 32}},
 	{"randwrite 4k qd1", load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 1}},

@@ -35,6 +35,12 @@ const (
 	srvFio       = "fio io_uring"
 )
 
+// halfway are the rows that only volumes have: what a second copy costs is told at this depth.
+var halfway = []pattern{
+	{"randread 4k qd16", load.Pattern{Random: true, Size: 4 << 10, Depth: 16}},
+	{"randwrite 4k qd16", load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 16}},
+}
+
 // volumes compares what users get, `lun create` in a running cluster, with tgtd as it comes and with
 // aio, with fio on a file of the same file system without any target, and with an earlier release.
 func volumes(args []string, w io.Writer) error {
@@ -111,8 +117,8 @@ func volumes(args []string, w io.Writer) error {
 				return err
 			}
 			x := &cell{name: name, t: t, pids: c.workers}
-			if n > 0 {
-				x.other = c.net + ".2:3260"
+			for i := range n {
+				x.others = append(x.others, fmt.Sprintf("%s.%d:3260", c.net, i+2))
 			}
 			cells = append(cells, x)
 		}
@@ -128,7 +134,7 @@ type cell struct {
 	pids   func() []int
 	file   string
 	client *load.Client
-	other  string // portal of a node with another copy
+	others []string // portals of the nodes with the other copies
 }
 
 func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err error) {
@@ -145,7 +151,7 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	for _, row := range patterns {
+	for _, row := range slices.Concat(patterns, halfway) {
 		for _, by := range clients {
 			name := row.name + by.name
 			if !o.rows.MatchString(name) {
@@ -180,7 +186,7 @@ var clients = []struct {
 	run  func(*cell, context.Context, *options, *series) error
 }{{"", (*cell).run}, {", libiscsi", (*cell).libiscsi}}
 
-// patiently runs a pattern again if it fails: on a busy machine a volume may move to the other node for a while.
+// patiently runs a pattern again if it fails: on a busy machine a volume may move to another node for a while.
 func (c *cell) patiently(ctx context.Context, o *options, s *series, run func(*cell, context.Context, *options, *series) error) error {
 	err := run(c, ctx, o, s)
 	for range 3 {
@@ -234,11 +240,11 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 	return nil
 }
 
-// again begins a new session, with the other node if there is one.
+// again begins a new session, with the next node that has a copy.
 func (c *cell) again(ctx context.Context) error {
 	_ = c.client.Close()
-	if c.other != "" {
-		c.t.Portal, c.other = c.other, c.t.Portal
+	if len(c.others) > 0 {
+		c.t.Portal, c.others = c.others[0], append(c.others[1:], c.t.Portal)
 	}
 	client, err := load.Open(ctx, c.t)
 	if err != nil {
