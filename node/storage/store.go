@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 	"go.uber.org/zap"
@@ -17,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/atomic"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/store"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -259,84 +257,6 @@ func (w *worker) openJournal(ctx context.Context, path string) (*file.File, erro
 		return nil, errors.Join(fmt.Errorf("%w: %w", errNoJournal, err), j.Close(), os.Remove(path))
 	}
 	return j, nil
-}
-
-// opened is the outcome of an opening beside the work loop.
-type opened struct {
-	rep *replica.Volume
-	err error
-}
-
-// retryStore is how often a store that could not be opened is tried again.
-const retryStore = time.Second
-
-// remote tells that opening the store waits for another machine or process.
-func remote(v *fsmstorage.Volume) bool {
-	u, err := storeurl.Parse(v.Store)
-	// A volume group is looked for on every disk, also on one that this worker serves.
-	return v.Store != "" && err == nil && slices.Contains([]storeurl.Scheme{storeurl.NBD, storeurl.NBDUnix, storeurl.LVM}, u.Base().Scheme)
-}
-
-// openCopy opens this node's copy of a volume: the store, and the member on it.
-func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Volume) (*replica.Volume, error) {
-	if err := w.clearCopy(rec, want.node); err != nil {
-		return nil, err
-	}
-	if rec.Reaches() {
-		// What this node knows of it is from before others served it.
-		if err := os.Remove(w.replicaPath(rec.Config.UUID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		octx, cancel := context.WithTimeout(ctx, openShared)
-		defer cancel()
-		store, err := w.openStore(octx, want.node, rec)
-		if err != nil {
-			return nil, err
-		}
-		return w.join(ctx, want, rec, store)
-	}
-	store, err := w.openStore(ctx, want.node, rec)
-	if err != nil {
-		return nil, err
-	}
-	w.label(rec)
-	return w.join(ctx, want, rec, store)
-}
-
-// openVolume opens this node's copy of a volume, or begins to: what waits for a network
-// runs beside the loop, which must not.
-func (w *worker) openVolume(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
-	if !remote(rec) {
-		rep, err := w.openCopy(ctx, want, rec)
-		w.installStore(v, rec, rep, err)
-		return
-	}
-	if v.opening == nil {
-		if w.clock.Now() < v.retryAt {
-			return
-		}
-		c := make(chan opened, 1)
-		v.opening = c
-		w.wg.Go(func() {
-			rep, err := w.openCopy(ctx, want, rec)
-			c <- opened{rep, err}
-			w.stir(v.uuid)
-		})
-	}
-	select {
-	case o := <-v.opening:
-		v.opening, v.retryAt = nil, w.clock.Now().Add(retryStore)
-		w.installStore(v, rec, o.rep, o.err)
-	default:
-	}
-}
-
-func (w *worker) installStore(v *volume, rec *fsmstorage.Volume, rep *replica.Volume, err error) {
-	if err != nil && (v.err == nil || v.err.Error() != err.Error()) {
-		w.log.Error("volume cannot be served", zap.String("volume", rec.Name), zap.Error(err))
-	}
-	v.err = err
-	w.install(v, rep)
 }
 
 // eraseStore removes what lies in our folder of a volume that is gone; a store

@@ -120,16 +120,16 @@ func TestRemoteStoresOpenBesideTheLoop(t *testing.T) {
 	rec := record(theID, fsmstorage.Creating, 1<<20)
 	rec.Store = "nbd+unix:///?socket=" + filepath.Join(t.TempDir(), "none")
 	v := &volume{uuid: "u"}
-	w.openVolume(t.Context(), &desired{node: "n1"}, v, rec)
+	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec)
 	if v.member != nil || v.err == nil && v.opening == nil {
 		t.Fatalf("%+v", v)
 	}
 	w.wg.Wait()
-	w.openVolume(t.Context(), &desired{node: "n1"}, v, rec)
+	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec)
 	if !errors.Is(v.err, block.ErrUnreachable) || v.opening != nil {
 		t.Fatalf("%v", v.err)
 	}
-	w.openVolume(t.Context(), &desired{node: "n1"}, v, rec) // too early for the next try
+	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec) // too early for the next try
 	if v.opening != nil {
 		t.Error("tried again at once")
 	}

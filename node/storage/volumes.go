@@ -56,6 +56,7 @@ func (w *worker) closing(v *volume) bool {
 // syncVolumes brings the local copies to what want says and sets their roles.
 // Sessions to reset are named by volume.
 func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (reset []string) {
+	var seen, shut []*volume
 	for id, rec := range want.storage.Volumes {
 		v := w.vols[id]
 		if v != nil && r.skips(v, rec) {
@@ -74,14 +75,20 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		v.looked.rec, v.looked.round = rec, r.number
 		open := !rec.Reaches() || w.shares(ctx, want, v, rec)
 		if open && v.member == nil && rec.State != fsmstorage.Removing && !w.closing(v) {
-			w.openVolume(ctx, want, v, rec)
+			shut = append(shut, v)
 		}
+		seen = append(seen, v)
+	}
+	w.openVolumes(ctx, want, shut)
+
+	for _, v := range seen {
+		rec := v.looked.rec
 		w.handOver(ctx, want, v, rec)
 		w.act(ctx, want, v, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
 		if v.gate.SetRole(role) {
-			reset = append(reset, id)
+			reset = append(reset, v.uuid)
 		}
 	}
 	for id, v := range w.vols {
