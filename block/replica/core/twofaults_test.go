@@ -314,3 +314,34 @@ func TestDiskTakesNoPromise(t *testing.T) {
 		t.Error("an acknowledged write is gone")
 	}
 }
+
+// The primary's flush fails while the other copy is at a write, which makes that one older than it has
+// said. It is the good one all the same, however long it takes to get to the record.
+func TestCopyThatAgesIsWaitedFor(t *testing.T) {
+	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
+	a, b := l.node("a"), l.node("b")
+	l.write(0, 2)
+	l.late = func(n *node, act *core.Action) bool { return n == b && act.Persist != nil }
+	l.submit(a, put(core.ExtentSize, 3))
+	l.fails = func(n *node, act *core.Action) error {
+		if n == a && act.Persist == nil && act.Kind == core.Flush {
+			a.forget()
+			return errStore
+		}
+		return nil
+	}
+	l.apart, l.late = b, nil
+	l.hold = func(from, _ string, m *core.Message) bool { return from == "b" && m.Type == core.MsgInstalled }
+	l.submit(a, core.Op{Kind: core.Flush})
+	l.finish(b)
+	l.pass(3 * time.Second)
+	if s := a.m.State(); s.Role != core.Suspended || !l.rec.InSync("b") {
+		t.Fatalf("a is %s, in sync are %v; only b has every acknowledged write", s.Role, l.rec.ISR)
+	}
+	l.apart, l.hold = nil, nil
+	l.meet()
+	l.serves("b")
+	if b.data[0] != 2 {
+		t.Error("an acknowledged write is gone")
+	}
+}

@@ -102,11 +102,12 @@ func (m *Member) precedes(node string) bool {
 	if !p.hello || !p.fresh {
 		return true
 	}
-	if p.status.Seq != 0 && m.reverted(p, p.status.Seq) {
-		return false
-	}
 	mine, its := worthOf(m.flags()), worthOf(p.status.Flags)
 	switch {
+	case its == empty && p.status.Seq != 0 && m.reverted(p, p.status.Seq):
+		// One that was put back says so when it has heard this one (reckon). The age alone proves
+		// nothing: a good copy has grown older since its status, too.
+		return false
 	case its == empty && mine != failing:
 		return true // perhaps only what it remembers is gone
 	case its != mine:
