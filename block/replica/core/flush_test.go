@@ -1,6 +1,7 @@
 package core_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,4 +37,41 @@ func TestFlushAsksWhoCameBack(t *testing.T) {
 	l.finish(a)
 	l.pass(time.Second)
 	l.good(id)
+}
+
+// A flush that fails after its term has ended has lost as much as any other.
+func TestFlushFailsAfterItsTerm(t *testing.T) {
+	for _, anew := range []bool{false, true} {
+		t.Run(fmt.Sprint("its process starts anew: ", anew), func(t *testing.T) {
+			l := newLab(t, 8<<20, core.Options{}, "a", "b")
+			a, b := l.node("a"), l.node("b")
+			l.write(0, 2)
+			flush := func(n *node, act *core.Action) bool { return n == a && act.Kind == core.Flush }
+			l.late = flush
+			l.submit(a, core.Op{Kind: core.Flush})
+			l.apart = a
+			l.kill(b)
+			l.pass(3 * time.Second) // the lease ends
+			l.fails = func(n *node, act *core.Action) error {
+				if !flush(n, act) {
+					return nil
+				}
+				a.forget()
+				return errStore
+			}
+			l.finish(a)
+			l.apart, l.late, l.fails = nil, nil, nil
+			if anew {
+				l.kill(a)
+				l.restart(a)
+			}
+			l.restart(b)
+			l.meet()
+			p := l.node(l.rec.Primary)
+			l.serves(p.name)
+			if p.data[0] != 2 || b.data[0] != 2 {
+				t.Errorf("%s serves %d, and b has %d; 2 was acknowledged", p.name, p.data[0], b.data[0])
+			}
+		})
+	}
 }

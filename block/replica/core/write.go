@@ -298,6 +298,9 @@ func (m *Member) flush(t *task) {
 	m.doTask(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
 		switch {
 		case t.dead:
+			if r.Err != nil {
+				m.failFlush(r.Err)
+			}
 			m.answer(t, ErrNotServing)
 		case r.Err != nil:
 			m.failFlush(r.Err)
