@@ -86,8 +86,7 @@ func (l *launched) Told() {
 func (v *Volume) land(ls []*launched) {
 	v.mu.Lock()
 	for _, x := range ls {
-		v.ended(&x.a)
-		v.mu.m.Done(x.a.ID, x.r, 0) // the time of the last event will do here, too
+		v.ended(&x.a, x.r)
 	}
 	v.pump(nil)
 	v.release()

@@ -3,10 +3,12 @@ package replica
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
@@ -49,4 +51,50 @@ func TestLastFlushFails(t *testing.T) {
 		t.Errorf("%s serves", n.name)
 	}
 	l.inSync(2)
+}
+
+// The sync of a write with FUA fails, which is a flush that failed. The next process knows it, also if
+// no other flush has failed since.
+func TestSyncOfAWriteFails(t *testing.T) {
+	for _, starts := range []bool{false, true} {
+		t.Run(fmt.Sprint("the store starts writes: ", starts), func(t *testing.T) {
+			l := newLab(t, 4<<20, "a", "b")
+			if starts {
+				l.opts = func(o *Options) { o.Store = fault.Starts(o.Store) }
+			}
+			l.start("a", true)
+			l.start("b", true)
+			n := l.serving()
+			d := n.v.Device().(block.Starter)
+			write := func(fl block.Flags) error {
+				end := blocktest.NewEnd()
+				d.StartWrite(fill(1, 2*joined), 0, fl, end)
+				d.Push()
+				return end.Wait()
+			}
+			if err := write(0); err != nil {
+				t.Fatal(err)
+			}
+
+			cut := func(on bool) {
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				l.cut = on
+			}
+			cut(true) // nobody is taken out of the in-sync set
+			n.store.Set(fault.Rule{Ops: fault.Write, Err: block.ErrFlushFailed})
+			if err := write(block.FUA); err == nil {
+				t.Fatal("a failed sync is no error")
+			}
+			l.nodes["a"].stop()
+			l.nodes["b"].stop()
+			l.died("a")
+			l.died("b")
+			cut(false)
+
+			if s := l.start(n.name, false).v.State(); !s.Suspect {
+				t.Errorf("%s may serve what its store has lost: %+v", n.name, s)
+			}
+		})
+	}
 }

@@ -575,13 +575,12 @@ func (v *Volume) perform(as []core.Action) {
 	}
 	v.mu.Lock()
 	for i := range as {
-		v.ended(&as[i])
-		v.mu.m.Done(as[i].ID, rs[i], 0) // the time of the last event will do here, too
+		v.ended(&as[i], rs[i])
 	}
 }
 
-// ended counts an action out, with mu held.
-func (v *Volume) ended(a *core.Action) {
+// ended counts an action out and tells core, with mu held. The time of the last event will do here, too.
+func (v *Volume) ended(a *core.Action, r core.Result) {
 	if a.Kind == core.Write && len(v.mu.bufs) > 0 {
 		if b, ok := v.mu.bufs[&a.Data[0]]; ok {
 			delete(v.mu.bufs, &a.Data[0])
@@ -589,6 +588,10 @@ func (v *Volume) ended(a *core.Action) {
 		}
 	}
 	v.rest()
+	if a.Kind != core.Flush && errors.Is(r.Err, block.ErrFlushFailed) {
+		v.mu.m.Unflushed(r.Err, 0) // the sync of a write, or the store's own: more than this may be lost
+	}
+	v.mu.m.Done(a.ID, r, 0)
 }
 
 // persister writes what is to be remembered; what comes together shares one fsync.
