@@ -3,7 +3,9 @@ package file
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -66,5 +68,51 @@ func TestNoSpaceMayBeALostWrite(t *testing.T) {
 	}
 	if err := errors.Join(d.Flush(ctx), d.Close()); err != nil {
 		t.Errorf("after it: %v", err)
+	}
+}
+
+// The kernel tells of a lost page once. Of two syncs at the same time that is either, and the other one
+// may be back first.
+func TestLostWriteIsToldToAnotherSync(t *testing.T) {
+	ctx := context.Background()
+	syncs := map[string]func(*File) error{
+		"flush": func(d *File) error { return d.Flush(ctx) },
+		"FUA":   func(d *File) error { return d.WriteAt(ctx, make([]byte, 4096), 0, block.FUA) },
+	}
+	t.Cleanup(func() { fdatasync, pwritev2 = unix.Fdatasync, unix.Pwritev2 })
+	for first, told := range syncs {
+		for second, other := range syncs {
+			var once atomic.Bool
+			inside, back := make(chan struct{}), make(chan struct{})
+			kernel := func(int) error {
+				if once.Swap(true) {
+					return nil
+				}
+				close(inside)
+				select {
+				case <-back:
+				case <-time.After(50 * time.Millisecond):
+				}
+				return unix.EIO
+			}
+			fdatasync = kernel
+			pwritev2 = func(fd int, b [][]byte, _ int64, flags int) (int, error) {
+				if flags == 0 {
+					return len(b[0]), nil
+				}
+				return len(b[0]), kernel(fd)
+			}
+
+			d := fresh(t, t.TempDir(), Options{Cache: Buffered})
+			errs := make(chan error)
+			go func() { errs <- told(d) }()
+			<-inside
+			err := other(d)
+			close(back)
+			if e := <-errs; !errors.Is(e, block.ErrFlushFailed) || !errors.Is(err, block.ErrFlushFailed) {
+				t.Errorf("%s, which is told: %v; %s beside it: %v", first, e, second, err)
+			}
+			_ = d.Close()
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -73,6 +74,7 @@ type File struct {
 	flushErr atomic.Pointer[error]
 	room     *Room // nil: all of the file system is the store's
 	started  *started
+	syncs    *syncs
 	writers  chan struct{} // through the page cache
 	engine   engine
 
@@ -174,7 +176,7 @@ func Open(path string, o Options) (*File, error) {
 
 func open(f *os.File, path string, o Options) (*File, error) {
 	s := &File{f: f, path: path, cache: o.Cache, given: o.Least > 0, log: o.Logger.With(zap.String("store", path)), memAlign: 1,
-		writers: make(chan struct{}, cachedWriters), started: &started{}}
+		writers: make(chan struct{}, cachedWriters), started: &started{}, syncs: &syncs{}}
 	fd := int(f.Fd()) // blocking mode; regular files never are in the poller
 	s.fd = fd
 	how := unix.LOCK_EX
@@ -451,7 +453,7 @@ func (s *File) write(p []byte, off int64, dsync bool) error {
 			return err
 		}
 	}
-	return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off)
+	return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
 }
 
 // synced is what a write with RWF_DSYNC means that ended with err.
@@ -463,7 +465,7 @@ func (s *File) synced(err error, p []byte, off int64) error {
 		if err := s.put(p, off, 0); err != nil {
 			return err
 		}
-		return s.flush()
+		return s.datasync()
 	case s.direct && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
 		return err
 	}
@@ -538,7 +540,42 @@ func (s *File) flushFailed(err error) error {
 	return *s.flushErr.Load()
 }
 
-func (s *File) flush() error {
+// syncs are those of a store in the page cache that are under way. Each is closed at its end.
+type syncs struct {
+	sync.Mutex
+	under []chan struct{}
+}
+
+// together runs a sync. The kernel tells of a lost page once, and of several syncs at the same time any
+// may be the one: that it has said nothing to this one counts when the others are back.
+func (s *File) together(do func() error) error {
+	if s.direct {
+		return do()
+	}
+	all, own := s.syncs, make(chan struct{})
+	all.Lock()
+	all.under = append(all.under, own)
+	all.Unlock()
+
+	err := do()
+	close(own)
+
+	all.Lock()
+	all.under = slices.DeleteFunc(all.under, func(c chan struct{}) bool { return c == own })
+	others := slices.Clone(all.under)
+	all.Unlock()
+	if err != nil {
+		return err
+	}
+	for _, c := range others {
+		<-c
+	}
+	return s.failed()
+}
+
+func (s *File) flush() error { return s.together(s.datasync) }
+
+func (s *File) datasync() error {
 	if err := s.failed(); err != nil {
 		return err
 	}
