@@ -273,6 +273,7 @@ func (c *conn) inline(f func()) error {
 	r.Lock()
 	r.inline = true
 	r.turns++
+	turn := r.turns
 	if !r.watched {
 		r.watched = true
 		c.watchAgain()
@@ -282,8 +283,10 @@ func (c *conn) inline(f func()) error {
 	f()
 
 	r.Lock()
-	mine := r.inline
-	r.inline = false
+	mine := r.inline && r.turns == turn // else it is the command of who reads on
+	if mine {
+		r.inline = false
+	}
 	r.Unlock()
 	if mine {
 		return nil

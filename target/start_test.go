@@ -3,6 +3,7 @@ package target
 import (
 	"bytes"
 	"context"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -200,6 +201,56 @@ func TestStartedOneByOne(t *testing.T) {
 		}
 		s.set(how{})
 	}
+}
+
+// askGate is open, but for writes, about which it asks.
+type askGate struct {
+	Open
+	write func() error
+}
+
+func (g *askGate) Enter(_ Incarnation, op Op, _ block.Boot) error {
+	if op != OpWrite {
+		return nil
+	}
+	return g.write()
+}
+
+// A reader that was held up comes back while the one that reads in its place is at a command, which is
+// refused. What that one has started before is pushed.
+func TestFormerReaderComesBack(t *testing.T) {
+	t.Parallel()
+	l0, _ := startLUN(t, 0)
+	l1, s1 := startLUN(t, 1)
+	held := make(chan struct{})
+	var reader atomic.Pointer[conn]
+	var writes atomic.Int64
+	l0.Gate = &askGate{write: func() error {
+		<-held
+		return nil
+	}}
+	l1.Gate = &askGate{write: func() error {
+		if writes.Add(1) == 1 {
+			return nil
+		}
+		close(held)
+		for r, mine := &reader.Load().role, true; mine; runtime.Gosched() {
+			r.Lock()
+			mine = r.inline
+			r.Unlock()
+		}
+		return ErrStandby
+	}}
+	b := newBench(t, Options{}, l0, l1)
+	t.Cleanup(s1.Push) // or the server would wait for it
+	c := b.ready(loginOpt{})
+	reader.Store(b.srv.list()[0].connections()[0])
+	data := make([]byte, 512)
+	w := func(l scsi.LUN, lba uint64) *iscsi.ScsiCommand {
+		return c.command(l, scsi.Write(lba, 1, false), data, 0)
+	}
+	c.batch([]*iscsi.ScsiCommand{w(0, 1), w(1, 1), w(1, 2)}, data)
+	c.statuses(3)
 }
 
 // A volume may get its second copy at any moment: a write that is started all the same is pushed.
