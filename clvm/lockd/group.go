@@ -189,7 +189,13 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 	}
 	for _, h := range all {
 		p, ok := ownedBy(h.Owner)
-		if !ok || h.Node != g.s.o.Node || h.PID != 0 || h.Held == dlm.None {
+		if !ok || h.Node != g.s.o.Node || h.Held == dlm.None {
+			continue
+		}
+		if h.PID != 0 {
+			if !g.has(h.Owner) { // the lock manager has not noticed yet that the server before has ended
+				left++
+			}
 			continue
 		}
 		g.mu.Lock()
@@ -353,6 +359,18 @@ func (g *group) forget(h *held) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.held, h)
+}
+
+// has tells whether a lock of a command was given by this server.
+func (g *group) has(owner string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for h := range g.held {
+		if h.owner == owner {
+			return true
+		}
+	}
+	return false
 }
 
 // blockers says who has a lock, or waits for it before others: what LVM2 does not tell its user.

@@ -271,8 +271,12 @@ func (se *session) unlock(g *group, resource string) error {
 	return err
 }
 
-// end gives back all that a command has left.
+// end gives back all that a command has left. Where it is the server that ends, the command goes on under its locks:
+// the next server gives them back (reap), and has to know of their groups for that.
 func (se *session) end() {
+	if se.s.ctx.Err() != nil && len(se.held) > 0 {
+		return
+	}
 	for at, h := range se.held {
 		if err := se.unlock(h.g, at.resource); err != nil {
 			se.s.o.Log.Warn("the lock of a command that has ended stays", zap.String("command", se.who()), zap.Error(err))

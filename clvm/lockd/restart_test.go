@@ -1,0 +1,95 @@
+package lockd
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
+)
+
+// replaced is the server of node 1, of which one follows the other.
+type replaced struct {
+	t *testing.T
+	o Options
+}
+
+func newReplaced(t *testing.T, locks *dlmtest.Cluster) *replaced {
+	dir := filepath.Dir(locks.Socket(1))
+	return &replaced{t, Options{Socket: filepath.Join(dir, "lvm.sock"), PidFile: filepath.Join(dir, "lvm.pid"),
+		DLM: locks.Socket(1), Node: "n1", Cluster: "test", State: filepath.Join(dir, "lvm.json")}}
+}
+
+// run starts one, and returns what ends it.
+func (r *replaced) run() (end func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- Run(ctx, r.o) }()
+	end = sync.OnceFunc(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			r.t.Error(err)
+		}
+	})
+	r.t.Cleanup(end)
+	return end
+}
+
+// shares has a program of a node share a lockspace.
+func shares(t *testing.T, locks *dlmtest.Cluster, node int, space string) (*dlm.Client, *dlm.Space) {
+	t.Helper()
+	k, err := dlm.Open(t.Context(), locks.Socket(node))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = k.Close() })
+	s, err := k.Space(t.Context(), space)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k, s
+}
+
+// The server ends when lvm.conf changes, and with its worker. A command does not notice that, and goes on writing.
+func TestACommandOutlivesTheServer(t *testing.T) {
+	t.Parallel()
+	locks := dlmtest.New(t, 2)
+	r := newReplaced(t, locks)
+	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} { // two goroutines may race
+		_, other := shares(t, locks, 2, Space(name))
+		end := r.run()
+		c := connect(t, r.o.Socket)
+		c.wants("lock_vg mode=ex opts=borrow vg_lock_args=1.0.0:test vg_name="+name, done)
+		end()
+		if _, err := other.Lock(t.Context(), GroupLock, dlm.EX, dlm.NoQueue()); !errors.Is(err, dlm.ErrWouldWait) {
+			t.Fatalf("another host changes the group beside the command: %v", err)
+		}
+		if all, err := ReadStarted(r.o.State); err != nil || len(all) != 1 {
+			t.Fatalf("the next server would not give the lock back: it knows of %v, %v", all, err)
+		}
+		if err := os.Remove(r.o.State); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The lock manager may notice later than the next server that the one before has ended.
+func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
+	t.Parallel()
+	locks := dlmtest.New(t, 1)
+	before, s := shares(t, locks, 1, Space("vg0"))
+	dead := process{os.Getpid(), "1"} // another one with this pid
+	if _, err := s.Lock(t.Context(), GroupLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
+		t.Fatal(err)
+	}
+	c := connect(t, run(t, locks, 1))
+	c.wants("start_vg vg_name=vg0 opts=wait", done)
+	time.Sleep(again) // its first look is over
+	_ = before.Close()
+	c.wants("lock_vg mode=ex vg_name=vg0", done)
+}
