@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
 // group is a volume group that is started on this host, or the place of the global lock.
@@ -123,7 +124,10 @@ func (g *group) join(ctx context.Context) (_ *joined, err error) {
 	if at.space, err = at.client.Space(ctx, g.space); err != nil {
 		return nil, err
 	}
-	if at.base, err = at.space.Lock(ctx, g.resource(), dlm.NL, dlm.WithValue(), dlm.Note(started)); err != nil {
+	// Not behind those who wait: that may be for a lock which this host is to give back.
+	at.base, err = at.space.Lock(ctx, g.resource(), dlm.NL, dlm.WithValue(), dlm.Flags(core.Expedite),
+		dlm.Note(started))
+	if err != nil {
 		return nil, err
 	}
 

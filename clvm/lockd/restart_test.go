@@ -78,6 +78,35 @@ func TestACommandOutlivesTheServer(t *testing.T) {
 	}
 }
 
+// Who waits for what a command has left is not in the way of the server that is to give it back.
+func TestAServerStartsWhileOthersWait(t *testing.T) {
+	t.Parallel()
+	locks := dlmtest.New(t, 2)
+	k, s := shares(t, locks, 1, Space("vg0"))
+	dead := process{os.Getpid(), "1"} // another one with this pid
+	if _, err := s.Lock(t.Context(), GroupLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
+		t.Fatal(err)
+	}
+	_ = k.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	_, other := shares(t, locks, 2, Space("vg0"))
+	got := make(chan error, 1)
+	go func() {
+		_, err := other.Lock(ctx, GroupLock, dlm.EX)
+		got <- err
+	}()
+	for all := []dlm.Holder(nil); len(all) < 2 && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+		all, _ = other.Holders(ctx, GroupLock)
+	}
+	time.Sleep(again) // its request has reached the lock's master
+	connect(t, run(t, locks, 1)).wants("start_vg vg_name=vg0", done)
+	if err := <-got; err != nil {
+		t.Errorf("each waits for the other: %v", err)
+	}
+}
+
 // The lock manager may notice later than the next server that the one before has ended.
 func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
 	t.Parallel()
