@@ -174,7 +174,8 @@ func (g *group) reap(at *joined) {
 	defer t.Stop()
 	for first := true; ; first = false {
 		left, err := g.sweep(ctx, at, first)
-		if err == nil && left == 0 || ctx.Err() != nil {
+		if err == nil && left == 0 {
+			g.s.swept(g)
 			return
 		}
 		select {

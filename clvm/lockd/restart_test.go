@@ -122,3 +122,34 @@ func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
 	_ = before.Close()
 	c.wants("lock_vg mode=ex vg_name=vg0", done)
 }
+
+// The global lock of a command that has outlived the server comes free, also if no other one of that host asks for it.
+func TestTheGlobalLockComesFree(t *testing.T) {
+	t.Parallel()
+	locks := dlmtest.New(t, 2)
+	r := newReplaced(t, locks)
+	end := r.run()
+	c := connect(t, r.o.Socket)
+	c.wants("lock_gl mode=ex", done)
+	c.wants("lock_gl mode=un", done)
+	end()
+	k, s := shares(t, locks, 1, GlobalSpace)
+	dead := process{os.Getpid(), "1"} // another one with this pid
+	if _, err := s.Lock(t.Context(), GlobalLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
+		t.Fatal(err)
+	}
+	_ = k.Close()
+
+	r.run()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	_, other := shares(t, locks, 2, GlobalSpace)
+	if _, err := other.Lock(ctx, GlobalLock, dlm.EX); err != nil {
+		t.Fatalf("no other host can make a group: %v", err)
+	}
+	for all, _ := ReadStarted(r.o.State); len(all) > 0; all, _ = ReadStarted(r.o.State) {
+		if time.Sleep(10 * time.Millisecond); ctx.Err() != nil {
+			t.Fatalf("the host shares the lockspace for ever: %v", all)
+		}
+	}
+}

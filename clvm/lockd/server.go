@@ -157,13 +157,18 @@ func (s *Server) restore() error {
 		return nil
 	}
 	all, err := ReadStarted(s.o.State)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, x := range all {
-		s.groups[Space(x.Name)] = s.newGroup(x)
+		g := s.newGroup(x)
+		g.lent = x.Name == "" // until what commands have left there is given back
+		s.groups[g.space] = g
 	}
 	return err
 }
 
-// ReadStarted reads Options.State: the groups that are started. Without the file there are none.
+// ReadStarted reads Options.State: the groups that are started, and without a name the place of the global lock.
+// Without the file there are none.
 func ReadStarted(path string) (all []Started, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -185,9 +190,7 @@ func (s *Server) save() {
 	}
 	all := []Started{}
 	for _, g := range s.groups {
-		if g.Name != "" {
-			all = append(all, g.Started)
-		}
+		all = append(all, g.Started)
 	}
 	slices.SortFunc(all, func(a, b Started) int { return strings.Compare(a.Name, b.Name) })
 	b, err := json.Marshal(all)
@@ -217,8 +220,24 @@ func (s *Server) global() *group {
 	if g == nil {
 		g = s.newGroup(Started{})
 		s.groups[GlobalSpace] = g
+		s.save() // a command may outlive this server, and the next one has to give its lock back
 	}
+	g.lent = false
 	return g
+}
+
+// swept stops the place of the global lock if it was started for what the server before has left, and for nothing else.
+func (s *Server) swept(g *group) {
+	s.mu.Lock()
+	idle := g.lent && s.groups[GlobalSpace] == g
+	if idle {
+		delete(s.groups, GlobalSpace)
+		s.save()
+	}
+	s.mu.Unlock()
+	if idle {
+		s.wg.Go(g.stop) // it waits for the caller
+	}
 }
 
 // start has this host share a group.

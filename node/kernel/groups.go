@@ -23,6 +23,9 @@ func volumes(root, dataDir string) (out []string, err error) {
 		return nil, err
 	}
 	for _, g := range started {
+		if g.Name == "" { // the place of the global lock
+			continue
+		}
 		names, err := activeIn(root, g)
 		if err != nil {
 			return nil, err
