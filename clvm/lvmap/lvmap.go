@@ -159,6 +159,9 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for _, s := range v.Segments {
+		if len(s.Stripes) == 0 {
+			return nil, fmt.Errorf("%w: it is of type %s", meta.ErrForeign, s.Type)
+		}
 		r := run{start: int64(s.Start) * unit, size: int64(s.Extents) * unit,
 			chunk: int64(s.StripeSize) * meta.SectorSize}
 		if len(s.Stripes) == 1 {
