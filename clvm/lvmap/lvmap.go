@@ -429,6 +429,10 @@ func (d *Device) Resize(size int64) error {
 			return fmt.Errorf("volume %s/%s has %d bytes: it cannot grow from %d to %d", d.group, d.volume, has,
 				d.mu.info.Size, size)
 		}
+		if runs, err := layout(g, v); err != nil || v.ID != d.lv || !d.covers(g, runs) {
+			return fmt.Errorf("volume %s/%s is another one than that which is open, or lies elsewhere: it cannot grow",
+				d.group, d.volume)
+		}
 		old := d.mu.runs
 		if err := d.add(g, v); err != nil {
 			d.mu.runs = old
