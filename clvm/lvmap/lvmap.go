@@ -41,7 +41,7 @@ type Device struct {
 	group, volume string
 	id            string // of a volume that hosts share; empty: whichever has the name
 	lock          locks.Lock
-	lv            ondisk.ID    // the volume that is open
+	vg, lv        ondisk.ID    // the volume that is open, and its group then
 	has           atomic.Int64 // see Has
 	lost          atomic.Pointer[error]
 	taken         atomic.Pointer[error]
@@ -52,7 +52,6 @@ type Device struct {
 		runs         []run
 		seqno        uint64 // of the metadata that they are from
 		disks        map[ondisk.ID]*disks.Disk
-		area         area
 		closed       bool
 	}
 	failed struct {
@@ -92,7 +91,7 @@ func open(ctx context.Context, h *groups.Host, group, volume, id string, blockSi
 		if err != nil {
 			return err
 		}
-		d.lock, d.lv = l, v.ID
+		d.lock, d.vg, d.lv = l, g.ID, v.ID
 		d.mu.info.Caps.ReadOnly = !v.Is(meta.Write) || !g.Is(meta.Write)
 		if err := d.add(g, v); err != nil {
 			return err
@@ -198,11 +197,6 @@ func (d *Device) add(g *groups.Group, v *meta.LV) error {
 	}
 	d.mu.runs, d.mu.seqno = runs, g.Seqno
 	d.has.Store(sizeOf(runs))
-	for _, c := range g.Copies {
-		if disk := d.mu.disks[c.PV]; disk != nil && c.Err == nil {
-			d.mu.area = area{disk, c.Area}
-		}
-	}
 	return nil
 }
 

@@ -315,7 +315,7 @@ func TestWatch(t *testing.T) {
 	find := h.Search.Named
 	h.Search.Named = []string{filepath.Join(t.TempDir(), "none")}
 	has(7, 5)
-	if len(w.seen) != 1 {
+	if len(w.seen) != len(open) {
 		t.Errorf("it forgets what it has seen: %v", w.seen)
 	}
 	h.Search.Named = find

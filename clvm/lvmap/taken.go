@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
 // lvm2 does not see who has a volume of a local group open: it removes it, makes it smaller or moves it elsewhere. What the
@@ -24,26 +25,61 @@ func (d *Device) Taken() error {
 	return nil
 }
 
-// keeps sees whether the volume still has its extents, by metadata that are newer than its map.
-func (d *Device) keeps(inv *groups.Inventory, now *groups.Group) {
+// keeps sees whether the volume still has its extents, and how many. It returns the group that has it, under whichever
+// name; nil: none does, or none that can be seen.
+func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if d.mu.closed || now.Seqno <= d.mu.seqno {
-		return
+	own, _ := inv.Group(string(d.vg))
+	if d.mu.closed || own != nil && own.Err != nil {
+		return nil
 	}
-	for _, g := range inv.Groups { // vgsplit gives it to another group
+	if own != nil && own.Seqno <= d.mu.seqno {
+		return own // nothing is newer than the map
+	}
+	for _, g := range inv.Groups { // vgsplit gives it to another group, with its disks; a copy has others
 		i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.ID == d.lv })
-		if i < 0 {
+		if i < 0 || g != own && !slices.ContainsFunc(g.PVs, d.isOn) {
 			continue
 		}
 		if runs, err := layout(g, g.LVs[i]); err == nil && d.covers(g, runs) {
-			return
+			if g.Name == d.group && g.LVs[i].Name == d.volume { // by which Resize finds it
+				d.has.Store(sizeOf(runs))
+			}
+			return g
 		}
-		break
 	}
-	err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, ErrTaken)
-	d.taken.CompareAndSwap(nil, &err)
+	if own != nil || d.disowned(inv) {
+		err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, ErrTaken)
+		d.taken.CompareAndSwap(nil, &err)
+	}
+	return nil
 }
+
+// isOn tells whether a disk is one of the volume's. The caller holds d.mu.
+func (d *Device) isOn(p *groups.PV) bool { return d.mu.disks[p.Label.ID] != nil }
+
+// disowned tells whether a disk of the volume says that it is no group's, or another one's. That tells a group that was
+// removed from one whose disks are away. The caller holds d.mu.
+func (d *Device) disowned(inv *groups.Inventory) bool {
+	head := make([]byte, ondisk.LabelSpace)
+	for _, disk := range d.mu.disks {
+		if _, err := disk.ReadAt(head, 0); err != nil {
+			continue
+		}
+		l, err := ondisk.DecodeLabel(head)
+		if errors.Is(err, ondisk.ErrNoLabel) || err == nil && l.Version >= saysInUse && !l.InUse {
+			return true
+		}
+		if p := inv.PV(string(l.ID)); err == nil && p != nil && p.Group != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// saysInUse is the version of labels since which they tell whether a group has the disk.
+const saysInUse = 2
 
 // covers tells whether by the map runs all that is open lies where it did. The caller holds d.mu.
 func (d *Device) covers(g *groups.Group, runs []run) bool {

@@ -3,8 +3,10 @@ package lvmap
 import (
 	"errors"
 	"fmt"
+	"os"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
@@ -70,3 +72,88 @@ func TestResizeKeepsWhatIsOpen(t *testing.T) {
 }
 
 func id(n int) ondisk.ID { return ondisk.ID(fmt.Sprintf("%032d", n)) }
+
+// A volume goes with its group, too, and wherever that has its metadata. Disks that are away take nothing.
+func TestEveryWayToTakeAVolume(t *testing.T) {
+	t.Parallel()
+	type step func(t *testing.T, h *groups.Host)
+	must := func(t *testing.T, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	lvremove := func(group string) step {
+		return func(t *testing.T, h *groups.Host) {
+			edit(t, h, group, func(c *groups.Change) error { return c.Delete(c.LV("v")) })
+		}
+	}
+	vgrename := func(t *testing.T, h *groups.Host) {
+		edit(t, h, "vg0", func(c *groups.Change) error { c.Name = "vg1"; return nil })
+	}
+	vgremove := func(t *testing.T, h *groups.Host) {
+		must(t, h.Remove(t.Context(), "vg0", func(*groups.Group) error { return nil }))
+	}
+	vgcreate := func(name string) step {
+		return func(t *testing.T, h *groups.Host) {
+			vgremove(t, h)
+			must(t, h.Create(t.Context(), name, id(8), 128, h.Search.Named, func(*meta.Group) error { return nil }))
+		}
+	}
+	pvremove := func(t *testing.T, h *groups.Host) {
+		vgremove(t, h)
+		must(t, h.Unlabel(t.Context(), h.Search.Named[0], false))
+	}
+	ignore := func(t *testing.T, h *groups.Host) {
+		edit(t, h, "vg0", func(c *groups.Change) error { return c.Ignore(c.PVs[0], true) })
+	}
+	bare := func(t *testing.T, h *groups.Host) { // the first disk has no metadata area
+		vgremove(t, h)
+		keep := func(*disks.Disk) error { return nil }
+		must(t, h.Label(t.Context(), h.Search.Named[0], groups.NewPV{ID: id(0)}, keep))
+		must(t, h.Create(t.Context(), "vg0", id(8), 128, h.Search.Named, func(*meta.Group) error { return nil }))
+	}
+	away := func(which ...int) step {
+		return func(t *testing.T, h *groups.Host) {
+			for _, i := range which {
+				must(t, os.Truncate(h.Search.Named[i], 0))
+			}
+		}
+	}
+	for name, c := range map[string]struct {
+		before, after []step // it is opened
+		taken         bool
+	}{
+		"vgremove":                     {nil, []step{vgremove}, true},
+		"pvremove":                     {nil, []step{pvremove}, true},
+		"another group":                {nil, []step{vgcreate("vg1")}, true},
+		"another group of the name":    {nil, []step{vgcreate("vg0")}, true},
+		"vgrename":                     {nil, []step{vgrename}, false},
+		"lvremove after vgrename":      {nil, []step{vgrename, lvremove("vg1")}, true},
+		"an ignored area":              {[]step{ignore}, []step{lvremove("vg0")}, true},
+		"an area is ignored meanwhile": {nil, []step{ignore, lvremove("vg0")}, true},
+		"no area":                      {[]step{bare}, []step{lvremove("vg0")}, true},
+		"its disk is away":             {nil, []step{away(0)}, false},
+		"all disks are away":           {nil, []step{away(0, 1, 2)}, false},
+		"all areas are away":           {[]step{bare}, []step{away(1, 2)}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := host(t)
+			for _, do := range c.before {
+				do(t, h)
+			}
+			volume(t, h, "v", meta.Request{Extents: 4}) // on the first disk
+			open := []*Device{opened(t, h, "v")}
+			var w Watch
+			w.Look(t.Context(), open)
+			for _, do := range c.after {
+				do(t, h)
+				w.Look(t.Context(), open)
+			}
+			if err := open[0].Taken(); (err != nil) != c.taken {
+				t.Errorf("taken: %v", err)
+			}
+		})
+	}
+}

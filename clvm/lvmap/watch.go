@@ -5,82 +5,88 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
-	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Watch finds out which open volumes somebody has made larger, and told nobody: lvm2 does so. While a group stays as it
-// is a look at all of its volumes costs one sector.
+// Watch finds out which open volumes somebody has made larger or taken away, and told nobody: lvm2 does so. While a
+// group stays as it is a look at all of its volumes costs one sector.
 type Watch struct {
-	seen map[string]ondisk.Location // where the metadata in force lie, by group
+	seen map[*Device]mark // of the metadata by which each was judged last
 }
 
-// area is the metadata area of a group on a disk that a device has open.
-type area struct {
-	disk *disks.Disk // nil: there is none
-	ondisk.Area
+// mark is a metadata area that takes part in the changes of a group, and where the text in force lay in it. The disks
+// of a volume may have no such area.
+type mark struct {
+	path string
+	area ondisk.Area
+	text ondisk.Location
+}
+
+// markOf finds one in a group; false: it has none.
+func markOf(g *groups.Group) (mark, bool) {
+	for _, c := range g.Copies {
+		if c.Writes() && c.Text != nil {
+			return mark{c.Device, c.Area, c.Header.Committed}, true
+		}
+	}
+	return mark{}, false
+}
+
+// stands tells whether the area is as it was, and can be read.
+func (m mark) stands() bool {
+	disk, err := disks.Open(m.path, disks.Read)
+	if err != nil {
+		return false
+	}
+	defer disk.Close()
+	b := make([]byte, ondisk.Sector)
+	if _, err := disk.ReadAt(b, int64(m.area.Offset)); err != nil {
+		return false
+	}
+	h, err := ondisk.DecodeHeader(b, m.area)
+	return err == nil && h.Committed == m.text
 }
 
 // Has is how large the volume is on its disks, as far as that is known here: more than Info says when it has grown.
 func (d *Device) Has() int64 { return d.has.Load() }
 
-// inForce is where the group's metadata lie.
-func (d *Device) inForce() (l ondisk.Location, ok bool) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	if d.mu.closed || d.mu.area.disk == nil {
-		return l, false
-	}
-	b := make([]byte, ondisk.Sector)
-	if _, err := d.mu.area.disk.ReadAt(b, int64(d.mu.area.Offset)); err != nil {
-		return l, false
-	}
-	h, err := ondisk.DecodeHeader(b, d.mu.area.Area)
-	return h.Committed, err == nil
-}
-
-// Look has every open volume know its size (Has).
+// Look has every open volume know its size (Has), and whether it is still there (Taken).
 func (w *Watch) Look(ctx context.Context, open []*Device) {
-	now := map[string]ondisk.Location{}
-	changed := map[string][]*Device{}
+	now := map[*Device]mark{}
+	stands := map[mark]bool{}
+	var changed []*Device
 	for _, d := range open {
-		if _, known := now[d.group]; !known {
-			l, ok := d.inForce()
-			if !ok {
-				continue // another one of the group may tell
-			}
-			now[d.group] = l
+		m, known := w.seen[d]
+		if known && !stands[m] {
+			stands[m] = m.stands()
 		}
-		if now[d.group] != w.seen[d.group] {
-			changed[d.group] = append(changed[d.group], d)
-		}
-	}
-	for group, all := range changed {
-		if ctx.Err() != nil || !resized(group, all) {
-			delete(now, group) // it is looked at again
+		switch {
+		case stands[m]:
+			now[d] = m
+		case d.Taken() == nil && d.reach() == nil: // without its disks it writes nothing
+			changed = append(changed, d)
 		}
 	}
 	w.seen = now
+	if len(changed) > 0 && ctx.Err() == nil {
+		w.judge(changed)
+	}
 }
 
-// resized finds the sizes of volumes of one group, and tells whether it could. It takes no lock: a change of a group
+// judge reads the metadata; of whom they tell nothing is looked at again. It takes no lock: a change of a group
 // replaces its metadata at once.
-func resized(group string, all []*Device) bool {
+func (w *Watch) judge(all []*Device) {
 	found, err := all[0].host.Search.Find()
 	if err != nil {
-		return false
+		return
 	}
 	inv := groups.Scan(found, false)
 	defer inv.Close()
-	g, err := inv.Group(group)
-	if err != nil || g.Err != nil {
-		return false
-	}
 	for _, d := range all {
-		d.keeps(inv, g)
-		if v := g.LV(d.volume); v != nil && v.ID == d.lv {
-			d.has.Store(int64(v.Extents() * g.ExtentSize * meta.SectorSize))
+		if g := d.keeps(inv); g != nil {
+			if m, ok := markOf(g); ok {
+				w.seen[d] = m
+			}
 		}
 	}
-	return true
 }
