@@ -44,6 +44,8 @@ type App struct {
 	Now      func() time.Time    // nil = time.Now
 	// Locker takes the locks of groups; nil = this machine's, and for shared groups those of its clusterd.
 	Locker locks.Locker
+
+	look func() (map[string]string, bool) // at device-mapper; nil = groups.Active
 }
 
 // Face is a command.
@@ -114,6 +116,9 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 	}
 	if b.Now == nil {
 		b.Now = time.Now
+	}
+	if b.look == nil {
+		b.look = groups.Active
 	}
 	r := &run{App: &b, ctx: ctx, face: f, words: args}
 	err := r.parse(args)

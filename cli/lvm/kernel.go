@@ -17,7 +17,7 @@ const notKnown = "unknown"
 // machine has no device-mapper.
 func (r *run) state(v *meta.LV) byte {
 	if !r.looked {
-		r.active, r.mapper = groups.Active()
+		r.active, r.mapper = r.look()
 		r.looked = true
 	}
 	switch {

@@ -59,7 +59,7 @@ func pvmove(r *run) error {
 			return from, of, to, r.policy(&to.Policy)
 		},
 		May: func(v *meta.LV) error {
-			at = v
+			at, r.looked = v, false // a move takes hours
 			if r.state(v) == 'a' {
 				return fmt.Errorf("volume %s/%s is active on this host: lvm2's pvmove moves it, or make it inactive with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}

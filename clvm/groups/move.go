@@ -15,7 +15,7 @@ import (
 type MoveRequest struct {
 	// Plan reads the group: which extents, of which volume (nil = of all), and where to.
 	Plan func(*Change) (from []meta.Run, of *meta.LV, to meta.Request, err error)
-	// May is asked about each volume before it is touched.
+	// May is asked about a volume before each step that touches it: lvm2 may have activated it since the last one.
 	May func(*meta.LV) error
 	// Done hears how many extents have moved, of how many.
 	Done func(moved, all uint64)
@@ -65,10 +65,10 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				all = moved // somebody else has removed the rest
 				return nil
 			}
+			if err := q.May(m.LV); err != nil {
+				return err
+			}
 			if held[m.LV.ID] == nil {
-				if err := q.May(m.LV); err != nil {
-					return err
-				}
 				l, err := h.Locker.Lock(ctx, locks.Resource{Group: c.Name, Args: c.LockArgs,
 					Volume: m.LV.ID.String()}, locks.Exclusive)
 				if err != nil {
