@@ -2,8 +2,14 @@ package lvm
 
 import (
 	"bytes"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
 // between does something once, when pvmove reports its first step: nothing of the group is locked then.
@@ -42,5 +48,47 @@ func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
 		if code != exitFailed || !strings.Contains(errs.String(), "vg0/"+volume+" is active") || got != left {
 			t.Errorf("%s is active: exit %d, and %s extents have stayed: %s", volume, code, got, &errs)
 		}
+	}
+}
+
+// A host that is evicted between two steps is clean, and a member again. Its locks of volumes may be others' by then.
+func TestPVMoveLosesItsLock(t *testing.T) {
+	t.Parallel()
+	b, locks := newBench(t, 2), dlmtest.New(t, 2)
+	run := filepath.Dir(locks.Socket(1)) // short enough for sockets
+	defer (&member{t: t}).serveLocks(locks, 1, filepath.Join(run, lockd.OwnSocket))()
+	env := map[string]string{"LVM_SYSTEM_DIR": b.dir, groups.EnvDevices: strings.Join(b.files, ","),
+		"LVM_LVMLOCKD_SOCKET": filepath.Join(run, "none"), "BLOCKHOUSE_SOCKET": filepath.Join(run, "clusterd.sock")}
+	var errs bytes.Buffer
+	out := &between{}
+	a := &App{Out: out, Err: &errs, Env: func(k string) string { return env[k] }}
+	for _, line := range pieces("--shared") {
+		if w := strings.Fields(strings.ReplaceAll(line, "DIR", b.dir)); a.Run(t.Context(), w[0], w[1:]) != exitOK {
+			t.Fatalf("%s: %s", line, &errs)
+		}
+	}
+	k, err := dlm.Open(t.Context(), locks.Socket(2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	other, err := k.Space(t.Context(), lockd.Space("vg0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	id := b.uuid("a")
+	out.do = func() {
+		locks.Kill(1)
+		if _, err := other.Lock(t.Context(), id, dlm.EX, dlm.Note("a: lvchange")); err != nil {
+			t.Error(err)
+		}
+		locks.Heal(1)
+		locks.Start(1)
+	}
+	code := a.Run(t.Context(), "pvmove", b.files[:1])
+	got := strings.TrimSpace(b.must("pvs --noheadings -o pv_pe_alloc_count DIR/disk0"))
+	if code != exitFailed || !strings.Contains(errs.String(), "a: lvchange") || got != "2" {
+		t.Errorf("another host has the volume: exit %d, and %s extents have stayed: %s", code, got, &errs)
 	}
 }

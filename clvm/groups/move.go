@@ -68,14 +68,20 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 			if err := q.May(m.LV); err != nil {
 				return err
 			}
-			if held[m.LV.ID] == nil {
-				l, err := h.Locker.Lock(ctx, locks.Resource{Group: c.Name, Args: c.LockArgs,
-					Volume: m.LV.ID.String()}, locks.Exclusive)
-				if err != nil {
-					return fmt.Errorf("volume %s/%s is in use: %w", c.Name, m.LV.Name, err)
+			// A cluster's lock may have been lost since the last step, and nobody says so. Nobody else asks for it
+			// while it is taken anew: that takes the group's.
+			if l := held[m.LV.ID]; l != nil {
+				delete(held, m.LV.ID)
+				if err := l.Unlock(0); err != nil {
+					return err
 				}
-				held[m.LV.ID] = l
 			}
+			l, err := h.Locker.Lock(ctx, locks.Resource{Group: c.Name, Args: c.LockArgs, Volume: m.LV.ID.String()},
+				locks.Exclusive)
+			if err != nil {
+				return fmt.Errorf("volume %s/%s is in use: %w", c.Name, m.LV.Name, err)
+			}
+			held[m.LV.ID] = l
 			if err := c.copy(m.From, m.To); err != nil {
 				return err
 			}
