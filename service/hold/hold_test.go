@@ -2,8 +2,10 @@ package hold
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -274,5 +276,33 @@ func TestAHolderOfBefore(t *testing.T) {
 	s.gone()
 	if s.Ended() {
 		t.Error("the next service there counts as ended")
+	}
+}
+
+// A holder that ends late leaves the socket of the next one alone: without it that would count as one that never ran
+// anything.
+func TestAHolderThatEndsAfterTheNextHasBegun(t *testing.T) {
+	t.Parallel()
+	s := begin(t)
+	next := &service{s.Holder, t, s.lease, exec.Command(os.Args[0])}
+	next.cmd.Env = s.cmd.Env
+	c, err := net.Dial("unix", filepath.Join(s.Dir, socketName)) // so it is told to end when the test wants
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := next.Begin(t.Context(), next.cmd, nil); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { s.lease.Set(0, 0); next.gone() }()
+	next.sh(patience, stray)
+	pid := next.pid("stray")
+
+	if err := json.NewEncoder(c).Encode(request{Do: "end"}); err != nil {
+		t.Fatal(err)
+	}
+	s.gone()
+	if left, err := next.End(t.Context()); err != nil || len(left) > 0 || lives(pid) {
+		t.Errorf("end: %v, left %v, and it lives: %v", err, left, lives(pid))
 	}
 }

@@ -109,6 +109,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	if err != nil {
 		return fmt.Errorf("hold %s: %w", dir, err)
 	}
+	ln.SetUnlinkOnClose(false) // by then the path may be the next holder's
 
 	h := &holder{dir: dir, root: root, tree: t, in: in, drop: floating.Drop, servers: map[string]*server{}}
 	done := make(chan struct{})
@@ -117,6 +118,9 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	ended := make(chan struct{})
 	wg.Go(func() { h.serve(ln, ended) })
 	err = h.watch(ctx, lease, incarnation, ended)
+	if err == nil { // else it stays, and says that a holder was lost
+		_ = root.Remove(socketName) // or the folder is gone
+	}
 	_ = ln.Close()
 	close(done)
 	wg.Wait()
