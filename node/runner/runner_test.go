@@ -98,7 +98,7 @@ case $1 in
 start) test ! -e $D/hang || { touch $D/hangs; exec sleep 1000; }
 	setsid sh -c 'echo $$ >'$D/pid'; mkdir '$D/alone' || echo two >>'$D/two'; while :; do echo >>'$D/count'; sleep 0.02; done' >/dev/null 2>&1 &
 	while ! test -s $D/count; do sleep 0.01; done ;;
-stop) touch $D/stopped; kill $(cat $D/pid); rmdir $D/alone; rm $D/count ;;
+stop) touch $D/stopped; kill $(cat $D/pid) && touch $D/gently; rmdir $D/alone; rm $D/count ;;
 status) test -e $D/count || exit 3; test ! -e $D/sick ;;
 esac
 `
@@ -314,7 +314,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 				r.tell(2) // it was admitted anew, and has no lease yet
 			}
 			r.until("it is killed", func() bool { return !r.lives() })
-			if r.has("stopped") {
+			if r.has("gently") {
 				t.Error("it was asked to stop, which takes its time")
 			}
 		})
@@ -395,7 +395,8 @@ func TestWhatAnAgentLeavesInTheKernel(t *testing.T) {
 	}
 }
 
-func leavesInTheKernel(t *testing.T, broken bool) {
+// exports is a node on which an agent has had the kernel do something. It undoes that only when there is a file "free".
+func exports(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
 	agent := filepath.Join(r.dir, "resource.d", "test", "export")
@@ -409,6 +410,12 @@ func leavesInTheKernel(t *testing.T, broken bool) {
 	r.lease(patience)
 	r.own(1, "")
 	r.says("1 started")
+	return r
+}
+
+func leavesInTheKernel(t *testing.T, broken bool) {
+	t.Helper()
+	r := exports(t)
 	r.broken.Store(broken)
 	r.own(1, "it moves")
 	r.says("1 started", "1 stuck")
@@ -420,6 +427,59 @@ func leavesInTheKernel(t *testing.T, broken bool) {
 	if r.has("exported") {
 		t.Error("it is still exported")
 	}
+}
+
+// That is so when it ends with the lease, too: a node that says "stopped" then has it start elsewhere, and may be a
+// member again without a reset.
+func TestWhatAnAgentLeavesWhenTheLeaseEnds(t *testing.T) {
+	t.Parallel()
+	for _, stuck := range []bool{false, true} { // before the lease ends
+		t.Run(fmt.Sprintf("stuck=%v", stuck), func(t *testing.T) {
+			t.Parallel()
+			r := exports(t)
+			if stuck {
+				r.own(1, "it moves")
+				r.says("1 started", "1 stuck")
+			}
+			asked := func() int {
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				return len(r.holders)
+			}
+			before := asked()
+			r.tell(2) // it was admitted anew, and has no lease yet
+			r.until("it tries again and again, or has stopped", func() bool {
+				return asked() > before+2 || slices.Contains(r.words(), "1 stopped")
+			})
+			if slices.Contains(r.words(), "1 stopped") {
+				t.Fatalf("it says %q, and is exported: %v", r.words(), r.has("exported"))
+			}
+			if err := os.WriteFile(filepath.Join(r.dir, "free"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			r.says("1 started", "1 stuck", "1 stopped")
+			if r.has("exported") {
+				t.Error("it is still exported")
+			}
+		})
+	}
+}
+
+// A script may lie on a filesystem of its service, and be gone with that. Nobody has to reset the node for it.
+func TestAScriptThatIsGoneWithTheLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.tell(1)
+	r.lease(patience)
+	r.own(1, "")
+	r.says("1 started")
+	r.stop() // no check meets the gap
+	if err := os.Remove(filepath.Join(r.dir, "init")); err != nil {
+		t.Fatal(err)
+	}
+	r.work()
+	r.tell(2)
+	r.says("1 started", "1 stopped")
 }
 
 // Who wants a service to stop does not wait until its start has given up.

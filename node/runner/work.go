@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/keep"
@@ -58,7 +60,7 @@ func (r *runner) do(ctx context.Context, x *work) {
 		case keep.Stop:
 			x.next = r.stop(wctx, h, x.l, nil)
 		case keep.Kill:
-			x.next = r.end(wctx, h, x.l, nil, true)
+			x.next = r.kill(wctx, h, x.l)
 		case check:
 			f := r.m.Monitor(wctx, h, &x.l.Spec)
 			if err := h.Holds(wctx); f == nil && err != nil {
@@ -145,6 +147,67 @@ func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *serv
 		return l.Left(remains)
 	}
 	return next
+}
+
+// kill ends a service at once. Its agents are asked afterwards: what they had the kernel or a daemon do has not
+// ended with its processes.
+func (r *runner) kill(ctx context.Context, h hold.Holder, l *keep.Local) *keep.Local {
+	next := r.end(ctx, h, l, nil, true)
+	if next == nil || resource.Contained(&l.Spec) {
+		return next
+	}
+	remains, err := r.ask(ctx, h, l)
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case err != nil:
+		return l.Left(&service.Failure{During: service.Stuck, Why: "its agents cannot be asked: " + err.Error()})
+	case remains != nil:
+		return l.Left(remains)
+	case next.Phase != service.Stopped: // it may have been in the way of a mount
+		return r.end(ctx, h, l, nil, true)
+	}
+	return next
+}
+
+// askTime is how long the agents of a service that was killed may take together.
+const askTime = time.Hour
+
+// ask has the agents of a service that was killed take away what is left. The node's lease is over, most likely, so
+// they run in a holder with a lease of its own. Both lie in the folder of the service.
+func (r *runner) ask(ctx context.Context, h hold.Holder, l *keep.Local) (remains *service.Failure, err error) {
+	if err := os.MkdirAll(h.Dir, 0o700); err != nil {
+		return nil, err
+	}
+	lease, err := leasefile.Open(hold.LeasePath(h.Dir))
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		lease.Set(0, 0)
+		_ = lease.Close() // nothing is written by it
+	}()
+	a := hold.Holder{Dir: filepath.Join(h.Dir, "ask")}
+	if left, _ := a.End(ctx); len(left) > 0 { // of an attempt before; one that was killed itself hinders nobody
+		return nil, fmt.Errorf("processes %v do not end", left)
+	}
+	lease.Set(l.Incarnation, r.w.clock.Now().Add(askTime))
+	hctx, cancel := context.WithTimeout(ctx, holderTime)
+	defer cancel()
+	if err := a.Begin(hctx, r.holder(a.Dir, l.Incarnation), nil); err != nil {
+		return nil, err
+	}
+
+	if l.Phase == service.Stuck { // that a part did not stop is not forgotten with the lease
+		remains = r.m.Remains(ctx, a, &l.Spec, true)
+	} else {
+		remains = r.m.Outlives(ctx, a, &l.Spec, l.Phase != service.Starting)
+	}
+	left, err := a.End(ctx)
+	if err == nil && len(left) > 0 {
+		err = fmt.Errorf("processes %v do not end", left)
+	}
+	return remains, err
 }
 
 // clearTime is how long a node tries to take away what is left of a service before it says that it cannot:

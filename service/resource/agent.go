@@ -193,25 +193,55 @@ type asked interface {
 	// remains asks it to stop when no process of the service lives any more. The error says why something of
 	// it may be left. ran: its start had succeeded.
 	remains(ctx context.Context, m *Machine, j job, ran bool) error
+	// gone tells whether it says that it does not run, or has gone itself with a filesystem of the service.
+	gone(ctx context.Context, m *Machine, j job) bool
 }
 
 // Remains asks the agents and scripts of a service whose stop has failed, when no process of it lives any
 // more: what they had the kernel do, such as exports, mounts and volume groups, outlives those. nil: each has
 // stopped now, or says that it does not run. Who cannot tell may have left something.
 func (m *Machine) Remains(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
+	return m.remains(ctx, h, s, ran, false)
+}
+
+// Outlives is Remains for a service that was killed, and never asked to stop. It may run elsewhere by now, so nobody
+// is stopped who says that it does not run.
+func (m *Machine) Outlives(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
+	return m.remains(ctx, h, s, ran, true)
+}
+
+func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, killed bool) *service.Failure {
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
 		if err != nil {
 			continue // it never did anything
 		}
-		if a, ok := k.(asked); ok {
-			if err := a.remains(ctx, m, job{r, s.Name, h}, ran); err != nil {
-				return failure(service.Stuck, r, err)
-			}
+		a, ok := k.(asked)
+		j := job{r, s.Name, h}
+		if !ok || killed && a.gone(ctx, m, j) {
+			continue
+		}
+		if err := a.remains(ctx, m, j, ran); err != nil {
+			return failure(service.Stuck, r, err)
 		}
 	}
 	return nil
 }
+
+func (a agent) gone(ctx context.Context, m *Machine, j job) bool {
+	return errors.Is(a.do(ctx, m, j, probe), errStopped)
+}
+
+func (s script) gone(ctx context.Context, _ *Machine, j job) bool {
+	if _, err := os.Stat(j.Params["path"]); errors.Is(err, os.ErrNotExist) {
+		return true
+	}
+	r, err := s.run(ctx, j, "status")
+	return err == nil && dead(r)
+}
+
+// dead tells whether the status of a script says so, with or without files that it has left (LSB).
+func dead(r hold.Result) bool { return !r.TimedOut && r.Exit >= 1 && r.Exit <= 3 }
 
 func (a agent) remains(ctx context.Context, m *Machine, j job, ran bool) error {
 	if _, err := os.Stat(a.file(m)); err != nil && !ran {
@@ -243,7 +273,7 @@ func (s script) remains(ctx context.Context, _ *Machine, j job, ran bool) error 
 	}
 	r, err = s.run(ctx, j, "status")
 	switch says := outcome("status", r, err); {
-	case err == nil && !r.TimedOut && r.Exit >= 1 && r.Exit <= 3: // LSB: it is dead, with or without files that it has left
+	case err == nil && dead(r):
 		return nil
 	case says == nil:
 		return fmt.Errorf("none of its processes lives, and it says that it runs: %w", failed)
