@@ -123,7 +123,7 @@ func (k *keeper) hold(l *dlm.Lock) *End {
 		return &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "%v", err)}
 	}
 	defer f.Close()
-	defer func() { _ = l.Unlock(context.Background()) }() // before the runner ends: the next command may want it
+	defer unlock(l) // before the runner ends: the next command may want it
 
 	status, ended := 0, f.Ended()
 	var tell <-chan time.Time
@@ -148,6 +148,17 @@ func (k *keeper) hold(l *dlm.Lock) *End {
 			return k.lost(l)
 		}
 	}
+}
+
+// unlockTime is how long the answer to an unlock is waited for.
+const unlockTime = 5 * time.Second
+
+// unlock gives the lock back. A lockspace that stands still, for a fence perhaps, takes that in and answers when it
+// goes on.
+func unlock(l *dlm.Lock) {
+	ctx, cancel := context.WithTimeout(context.Background(), unlockTime)
+	defer cancel()
+	_ = l.Unlock(ctx) // else it ends with the connection
 }
 
 // end kills all of the family, however long that takes: nobody else does it.

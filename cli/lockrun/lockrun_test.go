@@ -334,3 +334,34 @@ func TestWhatIsLeftKeepsTheLock(t *testing.T) {
 		t.Errorf("it ended with %v, %q, %q", err, &out, &errs)
 	}
 }
+
+// While a fence is open no lock is given back either. A command that has ended does not wait for that, which may take
+// a person.
+func TestACommandEndsWhileAFenceIsOpen(t *testing.T) {
+	t.Parallel()
+	h := newHosts(t, 2)
+	if _, errs, status := h.ends(h.run(2, "other", "--", "true")); status != 0 { // n2 shares the lockspace
+		t.Fatalf("status %d, %q", status, errs)
+	}
+	first := h.run(1, "a", "--", "sh", "-c", "echo $$ >first; while ! test -e enough; do sleep 0.01; done; exit 7")
+	if err := first.Start(); err != nil {
+		t.Fatal(err)
+	}
+	h.pid("first")
+	h.Stop(2)
+	h.Evict(2)
+	h.await("the lockspace stands still", func() bool {
+		_, _, status := h.ends(h.run(1, "b", "--wait", "200ms", "--", "true"))
+		return status != 0
+	})
+	if err := os.WriteFile(filepath.Join(h.dir, "enough"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := first.Wait(); first.ProcessState.ExitCode() != 7 {
+		t.Errorf("it ended with %v", err)
+	}
+	h.Fence(2)
+	if _, errs, status := h.ends(h.run(1, "a", "--", "true")); status != 0 {
+		t.Errorf("the lock is not free: status %d, %q", status, errs)
+	}
+}
