@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
@@ -527,5 +528,41 @@ func TestACounterUnderALock(t *testing.T) {
 	}
 	if token>>32 < 5 { // its upper half is the generation
 		t.Errorf("after %d grants, with 200 a generation, the token is %x", n, token)
+	}
+}
+
+// A lock that has made way for another conversion is not what it was, also when its own is given up.
+func TestADemotedLockSaysSo(t *testing.T) {
+	for _, master := range []int{1, 2} {
+		c := dlmtest.New(t, 2)
+		_, a := open(t, c, 1, "jobs")
+		_, b := open(t, c, 2, "jobs")
+		lock(t, []*dlm.Space{a, b}[master-1], "r", dlm.NL)
+		first, second := lock(t, a, "r", dlm.PR), lock(t, b, "r", dlm.PR)
+		ctx, cancel := context.WithCancel(t.Context())
+		converted := make(chan error, 1)
+		go func() {
+			defer cancel()
+			converted <- first.Convert(t.Context(), dlm.EX)
+		}()
+		// The master has the first conversion when it refuses what would go with both locks.
+		for {
+			l, err := b.Lock(t.Context(), "r", dlm.PR, dlm.NoQueue())
+			if errors.Is(err, dlm.ErrWouldWait) {
+				break
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := l.Unlock(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := second.Convert(ctx, dlm.EX, dlm.Flags(core.ConvDeadlk)); !errors.Is(err, context.Canceled) {
+			t.Fatalf("the second conversion: %v", err)
+		}
+		if err := <-converted; err != nil || second.Mode() != dlm.NL {
+			t.Errorf("one lock is held in %v (%v), and the other in %v", first.Mode(), err, second.Mode())
+		}
 	}
 }

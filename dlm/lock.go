@@ -171,8 +171,9 @@ func (l *Lock) begin(ctx context.Context) error {
 func (l *Lock) end() { l.turn <- struct{}{} }
 
 // Convert changes the mode, and waits while others are in the way. Meanwhile only what both modes
-// have in common is sure. After an error the lock has the mode that it had, unless it is lost. A
-// function given with OnBlocking replaces the one before.
+// have in common is sure. After an error the lock has the mode that it had, unless it is lost, or
+// has made way for another one by core.ConvDeadlk: Mode says NL then. A function given
+// with OnBlocking replaces the one before.
 func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 	var o options
 	for _, f := range opts {
@@ -211,6 +212,9 @@ func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 
 	r, err := l.s.c.ask(ctx, f)
 	if err != nil {
+		if core.Marks(r.Marks)&core.Demoted != 0 { // others have what it had
+			l.remember(NL)
+		}
 		return fmt.Errorf("convert %s: %w", l.resource, err)
 	}
 	l.granted(&r)
