@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
@@ -131,5 +132,27 @@ func TestADetachBehindAnAttach(t *testing.T) {
 	}
 	if s.limit != detachTime || s.waits < attachTime/2 {
 		t.Errorf("it had %v, want %v; and %v to wait for a command, want %v", s.limit, detachTime, s.waits, attachTime)
+	}
+}
+
+// A volume that a person has attached here is not the service's: its stop would unmount it, and if that is in use have
+// the node fenced.
+func TestAStartLeavesTheDisksOfOthers(t *testing.T) {
+	t.Parallel()
+	s := &site{here: true, holder: "n1"}
+	r := newRig(t)
+	r.stop()
+	r.disks = &disks{host: s, cluster: cluster{s}, owed: t.TempDir()}
+	r.work()
+	r.s.Resources = []service.Resource{
+		{Type: "volume", Name: "db", Params: map[string]string{"volume": "db"}},
+		{Type: "script", Name: "fails", Params: map[string]string{"path": "/no/such/script"}},
+	}
+	r.tell(1)
+	r.lease(patience)
+	r.own(1, "")
+	r.says("1 stopped")
+	if here, _ := s.Has("db"); !here || s.who() != "n1" {
+		t.Errorf("the machine has the disk: %v; the cluster says that %q has it", here, s.who())
 	}
 }

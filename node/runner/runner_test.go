@@ -69,8 +69,9 @@ type rig struct {
 	next  uint64 // an ownership that follows at once when this one ends; 0: none
 
 	holders []*exec.Cmd
-	ended   atomic.Bool // the last worker
-	broken  atomic.Bool // no new holder comes up
+	disks   resource.Disks // of the next worker
+	ended   atomic.Bool    // the last worker
+	broken  atomic.Bool    // no new holder comes up
 }
 
 // page is the lease as holders see it.
@@ -127,7 +128,8 @@ func (r *rig) work() {
 	wg.Go(func() {
 		defer r.ended.Store(true)
 		begin := func() error {
-			return run(ctx, r.dir, &resource.Machine{OCF: r.dir, Addresses: card{}}, func(dir string, inc uint64) *exec.Cmd {
+			m := &resource.Machine{OCF: r.dir, Addresses: card{}, Disks: r.disks}
+			return run(ctx, r.dir, m, func(dir string, inc uint64) *exec.Cmd {
 				cmd := exec.Command(os.Args[0])
 				cmd.Env = append(os.Environ(), holdEnv+"="+dir+" "+strconv.FormatUint(inc, 10))
 				if r.broken.Load() {

@@ -27,8 +27,8 @@ func folderOf(r placed) string {
 }
 
 // Taken says what is in the way of a service before anything of it has started: what lies where it would
-// mount its filesystems is somebody else's, and so is what one of the services has that are here. A stop
-// would take it away from them. nil: nothing.
+// mount its filesystems is somebody else's, and so are a volume that is attached already, and what one of the
+// services has that are here. A stop would take it away from them. nil: nothing.
 func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure {
 	theirs := map[service.Claim]string{}
 	for _, o := range here {
@@ -43,6 +43,9 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		if i := slices.IndexFunc(all, func(c service.Claim) bool { return theirs[c] != "" }); i >= 0 {
 			return failure(service.Starting, r, fmt.Errorf("service %s has %s on this node: give each its own, or other nodes", theirs[all[i]], all[i]))
 		}
+		if err := m.attachedByHand(all); err != nil {
+			return failure(service.Starting, r, err)
+		}
 		dir := folderOf(r)
 		if dir == "" {
 			continue
@@ -53,6 +56,23 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		}
 		if err != nil {
 			return failure(service.Starting, r, err)
+		}
+	}
+	return nil
+}
+
+// attachedByHand refuses volumes that are disks of this machine before their service has started.
+func (m *Machine) attachedByHand(all []service.Claim) error {
+	for _, c := range all {
+		if c.Kind != "volume" || m.Disks == nil {
+			continue
+		}
+		on, err := m.Disks.Attached(c.Name)
+		if err != nil {
+			return err
+		}
+		if on {
+			return fmt.Errorf("%s was attached here by hand: run clusteradm disk detach %s", c, c.Name)
 		}
 	}
 	return nil
