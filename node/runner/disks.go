@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -48,7 +49,7 @@ type disks struct {
 func newDisks(socket, dir, node string, log *zap.Logger) (*disks, error) {
 	c := api.Dial(socket)
 	host := &hostdisk.Host{Log: func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) }}
-	d := &disks{host: host, cluster: hostdisk.Through(c), owed: filepath.Join(dir, ".owed")}
+	d := &disks{host: host, cluster: kernels{hostdisk.Through(c), c, node}, owed: filepath.Join(dir, ".owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
 		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
 		for _, x := range l.Items {
@@ -145,6 +146,23 @@ func (d *disks) giveBack(ctx context.Context, log *zap.Logger) {
 			log.Warn("a volume that no service has here any more cannot be given back yet", zap.Error(err))
 		}
 	}
+}
+
+// kernels is a cluster to which only disks of this machine's kernel are given back.
+type kernels struct {
+	hostdisk.Cluster
+	c    *api.Client
+	node string
+}
+
+// Detach leaves a volume to the program that has it here (disk serve): no service has got that one.
+func (k kernels) Detach(ctx context.Context, volume string) error {
+	l, err := api.Get[api.List[api.Disk]](ctx, k.c, api.PathDisks)
+	served := func(x api.Disk) bool { return x.Volume == volume && x.Host == k.node && x.Served }
+	if err != nil || slices.ContainsFunc(l.Items, served) {
+		return err
+	}
+	return k.Cluster.Detach(ctx, volume)
 }
 
 // later is a cluster that is told afterwards.

@@ -2,7 +2,11 @@ package runner
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"sync"
 	"testing"
@@ -11,8 +15,11 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/service/memory"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
@@ -154,5 +161,77 @@ func TestAStartLeavesTheDisksOfOthers(t *testing.T) {
 	r.says("1 stopped")
 	if here, _ := s.Has("db"); !here || s.who() != "n1" {
 		t.Errorf("the machine has the disk: %v; the cluster says that %q has it", here, s.who())
+	}
+}
+
+// daemon is the control of n1 as its worker for services sees it: it knows of one disk.
+type daemon struct {
+	cfg config.Config
+
+	mu   sync.Mutex
+	disk api.Disk // without a Host: nobody has it
+}
+
+func newDaemon(t *testing.T, disk api.Disk) *daemon {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "run") // short, for a socket's path
+	if err != nil {
+		t.Fatal(err)
+	}
+	x := &daemon{cfg: config.Config{Name: "n1", RunDir: dir, DataDir: t.TempDir()}, disk: disk}
+	ln, err := net.Listen("unix", x.cfg.Socket())
+	if err != nil {
+		t.Fatal(err)
+	}
+	srv := &httptest.Server{Listener: ln, Config: &http.Server{Handler: x, ReadHeaderTimeout: patience}}
+	srv.Start()
+	t.Cleanup(func() {
+		srv.Close()
+		_ = os.RemoveAll(dir)
+	})
+	return x
+}
+
+func (x *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch {
+	case r.Method == http.MethodDelete:
+		x.disk = api.Disk{}
+	case r.Method == http.MethodPost && x.disk.Served:
+		web.WriteError(w, api.Errorf(api.CodeRefused, "", "a program of n1 has it"))
+		return
+	case r.Method == http.MethodPost:
+		x.disk = api.Disk{Volume: "db", Host: "n1"}
+	}
+	_ = json.NewEncoder(w).Encode(api.List[api.Disk]{Items: []api.Disk{x.disk}})
+}
+
+func (x *daemon) who() string { x.mu.Lock(); defer x.mu.Unlock(); return x.disk.Host }
+
+// disks are those of a new worker, on a machine that has none.
+func (x *daemon) disks(t *testing.T) *disks {
+	t.Helper()
+	d, err := newDisks(x.cfg.Socket(), memory.Dir(x.cfg.RunDir), x.cfg.Name, zaptest.NewLogger(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.host = &site{}
+	return d
+}
+
+// A service that does not get its volume, since a program of its node serves that, does not take it from the program.
+func TestAVolumeThatIsServedStays(t *testing.T) {
+	t.Parallel()
+	x := newDaemon(t, api.Disk{Volume: "db", Host: "n1", Served: true})
+	d := x.disks(t)
+	if err := d.Attach(t.Context(), resource.Disk{Volume: "db"}); api.AsError(err).Code != api.CodeRefused {
+		t.Fatalf("attach: %v", err)
+	}
+	if err := d.Detach(t.Context(), "db", false); err != nil || x.who() != "n1" {
+		t.Errorf("after the stop that follows a failed start %q has it: %v", x.who(), err)
+	}
+	if owed, err := os.ReadDir(d.owed); err != nil || len(owed) > 0 {
+		t.Errorf("it is still to be given back: %v %v", owed, err)
 	}
 }
