@@ -13,7 +13,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
@@ -31,7 +33,7 @@ const (
 //
 // When a service has ended here its disk is gone from this machine. That the cluster takes it back may
 // have to wait, for a leader or until this node is a member again: until then owed remembers it, and
-// nobody else is let in.
+// nobody else is let in. It does so from the attach on, and through a reboot, which takes disks away unasked.
 type disks struct {
 	host interface { // hostdisk.Host
 		Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
@@ -46,10 +48,10 @@ type disks struct {
 }
 
 // newDisks asks the cluster through the control of this node.
-func newDisks(socket, dir, node string, log *zap.Logger) (*disks, error) {
-	c := api.Dial(socket)
+func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
+	c, node := api.Dial(cfg.Socket()), cfg.Name
 	host := &hostdisk.Host{Log: func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) }}
-	d := &disks{host: host, cluster: kernels{hostdisk.Through(c), c, node}, owed: filepath.Join(dir, ".owed")}
+	d := &disks{host: host, cluster: kernels{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
 		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
 		for _, x := range l.Items {
@@ -92,7 +94,7 @@ const handover = 30 * time.Second
 func (d *disks) attach(ctx context.Context, w hostdisk.Wish) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := os.Remove(d.mark(w.Volume)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := durable.WriteFile(d.mark(w.Volume), nil, 0o600); err != nil {
 		return fmt.Errorf("attach %s: %w", w.Volume, err)
 	}
 	_, err := d.host.Attach(ctx, d.cluster, w)
@@ -105,9 +107,6 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 	defer d.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, attachTime) // nor does a command that attaches another disk
 	defer cancel()
-	if err := os.WriteFile(d.mark(volume), nil, 0o600); err != nil {
-		return fmt.Errorf("detach %s: %w", volume, err)
-	}
 	if err := d.host.DetachWithin(ctx, detachTime, later{}, volume, force); err != nil {
 		return err
 	}
@@ -123,14 +122,17 @@ func (d *disks) mark(volume string) string { return filepath.Join(d.owed, filepa
 // back gives a volume back that is gone from this machine. d.mu is held.
 func (d *disks) back(ctx context.Context, volume string) error {
 	if on, err := d.host.Has(volume); err != nil || on {
-		return err // somebody has attached it anew, by hand
+		return err // its service runs, or somebody has attached it anew, by hand
 	}
 	ctx, cancel := context.WithTimeout(ctx, backTime)
 	defer cancel()
 	if err := d.cluster.Detach(ctx, volume); err != nil && api.AsError(err).Code != api.CodeNotFound {
 		return err
 	}
-	return os.Remove(d.mark(volume))
+	if err := os.Remove(d.mark(volume)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // giveBack gives back what could not be before, until ctx ends.

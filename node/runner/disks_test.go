@@ -212,7 +212,7 @@ func (x *daemon) who() string { x.mu.Lock(); defer x.mu.Unlock(); return x.disk.
 // disks are those of a new worker, on a machine that has none.
 func (x *daemon) disks(t *testing.T) *disks {
 	t.Helper()
-	d, err := newDisks(x.cfg.Socket(), memory.Dir(x.cfg.RunDir), x.cfg.Name, zaptest.NewLogger(t))
+	d, err := newDisks(x.cfg, zaptest.NewLogger(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,5 +233,30 @@ func TestAVolumeThatIsServedStays(t *testing.T) {
 	}
 	if owed, err := os.ReadDir(d.owed); err != nil || len(owed) > 0 {
 		t.Errorf("it is still to be given back: %v %v", owed, err)
+	}
+}
+
+// A machine that has lost its power gives back the volumes of its services when it is a member again: they may have
+// been placed elsewhere, and nobody else is let in.
+func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
+	t.Parallel()
+	x := newDaemon(t, api.Disk{})
+	if err := x.disks(t).Attach(t.Context(), resource.Disk{Volume: "db"}); err != nil || x.who() != "n1" {
+		t.Fatalf("%q has it: %v", x.who(), err)
+	}
+	if err := os.RemoveAll(memory.Dir(x.cfg.RunDir)); err != nil {
+		t.Fatal(err)
+	}
+
+	d := x.disks(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { d.giveBack(ctx, zaptest.NewLogger(t)) })
+	defer wg.Wait()
+	defer cancel()
+	for end := time.Now().Add(patience); x.who() != ""; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("it is never given back")
+		}
 	}
 }

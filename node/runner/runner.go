@@ -42,7 +42,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err != nil {
 		return fmt.Errorf("find the own program: %w", err)
 	}
-	d, err := newDisks(cfg.Socket(), memory.Dir(cfg.RunDir), cfg.Name, log)
+	d, err := newDisks(cfg, log)
 	if err != nil {
 		return err
 	}
