@@ -56,6 +56,27 @@ func halfXFS(dev string) bool {
 	return err == nil && string(b[:4]) == "XFSB" && b[126] == 1
 }
 
+// lockProto is how a gfs2 takes its locks when it is mounted with these options: by lockproto=, or else by
+// sb_lockproto of gfs2_ondisk.h.
+func lockProto(dev, options string) (string, error) {
+	for _, o := range slices.Backward(strings.Split(options, ",")) {
+		if proto, _ := strings.CutPrefix(o, "lockproto="); proto != o && proto != "" {
+			return proto, nil
+		}
+	}
+	f, err := os.Open(dev)
+	if err != nil {
+		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
+	}
+	defer f.Close()
+	b := make([]byte, 64)
+	if _, err := f.ReadAt(b, 64<<10+96); err != nil {
+		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
+	}
+	proto, _, _ := strings.Cut(string(b), "\x00")
+	return proto, nil
+}
+
 // mounted is the device number of what is mounted on a folder, "" if nothing is.
 func mounted(dir string) (dev string) {
 	for l := range strings.Lines(line("/proc/self/mountinfo")) {

@@ -329,11 +329,10 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return d, g, err
 	}
-	if kind := cmp.Or(d.Filesystem, w.Mkfs); g.Shared && w.Mount != "" && kind != "" && !shareable(kind) {
-		return d, g, notShared(w.Volume, kind)
+	if ask.GFS2, err = sharing(w, &d, g.Shared); err != nil {
+		return d, g, err
 	}
-	if d.Filesystem == "gfs2" && !w.Shared {
-		ask.GFS2 = true
+	if ask.GFS2 {
 		if g, err = c.Attach(ctx, ask); err != nil {
 			return d, g, err
 		}
@@ -368,6 +367,25 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	}
 	d.Mount = w.Mount
 	return d, g, nil
+}
+
+// sharing refuses to mount a filesystem of one machine from a disk that is shared. gfs2: the cluster is to be told that
+// others may have the disk, too.
+func sharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
+	kind := cmp.Or(d.Filesystem, w.Mkfs)
+	if kind == "gfs2" {
+		proto, err := lockProto(d.Device, w.Options)
+		if err != nil {
+			return false, err
+		}
+		if proto == "lock_nolock" {
+			kind = "gfs2 with lock_nolock"
+		}
+	}
+	if shared && w.Mount != "" && kind != "" && !shareable(kind) {
+		return false, notShared(w.Volume, kind)
+	}
+	return kind == "gfs2" && !w.Shared, nil
 }
 
 func exists(path string) bool { _, err := os.Lstat(path); return err == nil }

@@ -143,3 +143,31 @@ func TestScript(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
+
+// gfs2 without locks is a filesystem of one machine: two mount it without a word, and destroy it.
+func TestGFS2WithoutLocksIsNotShared(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		proto, options string
+		several        bool
+	}{
+		{"lock_dlm", "noatime", true},
+		{"lock_nolock", "", false},
+		{"lock_dlm", "noatime,lockproto=lock_nolock", false},
+		{"lock_nolock", "lockproto=lock_dlm,locktable=c:db", true},
+	} {
+		image := make([]byte, 128<<10)
+		copy(image[64<<10+96:], c.proto)
+		d := &Disk{Device: filepath.Join(t.TempDir(), "disk"), Filesystem: "gfs2"}
+		if err := os.WriteFile(d.Device, image, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w := &Wish{Volume: "db", Mount: "/srv/db", Options: c.options}
+		if others, err := sharing(w, d, false); err != nil || others != c.several {
+			t.Errorf("%+v: others are let in: %v, %v", c, others, err)
+		}
+		if _, err := sharing(w, d, true); (err == nil) != c.several {
+			t.Errorf("%+v: mounted from a shared disk: %v", c, err)
+		}
+	}
+}
