@@ -3,9 +3,10 @@
 package leasefile
 
 import (
-	"encoding/binary"
 	"fmt"
 	"os"
+	"sync/atomic"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -37,19 +38,24 @@ func Open(path string) (*Lease, error) {
 
 // Set says until when the node is a member in an incarnation.
 func (l *Lease) Set(incarnation uint64, end env.Boot) {
-	clear(l.page[8:]) // a lease never stands beside another incarnation
-	binary.NativeEndian.PutUint64(l.page, incarnation)
-	binary.NativeEndian.PutUint64(l.page[8:], uint64(end))
+	if l.word(0).Load() != incarnation {
+		l.word(8).Store(0) // a lease never stands beside another incarnation
+		l.word(0).Store(incarnation)
+	}
+	l.word(8).Store(uint64(end)) // a renewal is one step: who finds no lease acts on it
 }
 
 // End is until when the node is a member in that incarnation; 0: it is none.
 func (l *Lease) End(incarnation uint64) env.Boot {
-	end := env.Boot(binary.NativeEndian.Uint64(l.page[8:]))
-	if binary.NativeEndian.Uint64(l.page) != incarnation {
+	end := env.Boot(l.word(8).Load())
+	if l.word(0).Load() != incarnation {
 		return 0
 	}
 	return end
 }
+
+// word is one of the two numbers. Pages are aligned.
+func (l *Lease) word(at int) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&l.page[at])) }
 
 // Close unmaps the file, which stays.
 func (l *Lease) Close() error { return unix.Munmap(l.page) }
