@@ -144,7 +144,7 @@ func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 	return pathsTo(&g), nil
 }
 
-// admitOthers lets other hosts have the disk, too, if gfs2 is on it.
+// admitOthers lets other hosts have the disk, too, if a gfs2 for several of them is on it.
 func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	ReadAt(ctx context.Context, p []byte, off int64) error
 }) error {
@@ -155,12 +155,20 @@ func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	if err := disk.ReadAt(ctx, b, ondisk.SBOffset); err != nil {
 		return fmt.Errorf("look at what is on %s: %w", h.grant.Volume, err)
 	}
-	if binary.BigEndian.Uint32(b) != ondisk.Magic {
+	if !takesLocks(b) {
 		return nil
 	}
 	h.ask.GFS2 = true
 	_, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks, h.ask)
 	return err
+}
+
+// takesLocks tells whether a block is the superblock of a gfs2 that several hosts can mount: without locks they
+// would destroy it.
+func takesLocks(block []byte) bool {
+	var sb ondisk.Superblock
+	return binary.BigEndian.Uint32(block) == ondisk.Magic && sb.Decode(block) == nil &&
+		ondisk.CString(sb.LockProto[:]) != "lock_nolock"
 }
 
 // end gives the disk back, if it is still ours, and adds to err that this was in vain.
