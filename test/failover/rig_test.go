@@ -53,6 +53,7 @@ type rig struct {
 	dev      *multipath.Device
 	led      *ledger.Ledger
 	copies   int
+	depth    int      // of the sessions that are opened; 0: the initiator's
 	mends    []func() // of faults that are not healed yet
 }
 
@@ -130,6 +131,7 @@ func (r *rig) create() {
 func (r *rig) open(name string, path uint16) *multipath.Device {
 	r.t.Helper()
 	o := multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, Path: path,
+		QueueDepth: r.depth,
 		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 			return r.client.Node().Dial(ctx, network, address)
 		}}}

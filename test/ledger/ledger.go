@@ -207,6 +207,18 @@ func (l *Ledger) Since() (gap time.Duration, ops int) {
 	return max(l.gap, time.Since(l.last)), l.ops
 }
 
+// Unanswered is how many blocks have a write that was issued and is not acknowledged.
+func (l *Ledger) Unanswered() (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.rows {
+		if r.acked < r.issued {
+			n++
+		}
+	}
+	return n
+}
+
 // Halt ends the load and waits for what is under way.
 func (l *Ledger) Halt() {
 	if l.stop != nil {

@@ -1,0 +1,67 @@
+package failover
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/ledger"
+)
+
+// spread writes over several sessions, each block always over the same: one takes 512 commands at most.
+type spread struct {
+	block.Device
+	ways []block.Device
+}
+
+func (s spread) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
+	return s.ways[int(off/ledger.Unit)%len(s.ways)].WriteAt(ctx, p, off, fl)
+}
+
+// TestKilledWithADeepQueue: the worker that serves is killed with more than 1,000 commands under
+// way, which the kernel of its machine goes on with. Nothing that was acknowledged is lost, and
+// none of them lands on a younger write.
+func TestKilledWithADeepQueue(t *testing.T) {
+	const blocks, depth, least = volumeSize / ledger.Unit, 512, 1000
+	for _, copies := range []int{1, 3} {
+		t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
+			r := newRig(t, 3, copies)
+			deep := api.TargetSet{Params: map[string]string{"MaxQueueCmd": strconv.Itoa(depth)}}
+			if _, err := api.Post[api.Target](t.Context(), r.Leader().API(), api.PathTargets+"/"+r.iqn, deep); err != nil {
+				t.Fatal(err)
+			}
+			r.depth = depth
+			all := spread{Device: r.dev}
+			for i := range blocks / depth {
+				all.ways = append(all.ways, r.open("deep", uint16(10*(i+1))))
+			}
+			r.led = ledger.New(all, blocks)
+
+			for range testproc.Count(t, 1) {
+				p := r.primary()
+				w := r.worker(p)
+				r.led.Load(blocks, 0, 0)
+				n := 0
+				r.Wait("a deep queue", 60*time.Second, func() (bool, string) {
+					_, ops := r.led.Since()
+					n = r.led.Unanswered()
+					return ops >= blocks && n > least, fmt.Sprintf("%d writes have ended, %d have not", ops, n)
+				})
+				if err := syscall.Kill(w.PID, syscall.SIGKILL); err != nil {
+					t.Fatal(err)
+				}
+				r.settle()
+				if t.Failed() {
+					t.FailNow()
+				}
+				t.Logf("PROOF %s was killed with %d writes under way: nothing is lost", p.Name, n)
+			}
+		})
+	}
+}
