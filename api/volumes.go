@@ -12,9 +12,9 @@ type Replica struct {
 	Why   string `json:"why,omitempty" yaml:"why,omitempty"`   // what it waits for
 	Dirty int64  `json:"dirty" yaml:"dirty"`                   // bytes that it lacks
 	// Of a volume that is not served: what this copy lacks, for people, and the nodes whose copies
-	// are known to be newer.
-	Lacks string   `json:"lacks,omitempty" yaml:"lacks,omitempty"`
-	Newer []string `json:"newer,omitempty" yaml:"newer,omitempty"`
+	// are known to be newer, the newest first, with commas.
+	Lacks string `json:"lacks,omitempty" yaml:"lacks,omitempty"`
+	Newer string `json:"newer,omitempty" yaml:"newer,omitempty"`
 	// Of a resync under way: Done bytes are compared, Sent of them differed and were
 	// copied, Rate a second are compared, and it ends in ETA.
 	Done     int64         `json:"done,omitempty" yaml:"done,omitempty"`
@@ -94,6 +94,6 @@ type VolumeForce struct {
 	Reason   string `json:"reason"`
 	Confirm  string `json:"confirm"`
 	Epoch    uint64 `json:"epoch,omitempty"` // that the operator saw; 0: whichever it is
-	// GiveUp are nodes that run and have a newer copy: what only they have is lost.
-	GiveUp []string `json:"give_up,omitempty"`
+	// GiveUp are nodes that run and have a newer copy, with commas: what only they have is lost.
+	GiveUp string `json:"give_up,omitempty"`
 }

@@ -62,8 +62,8 @@ func writeLacks(w io.Writer, copies []api.Replica) {
 			continue
 		}
 		fmt.Fprintf(w, "\nThe copy on %s lacks %s.", clean(m.Node), clean(m.Lacks))
-		if len(m.Newer) > 0 {
-			fmt.Fprintf(w, " Newer: %s.", clean(strings.Join(m.Newer, ", then ")))
+		if m.Newer != "" {
+			fmt.Fprintf(w, " Newer: %s.", clean(strings.ReplaceAll(m.Newer, ",", ", then ")))
 		}
 	}
 	if slices.ContainsFunc(copies, func(m api.Replica) bool { return m.Lacks != "" }) {
@@ -292,7 +292,9 @@ It shows what the copy lacks, and which one is newer, and takes only the volume'
 terminal. A script says --confirm NAME. While the node of a newer copy runs, it is refused, unless
 --give-up names that node. Who said it, and why (--reason), is kept in the record.`
 	c.Example = "  clusteradm volume force-promote v1 --node n3\n  clusteradm volume force-promote v1 --node n3 --confirm v1 --reason 'the other room burnt'"
+	var giveUp []string
 	c.RunE = func(c *cobra.Command, args []string) error {
+		q.GiveUp = strings.Join(giveUp, ",")
 		ctx := c.Context() // asking has no deadline
 		if q.Node == "" {
 			return usagef("clusteradm volume status "+args[0], "%s: --node is missing: whose copy shall be the truth?", name)
@@ -318,7 +320,7 @@ terminal. A script says --confirm NAME. While the node of a newer copy runs, it 
 	f := c.Flags()
 	f.StringVar(&q.Node, "node", "", "the node whose copy is kept (required)")
 	f.StringVar(&q.Confirm, "confirm", "", "the volume's name: confirm without a terminal")
-	f.StringSliceVar(&q.GiveUp, "give-up", nil, "nodes that run and have a newer copy, with commas: what only they have is lost")
+	f.StringSliceVar(&giveUp, "give-up", nil, "nodes that run and have a newer copy, with commas: what only they have is lost")
 	f.StringVar(&q.Reason, "reason", "", "what happened, for the record")
 	a.completeNodes(c, "node")
 	return c
@@ -327,8 +329,8 @@ terminal. A script says --confirm NAME. While the node of a newer copy runs, it 
 // askPromote gets the volume's name typed again.
 func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v *api.Volume) error {
 	again := fmt.Sprintf("clusteradm %s %s --node %s --confirm %s", name, v.Name, q.Node, v.Name)
-	if len(q.GiveUp) > 0 {
-		again += " --give-up " + strings.Join(q.GiveUp, ",")
+	if q.GiveUp != "" {
+		again += " --give-up " + q.GiveUp
 	}
 	if q.Confirm != "" {
 		if q.Confirm != v.Name {

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"encoding/json"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -89,7 +88,7 @@ func TestForcePromote(t *testing.T) {
 	}
 	reqs := f.requests()
 	b := reqs[len(reqs)-1].Body
-	if fmt.Sprint(b["give_up"]) != "[n1 n3]" || b["node"] != "n2" || b["confirm"] != "v2" || b["reason"] != "fire" || b["epoch"] != 7.0 || b["operator"] == "" {
+	if b["give_up"] != "n1,n3" || b["node"] != "n2" || b["confirm"] != "v2" || b["reason"] != "fire" || b["epoch"] != 7.0 || b["operator"] == "" {
 		t.Errorf("sent %v", b)
 	}
 }

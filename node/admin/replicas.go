@@ -253,10 +253,11 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 	}
 	if q.Epoch == 0 || q.Epoch == v.Config.Epoch { // else the volume is not as the operator saw it
 		p := m.Picture(r.Context())
-		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, q.GiveUp); err != nil {
+		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
+		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}
-		nv, done, err := m.goOn(r.Context(), v, q.Node, q.GiveUp)
+		nv, done, err := m.goOn(r.Context(), v, q.Node, giveUp)
 		if err != nil {
 			return nil, err
 		}
@@ -266,7 +267,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
 		p = m.Picture(r.Context())
-		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, q.GiveUp); err != nil {
+		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}
 		q.Epoch = m.StandAlone(r.Context(), nv, q.Node).Config.Epoch

@@ -131,8 +131,8 @@ func lacks(p *Picture, c *replica.Config, a *api.Volume) {
 	}
 	for i := range a.Members {
 		m := &a.Members[i]
-		m.Lacks = p.had(c, m.Node).String()
-		m.Newer, _ = Newer(p, c, m.Node)
+		newer, _ := Newer(p, c, m.Node)
+		m.Lacks, m.Newer = p.had(c, m.Node).String(), strings.Join(newer, ",")
 	}
 }
 

@@ -136,7 +136,7 @@ func TestStatusOfTheBetterCopy(t *testing.T) {
 			t.Errorf("the primary is %s: %+v", primary, out)
 		}
 		for _, m := range vs[0].Members {
-			if (m.Lacks != "") != (m.Node == "b") || len(m.Newer) != map[string]int{"b": 1}[m.Node] {
+			if (m.Lacks != "") != (m.Node == "b") || m.Newer != map[string]string{"b": "a"}[m.Node] {
 				t.Errorf("%+v", m)
 			}
 		}
