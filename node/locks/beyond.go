@@ -3,6 +3,7 @@ package locks
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -68,7 +69,10 @@ func (b *beyond) tell(ctx context.Context, what string, on machine.Disks) error 
 // lvmlockd begins the names of the lockspaces that LVM2's own lvmlockd has in the kernel.
 const lvmlockd = "lvm_"
 
-// space tells of what hosts share by a lockspace of the kernel: a gfs2, or a volume group.
+// byUUID are the lockspaces of clustered md arrays and of ocfs2. The name of a gfs2 is shorter.
+var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$`)
+
+// space tells of what hosts share by a lockspace of the kernel: a gfs2, a volume group, an array or an ocfs2.
 func (b *beyond) space(ctx context.Context, name string) error {
 	if s, _ := b.w.told(); s.Format < fencing.FormatWithBeyond {
 		return nil // an older leader does not understand it, and mounts went without
@@ -76,6 +80,9 @@ func (b *beyond) space(ctx context.Context, name string) error {
 	if group, ok := strings.CutPrefix(name, lvmlockd); ok && group != "global" {
 		on, _ := disksOf(group)
 		return b.tell(ctx, "volume group "+group, on)
+	}
+	if byUUID.MatchString(name) { // which disks those have is not looked for
+		return b.tell(ctx, "the array or filesystem "+name, machine.Disks{Others: true})
 	}
 	on, err := machine.MountedOn(name)
 	if err != nil || len(on.LUNs) == 0 && !on.Others {

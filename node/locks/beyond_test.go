@@ -84,3 +84,16 @@ func TestGroupsOfLvmlockd(t *testing.T) {
 		}
 	}
 }
+
+// Clustered md and ocfs2 write to disks, too: that no target serves anything is no fence for them.
+func TestArraysAndOCFS2(t *testing.T) {
+	t.Parallel()
+	for _, space := range []string{"5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11", "5F0C2F0A6C3E4B5E9F550A4F5F5C2B11"} {
+		w := newWorker(env.NewManual(0), func() {})
+		w.OnState(link.State{Incarnation: 1, Format: 2})
+		b := &beyond{w: w, srv: &told{}}
+		if err := b.space(t.Context(), space); err != nil || !b.knows(1, machine.Disks{Others: true}) {
+			t.Errorf("the cluster has not heard of the disks of %s: %v", space, err)
+		}
+	}
+}
