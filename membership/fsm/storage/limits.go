@@ -40,9 +40,10 @@ func (c *VolumeLimit) Validate() error {
 	l := &c.Limits
 	switch {
 	case l.IOPS != 0 && l.IOPS < LeastIOPS:
-		return fmt.Errorf("%d commands a second: %d are the least that hosts do with", l.IOPS, LeastIOPS)
+		return fmt.Errorf("%d commands a second: below %d, hosts time out and reset the disk", l.IOPS, LeastIOPS)
 	case l.Bytes != 0 && l.Bytes < LeastBytes:
-		return fmt.Errorf("%d bytes a second: %d MiB are the least that hosts do with", l.Bytes, LeastBytes>>20)
+		return fmt.Errorf("%d bytes a second: below %d MiB, hosts time out and reset the disk", l.Bytes,
+			LeastBytes>>20)
 	case l.Burst < 0 || l.Burst > MostBurst:
 		return fmt.Errorf("a burst of %v: 0 to %v are possible", l.Burst, MostBurst)
 	case l.Burst != 0 && l.IOPS == 0 && l.Bytes == 0:
