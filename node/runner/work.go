@@ -58,7 +58,7 @@ func (r *runner) do(ctx context.Context, x *work) {
 		case keep.Start:
 			x.next = r.start(wctx, h, x)
 		case keep.Stop:
-			x.next = r.stop(wctx, h, x.l, nil)
+			x.next = r.stop(wctx, h, x.l, nil, nil)
 		case keep.Kill:
 			x.next = r.kill(wctx, h, x.l)
 		case check:
@@ -111,19 +111,25 @@ func (r *runner) start(ctx context.Context, h hold.Holder, x *work) *keep.Local 
 	err := h.Begin(hctx, r.holder(h.Dir, x.l.Incarnation), resource.AddressesOf(&x.l.Spec))
 	cancel()
 	f := &service.Failure{During: service.Starting}
+	var unrun []string
 	if err != nil {
 		f.Why = err.Error()
-	} else if f = r.m.Start(ctx, h, &x.l.Spec); f == nil {
+	} else if f, unrun = r.m.Try(ctx, h, &x.l.Spec); f == nil {
 		return x.l.Started()
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	return r.stop(ctx, h, x.l, f)
+	if !x.fresh {
+		unrun = nil // the worker before may have run them
+	}
+	return r.stop(ctx, h, x.l, f, unrun)
 }
 
-// stop ends a service in order. f is the failure of its start, nil after one that succeeded.
-func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure) *keep.Local {
+// stop ends a service in order. f is the failure of its start, nil after one that succeeded; unrun is what
+// resource.Machine.Try gave with it.
+func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure,
+	unrun []string) *keep.Local {
 	err := r.m.Stop(ctx, h, &l.Spec)
 	next := r.end(ctx, h, l, f, false)
 	if err == nil {
@@ -142,7 +148,7 @@ func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *serv
 		}
 		return next
 	}
-	remains := r.m.Remains(ctx, h, &l.Spec, f == nil)
+	remains := r.m.RemainsBut(ctx, h, &l.Spec, f == nil, unrun)
 	if next = r.end(ctx, h, l, f, false); remains != nil && next != nil {
 		return l.Left(remains)
 	}

@@ -67,8 +67,8 @@ func (script) run(ctx context.Context, j job, action string) (hold.Result, error
 }
 
 func (s script) start(ctx context.Context, _ *Machine, j job) error {
-	if _, err := os.Stat(j.Params["path"]); err != nil {
-		return hardError{err}
+	if err := runnable(j.Params["path"]); err != nil {
+		return unrunError{err}
 	}
 	r, err := s.run(ctx, j, "start")
 	return outcome("start", r, err)
@@ -177,7 +177,10 @@ func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
 
 func (a agent) start(ctx context.Context, m *Machine, j job) error {
 	if _, err := os.Stat(a.file(m)); err != nil {
-		return hardError{fmt.Errorf("there is no such agent here: %w", err)}
+		return unrunError{fmt.Errorf("there is no such agent here: %w", err)}
+	}
+	if err := runnable(a.file(m)); err != nil {
+		return unrunError{err}
 	}
 	return a.do(ctx, m, j, "start")
 }
@@ -201,19 +204,26 @@ type asked interface {
 // more: what they had the kernel do, such as exports, mounts and volume groups, outlives those. nil: each has
 // stopped now, or says that it does not run. Who cannot tell may have left something.
 func (m *Machine) Remains(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
-	return m.remains(ctx, h, s, ran, false)
+	return m.remains(ctx, h, s, ran, false, nil)
+}
+
+// RemainsBut is Remains without the resources that Try has named.
+func (m *Machine) RemainsBut(ctx context.Context, h Holder, s *service.Spec, ran bool,
+	unrun []string) *service.Failure {
+	return m.remains(ctx, h, s, ran, false, unrun)
 }
 
 // Outlives is Remains for a service that was killed, and never asked to stop. It may run elsewhere by now, so nobody
 // is stopped who says that it does not run.
 func (m *Machine) Outlives(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
-	return m.remains(ctx, h, s, ran, true)
+	return m.remains(ctx, h, s, ran, true, nil)
 }
 
-func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, killed bool) *service.Failure {
+func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, killed bool,
+	unrun []string) *service.Failure {
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
-		if err != nil {
+		if err != nil || slices.Contains(unrun, r.Name) {
 			continue // it never did anything
 		}
 		a, ok := k.(asked)

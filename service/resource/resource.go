@@ -192,18 +192,35 @@ func failure(during service.Phase, r placed, err error) *service.Failure {
 
 // Start starts a service. What has started before a failure is for Stop.
 func (m *Machine) Start(ctx context.Context, h Holder, s *service.Spec) *service.Failure {
-	for _, r := range ordered(s.Resources, "") {
+	f, _ := m.Try(ctx, h, s)
+	return f
+}
+
+// Try is Start. With a failure it names the scripts and agents that cannot be executed, and whose start it never ran:
+// they cannot be asked what is left of them, and have left nothing.
+func (m *Machine) Try(ctx context.Context, h Holder, s *service.Spec) (f *service.Failure, unrun []string) {
+	all := ordered(s.Resources, "")
+	for i, r := range all {
 		k, err := kindOf(r)
 		if err == nil {
 			err = k.start(ctx, m, job{r, s.Name, h})
 		} else {
 			err = hardError{err}
 		}
-		if err != nil {
-			return failure(service.Starting, r, err)
+		if err == nil {
+			continue
 		}
+		if errors.As(err, new(unrunError)) {
+			unrun = append(unrun, r.Name)
+		}
+		for _, later := range all[i+1:] {
+			if m.cannotRun(later) {
+				unrun = append(unrun, later.Name)
+			}
+		}
+		return failure(service.Starting, r, err), unrun
 	}
-	return nil
+	return nil, nil
 }
 
 // Monitor checks a service that runs.
