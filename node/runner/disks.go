@@ -98,8 +98,13 @@ func (d *disks) attach(ctx context.Context, w hostdisk.Wish) error {
 		return fmt.Errorf("attach %s: %w", w.Volume, err)
 	}
 	_, err := d.host.Attach(ctx, d.cluster, w)
+	if denied(err) && os.Geteuid() != 0 {
+		return fmt.Errorf("%w: run clusterd as root", err)
+	}
 	return err
 }
+
+func denied(err error) bool { return err != nil && api.AsError(err).Code == api.CodeDenied }
 
 // Detach implements resource.Disks.
 func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
@@ -107,7 +112,13 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 	defer d.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, attachTime) // nor does a command that attaches another disk
 	defer cancel()
-	if err := d.host.DetachWithin(ctx, detachTime, later{}, volume, force); err != nil {
+	err := d.host.DetachWithin(ctx, detachTime, later{}, volume, force)
+	if denied(err) { // who may not take disks away could not attach one either, unless he was root then
+		if on, unknown := d.host.Has(volume); unknown == nil && !on {
+			err = nil
+		}
+	}
+	if err != nil {
 		return err
 	}
 	_ = d.back(ctx, volume) // else giveBack does it

@@ -260,3 +260,31 @@ func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
 		}
 	}
 }
+
+// rootless is a machine as it is to everybody but root.
+type rootless struct {
+	*site
+	unknown error
+}
+
+func (rootless) DetachWithin(context.Context, time.Duration, hostdisk.Cluster, string, bool) error {
+	return api.Errorf(api.CodeDenied, "run it as root", "disks of this host are for root")
+}
+
+func (r rootless) Has(string) (bool, error) { return r.here, r.unknown }
+
+// A disk that could not be attached is not left; one that is there, or may be, is.
+func TestDisksWithoutRoot(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		here    bool
+		unknown error
+		left    bool
+	}{{false, nil, false}, {true, nil, true}, {false, os.ErrPermission, true}} {
+		s := &site{here: c.here}
+		d := &disks{host: rootless{s, c.unknown}, cluster: cluster{s}, owed: t.TempDir()}
+		if err := d.Detach(t.Context(), "db", false); (err != nil) != c.left {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
