@@ -265,7 +265,11 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 		return &Step{Do: Fence, Seq: o.Seq, Node: o.Node, Why: "it could not stop " + s.Name},
 			Wait{o.Node + " could not stop it, and is being fenced", ForFence, ""}
 	case member:
-		return nil, Wait{fmt.Sprintf("%s could not stop it, and no fence device can switch %s off: reset it", o.Node, o.Node), ForPerson, "clusteradm service show " + s.Name}
+		why := fmt.Sprintf("%s could not stop it, and no fence device can switch %s off: reset it", o.Node, o.Node)
+		if len(s.Failures) > 0 { // all that show would tell is said
+			return nil, Wait{why + "; its last failure: " + lastWhy(s), ForPerson, "reboot, on " + o.Node}
+		}
+		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
 	}
 	return nil, Wait{fmt.Sprintf("%s could not stop it, and has not been switched off since: reset it, and say so", o.Node), ForPerson, word(o.Node)}
 }

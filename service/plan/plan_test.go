@@ -305,3 +305,14 @@ func TestWhatWouldBe(t *testing.T) {
 		}
 	}
 }
+
+// Who has a service that is stuck is told why, and what ends that.
+func TestWhatIsSaidOfAStuckService(t *testing.T) {
+	t.Parallel()
+	s := one("a", on("n1", phase(service.Stuck)), fails("n1", service.Stuck, 0, false))
+	w := Next(Cluster{Nodes: []Node{{Name: "n1", Incarnation: 1, Member: true, Up: true}},
+		Services: &service.State{Services: map[string]*service.Service{"a": s}}}).Waits["a"]
+	if !strings.HasSuffix(w.Why, "n1: stop of ip:a: no") || w.Next != "reboot, on n1" {
+		t.Errorf("%+v", w)
+	}
+}

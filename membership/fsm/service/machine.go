@@ -118,6 +118,12 @@ func owned(op string, s *Service) error {
 	if s.Owner == nil {
 		return nil
 	}
+	if n := s.Owner.Node; s.Owner.Phase == Stuck {
+		return &fsm.Error{
+			Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: n + " could not stop it, and may still run a part of it",
+			Next: "reset " + n + ", and try again when the service has stopped",
+		}
+	}
 	return &fsm.Error{
 		Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: s.Owner.Node + " runs it, or may do so",
 		Next: "run clusteradm service stop " + s.Name + ", and try again when it has stopped",

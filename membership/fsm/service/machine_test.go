@@ -1,0 +1,20 @@
+package service
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+)
+
+// Nobody is told to stop what could not be stopped.
+func TestAStuckServiceIsNotRemoved(t *testing.T) {
+	t.Parallel()
+	m := New(nil)
+	m.s.Services["a"] = &Service{Spec: Spec{Name: "a"}, Owner: &Owner{Node: "n1", Phase: Stuck}}
+	var e *fsm.Error
+	if _, err := m.Apply(1, &Remove{Name: "a"}); !errors.As(err, &e) || !strings.HasPrefix(e.Next, "reset n1") {
+		t.Errorf("%v", err)
+	}
+}
