@@ -72,6 +72,9 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 			if s.For == api.ForNode && next == "clusteradm service start "+name {
 				next += ", when that is mended" // it may be what was just typed
 			}
+			if s.State == api.ServiceDisabled { // its reason says so
+				return s, api.Errorf(api.CodeInternal, next, "service %s does not run: %s", name, s.Why)
+			}
 			return s, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
 		}
 		select {

@@ -76,3 +76,14 @@ func TestPlanOfSeveral(t *testing.T) {
 		t.Errorf("%+v", q)
 	}
 }
+
+// That a service is disabled is said once.
+func TestDisabledIsSaidOnce(t *testing.T) {
+	t.Parallel()
+	answers := sample()
+	s := api.Service{Name: "web", State: api.ServiceDisabled, For: api.ForStart, Why: "it is disabled"}
+	answers["POST /v1/services/web"], answers["GET /v1/services/web"] = s, s
+	if r := newFake(t, answers).run(t, "", "service", "start", "web"); strings.Count(r.err, "is disabled") != 1 {
+		t.Errorf("%+v", r)
+	}
+}

@@ -181,6 +181,14 @@ func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name, "service %s is frozen: nothing is done about it", x.Name)
 	case c.Locked && starts:
 		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "services are locked: %s would not start", x.Name)
+	case x.Disabled && q.To != "" && q.Disabled == nil:
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", and move it then",
+			"service %s is disabled: only one that may run can move", x.Name)
+	case x.Owner != nil && starts && !q.Restart: // it would start when its node was reset, and nobody thinks of it
+		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
+			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
+				"service %s cannot start or move now: %s", x.Name, w.Why)
+		}
 	}
 	return nil
 }

@@ -81,3 +81,27 @@ func TestDisksAreNamedByTheirPath(t *testing.T) {
 		}
 	}
 }
+
+// What cannot be done now leaves no wish that comes true later.
+func TestNoWishIsLeftBehind(t *testing.T) {
+	t.Parallel()
+	yes, no := true, false
+	stuck := &service.Owner{Node: "n1", Phase: service.Stuck}
+	for _, c := range []struct {
+		owner *service.Owner
+		q     api.ServiceChange
+		done  bool
+	}{
+		{nil, api.ServiceChange{To: "n2"}, false},
+		{nil, api.ServiceChange{To: "n2", Disabled: &no}, true},
+		{stuck, api.ServiceChange{Disabled: &no}, false},
+		{stuck, api.ServiceChange{To: "n2", Disabled: &no}, false},
+		{stuck, api.ServiceChange{Disabled: &yes}, true},
+		{&service.Owner{Node: "n1", Phase: service.Started}, api.ServiceChange{Disabled: &no}, true},
+	} {
+		x := &service.Service{Spec: service.Spec{Name: "web"}, Disabled: true, Owner: c.owner}
+		if err := idle(of(x), "web", c.q); (err == nil) != c.done {
+			t.Errorf("%+v of %+v: %v", c.q, c.owner, err)
+		}
+	}
+}
