@@ -222,6 +222,10 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	if target != "" && !slices.ContainsFunc(c.Nodes, func(n api.Node) bool { return n.Name == target && c.member(n) }) {
 		return noNode, ""
 	}
+	if (q.do == 'e' || q.do == 'c' || q.do == 'r') && (g.For == api.ForPerson || g.For == api.ForFence) {
+		a.explain(g.Service) // and nothing is asked for, which would come true when the node is fenced
+		return hopeless(g.Service, 0), g.Node
+	}
 	yes, no := true, false
 	switch q.do {
 	case 'M':
@@ -308,10 +312,7 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 			return done, s.Node
 		}
 		if r := hopeless(s, before); r != done {
-			fmt.Fprintf(a.Err, "%s: %s\n", a.name, clean(s.Why))
-			if s.Next != "" {
-				fmt.Fprintf(a.Err, "next: %s\n", clean(s.Next))
-			}
+			a.explain(s)
 			return r, s.Node
 		}
 		t := time.NewTimer(a.Poll)
@@ -322,6 +323,14 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 			return tryAgain, s.Node
 		}
 		s, err = get[api.Service](a, path)
+	}
+}
+
+// explain says what a service waits for.
+func (a *App) explain(s api.Service) {
+	fmt.Fprintf(a.Err, "%s: %s\n", a.name, clean(s.Why))
+	if s.Next != "" {
+		fmt.Fprintf(a.Err, "next: %s\n", clean(s.Next))
 	}
 }
 

@@ -187,3 +187,18 @@ func TestClusvcadmLeavesNothingBehind(t *testing.T) {
 		t.Errorf("exit %d: %s", code, out)
 	}
 }
+
+// What is refused is not done later, when the node is fenced.
+func TestClusvcadmRefusesAndChangesNothing(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]int{"stuck": 254, "lost": 243} {
+		for _, argv := range []string{"-c " + name, "-e " + name, "-r " + name + " -m n3"} {
+			f := newFake(t, quorate)
+			f.groups = someGroups()
+			code, _, errs := f.run(t, strings.Fields("clusvcadm "+argv)...)
+			if code != want || errs == "" || len(f.groups.asked) > 0 {
+				t.Errorf("%s: exit %d, %q; it asked for %+v", argv, code, errs, f.groups.asked)
+			}
+		}
+	}
+}
