@@ -78,6 +78,9 @@ func (a *app) nodeStandbyCmd() *cobra.Command {
 			return err
 		}
 		for _, s := range stay {
+			if s.Frozen && s.Why == "" { // it runs well, and waits for nothing
+				s.Why = "it is frozen; clusteradm service freeze --off " + s.Name + " lets it go"
+			}
 			fmt.Fprintf(a.Err, "service %s stays: %s\n", clean(s.Name), clean(s.Why))
 		}
 		return a.printDone(d, "node "+args[0]+" is in standby")

@@ -70,3 +70,14 @@ func TestServiceOfAUnit(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+// A frozen service stays for that reason.
+func TestStandbyOfAFrozenService(t *testing.T) {
+	t.Parallel()
+	answers := sample()
+	answers["GET /v1/services"] = listOf(api.Service{Name: "web", State: api.ServiceStarted, Node: "n2", Frozen: true})
+	r := newFake(t, answers).run(t, "", "node", "standby", "n2")
+	if r.code != 0 || !strings.Contains(r.err, "service web stays: it is frozen; clusteradm service freeze --off web") {
+		t.Errorf("%+v", r)
+	}
+}
