@@ -281,8 +281,8 @@ func (a *App) relocate(g *group, target string) (result, string) {
 			return stayedAtHome, ""
 		}
 	}
-	if target != "" && target == g.Node {
-		return a.ask(g, api.ServiceChange{Restart: true}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
+	if target != "" && target == g.Node { // it stays, also if it was to move
+		return a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 	}
 	r, on := a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	if r == done && on == g.Node {

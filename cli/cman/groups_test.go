@@ -202,3 +202,14 @@ func TestClusvcadmRefusesAndChangesNothing(t *testing.T) {
 		}
 	}
 }
+
+// A service that is where it is to go is left alone.
+func TestClusvcadmRelocatesToTheOwner(t *testing.T) {
+	t.Parallel()
+	f := newFake(t, quorate)
+	f.groups = someGroups()
+	code, out, _ := f.run(t, "clusvcadm", "-r", "web", "-m", "n3")
+	if code != 0 || !strings.Contains(out, "is now running on n3") || f.groups.all[0].Run != 7 {
+		t.Errorf("exit %d: %s; it asked for %+v", code, out, f.groups.asked)
+	}
+}
