@@ -290,6 +290,8 @@ stays.
 type checkedDisk struct {
 	hostdisk.Disk `yaml:",inline"`
 	Faults        []hostdisk.Fault `json:"faults" yaml:"faults"`
+	// ServedBy is the process of disk serve that has it, "?" if its number is not known.
+	ServedBy string `json:"served_by,omitempty" yaml:"served_by,omitempty"`
 }
 
 // checkDisk looks for what is wrong with a disk of this host, be it its kernel's or that of a program.
@@ -300,8 +302,7 @@ func (a *app) checkDisk(ctx context.Context, cl *api.Client, volume string) (x c
 			return x, err
 		}
 		if g != nil {
-			x.Volume, x.Size, x.Faults = g.Volume, g.Size, []hostdisk.Fault{servedFault(g)}
-			return x, nil
+			return checkServed(g)
 		}
 	}
 	x.Disk, x.Faults, err = a.host().Check(ctx, hostdisk.Through(cl), volume)
@@ -375,6 +376,8 @@ func (a *app) printChecked(all []checkedDisk) {
 		}
 		state := fmt.Sprintf("%d of %d %s up", up, len(d.Paths), plural(len(d.Paths), "path"))
 		switch {
+		case d.ServedBy != "":
+			state = "served by process " + d.ServedBy + " (clusteradm disk serve)"
 		case len(d.Paths) == 0:
 			state = "not attached"
 		case said.Len() == 0:

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -95,16 +94,22 @@ func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 	return c, err
 }
 
-// servedFault says why the kernel of this host does not have a volume that one of its programs got.
-func servedFault(g *api.DiskGrant) hostdisk.Fault {
-	c, err := claimDisk(g)
-	if err == nil {
+// checkServed looks whether the program of this host lives that got a volume.
+func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
+	x.Volume, x.Size = g.Volume, g.Size
+	c, err := export.Claim(g.WWID, g.Initiator)
+	var served *export.ServedError
+	switch {
+	case errors.As(err, &served):
+		x.ServedBy = served.PID
+	case err != nil:
+		return x, fmt.Errorf("look who serves disk %s: %w", g.Volume, err)
+	default:
 		_ = c.Close()
-		return hostdisk.Fault{What: "a program of this host had it (clusteradm disk serve), and is dead",
-			Next: "clusteradm disk detach " + g.Volume}
+		x.Faults = []hostdisk.Fault{{What: "a program of this host had it (clusteradm disk serve), and is dead",
+			Next: "clusteradm disk detach " + g.Volume}}
 	}
-	e := api.AsError(err)
-	return hostdisk.Fault{What: strings.TrimPrefix(e.Message, "disk "+g.Volume+": "), Next: e.Next}
+	return x, nil
 }
 
 func (h *heldDisk) drop() {

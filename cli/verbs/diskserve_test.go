@@ -79,8 +79,7 @@ func TestDiskServe(t *testing.T) {
 		t.Errorf("detached under its process: exit %d\n%s", r.code, r.err)
 	}
 	r = f.run(t, "", "disk", "check", "v1")
-	if r.code != 1 || !strings.Contains(r.out, fmt.Sprint("v1: not attached\n  taken: process ", os.Getpid(),
-		" serves it already\n    next: kill ")) {
+	if r.code != 0 || r.out != fmt.Sprintf("v1: served by process %d (clusteradm disk serve)\n", os.Getpid()) {
 		t.Errorf("checked under its process: exit %d\n%s%s", r.code, r.out, r.err)
 	}
 	end()
