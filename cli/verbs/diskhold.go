@@ -35,6 +35,7 @@ type heldDisk struct {
 const (
 	lookTime = 10 * time.Second // one question whether it is still ours
 	backTime = 15 * time.Second // to give it back
+	lastTime = 2 * time.Second  // the same, in a hurry
 )
 
 // holdDisk gets a volume for this process. That of a process of this host that was killed is taken over.
@@ -178,9 +179,17 @@ func takesLocks(block []byte) bool {
 
 // end gives the disk back, if it is still ours, and adds to err that this was in vain.
 func (h *heldDisk) end(ctx context.Context, err error) error {
+	return h.endOrHurry(context.WithoutCancel(ctx), err)
+}
+
+// endOrHurry is end that has only lastTime more when hurry has ended.
+func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	defer h.drop()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), backTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(hurry), backTime)
 	defer cancel()
+	last := time.AfterFunc(backTime, cancel)
+	defer last.Stop()
+	defer context.AfterFunc(hurry, func() { last.Reset(lastTime) })()
 	back := detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
 	for back != nil && wait(ctx, time.Second) { // its cluster may be electing
 		back = detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)

@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -176,14 +177,36 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	_, _ = daemon.SdNotify(false, daemon.SdNotifyStopping)
 	hurry, stop := signal.NotifyContext(context.WithoutCancel(life), syscall.SIGINT, syscall.SIGTERM) // another ^C
 	defer stop()
-	if err = errors.Join(err, x.Close(hurry)); err == nil && ended {
+	over := a.ifSlow(hurry, fmt.Sprintf("disk serve: waits up to %v for programs to leave %s, and for a node to "+
+		"flush it; another ^C or SIGTERM gives up, and what was not flushed may be lost",
+		export.LeaveTime+export.FlushTime, o.Name))
+	err = errors.Join(err, x.Close(hurry))
+	if over(); err == nil && ended {
 		fmt.Fprintf(a.Err, "%s was unmounted\n", o.File)
 	}
 	if h != nil {
-		err = h.end(life, err)
+		over = a.ifSlow(hurry, fmt.Sprintf("disk serve: waits up to %v for the cluster to take %s back; "+
+			"another ^C or SIGTERM gives up", backTime, o.Name))
+		err = h.endOrHurry(hurry, err)
+		over()
 	}
 	if err != nil {
 		return exitStatus(a.report(fmt.Errorf("disk serve: %w", err))) // also after a signal
 	}
 	return nil
+}
+
+// ifSlow says what is waited for, unless over is called or ctx ends within a second.
+func (a *app) ifSlow(ctx context.Context, text string) (over func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if wait(ctx, time.Second) {
+			fmt.Fprintln(a.Err, clean(text))
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,24 +25,7 @@ import (
 // TestDiskServe: a volume is found by its name and offered until the command is told to end.
 func TestDiskServe(t *testing.T) {
 	t.Parallel()
-	const iqn = "iqn.2026-11.example:disks"
-	disk, err := mem.New(1<<20, 512)
-	if err != nil {
-		t.Fatal(err)
-	}
-	srv, err := target.New(target.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer srv.Close()
-	portal := netip.MustParseAddrPort("127.0.0.1:0")
-	if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1,
-		Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
-		LUNs: []target.LUN{{Number: 1, Volume: "v1", Generation: 1, Device: disk,
-			Identity: target.Identity{Product: "test", Serial: "1"}}}}}}); err != nil {
-		t.Fatal(err)
-	}
-	at, _ := srv.Addr(portal)
+	_, iqn, at := oneLUN(t)
 	c := &holders{iqn: iqn, portals: []api.DiskPortal{{Node: "n1", Address: at.String()},
 		{Node: "n2", Address: "127.0.0.1:1"}}}
 	f := newFake(t, map[string]any{"POST " + api.PathDisks: http.HandlerFunc(c.attach),
@@ -204,5 +189,78 @@ func (h *holders) attach(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(api.DiskGrant{Volume: q.Volume, Process: h.process, Target: h.iqn, LUN: lun,
 			WWID: fmt.Sprint("3", h.portals), Initiator: "iqn.2026-11.example:h1", User: "u", Secret: "a secret",
 			Portals: h.portals})
+	}
+}
+
+// oneLUN is a target with a disk.
+func oneLUN(t *testing.T) (*target.Server, string, netip.AddrPort) {
+	t.Helper()
+	const iqn = "iqn.2026-11.example:disks"
+	disk, err := mem.New(1<<20, 512)
+	if err != nil {
+		t.Fatal(err)
+	}
+	srv, err := target.New(target.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = srv.Close() })
+	portal := netip.MustParseAddrPort("127.0.0.1:0")
+	if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
+		LUNs: []target.LUN{{Number: 1, Volume: "v1", Generation: 1, Device: disk,
+			Identity: target.Identity{Product: "test", Serial: "1"}}}}}}); err != nil {
+		t.Fatal(err)
+	}
+	at, _ := srv.Addr(portal)
+	return srv, iqn, at
+}
+
+// writes hands on what is written to it.
+type writes chan string
+
+func (w writes) Write(p []byte) (int, error) { w <- string(p); return len(p), nil }
+
+// Without its cluster disk serve says what it waits for, and another signal ends that. It is not parallel: the
+// signal is for the whole process.
+func TestDiskServeEndsWithoutItsCluster(t *testing.T) {
+	srv, iqn, at := oneLUN(t)
+	c := &holders{iqn: iqn, portals: []api.DiskPortal{{Node: "n1", Address: at.String()}}}
+	var asked atomic.Int32
+	f := newFake(t, map[string]any{"POST " + api.PathDisks: http.HandlerFunc(c.attach),
+		"DELETE " + api.PathDisks + "/v1/-": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			asked.Add(1)
+			writeError(w, api.Errorf(api.CodeNoQuorum, "", "there is no quorum"))
+		})})
+	ctx, end := context.WithCancel(t.Context())
+	defer end()
+	out, errs, done := make(writes, 100), make(writes, 100), make(chan int, 1)
+	go func() {
+		done <- Run(ctx, "clusteradm", []string{"--socket", f.socket, "disk", "serve", "v1", "--nbd", f.socket + "2"},
+			IO{In: strings.NewReader(""), Out: out, Err: errs, Env: noEnv})
+	}()
+	select {
+	case <-out:
+	case code := <-done:
+		t.Fatalf("exit %d: %s", code, <-errs)
+	}
+	_ = srv.Close()
+	end()
+	if said := <-errs; !strings.Contains(said, "waits up to 1m0s") {
+		t.Fatalf("it says %q", said)
+	}
+	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	code := <-done
+	close(errs)
+	var said strings.Builder
+	for s := range errs {
+		said.WriteString(s)
+	}
+	// It asks once a second: 15 times when it does not hurry.
+	if code == 0 || asked.Load() > 12 || !strings.Contains(said.String(), "may not be durable") ||
+		!strings.Contains(said.String(), "next: clusteradm disk detach v1") {
+		t.Errorf("exit %d after %d attempts to give it back: %s", code, asked.Load(), &said)
 	}
 }
