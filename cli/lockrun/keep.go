@@ -219,7 +219,7 @@ func (k *keeper) take(ctx context.Context) taken {
 			_ = t.client.Close()
 		}
 		if ctx.Err() != nil || !a.again(err) {
-			return taken{end: refused(k.lock.Name, err)}
+			return taken{end: refused(k.lock, err)}
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -251,11 +251,7 @@ func (a *asking) try(ctx context.Context) (t taken, err error) {
 	}
 	answer, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	open := dlm.Open
-	if a.lock.Wait == 0 {
-		open = dlm.TryOpen
-	}
-	if t.client, err = open(answer, a.lock.Socket); err != nil {
+	if t.client, err = a.open(answer); err != nil {
 		return t, err
 	}
 	a.met = time.Now()
@@ -268,7 +264,7 @@ func (a *asking) try(ctx context.Context) (t taken, err error) {
 		wait, stop = a.patience(ctx)
 		defer stop()
 	}
-	s, err := t.client.Space(wait, a.lock.Space)
+	s, err := a.space(wait, t.client)
 	if err == nil {
 		t.lock, err = a.queue(wait, s, opts)
 	}
@@ -277,6 +273,52 @@ func (a *asking) try(ctx context.Context) (t taken, err error) {
 		err = errTaken
 	}
 	return t, err
+}
+
+// open connects with the lock manager. Who waits for a quorum is told so.
+func (a *asking) open(ctx context.Context) (*dlm.Client, error) {
+	c, err := dlm.TryOpen(ctx, a.lock.Socket)
+	if a.lock.Wait == 0 || !errors.Is(err, dlm.ErrNoLease) {
+		return c, err
+	}
+	a.say(Event{NoQuorum: true})
+	if c, err = dlm.Open(ctx, a.lock.Socket); errors.Is(err, context.DeadlineExceeded) {
+		err = dlm.ErrNoLease
+	}
+	return c, err
+}
+
+const (
+	spaceLook = 2 * time.Second // most lockspaces are open sooner
+	spaceTime = 5 * time.Second // for who does not want to wait: enough for a new leader, not for a person
+)
+
+// errNoSpace is that the lockspace was not open in time.
+var errNoSpace = errors.New("the lockspace is not open")
+
+// space opens the lockspace, which waits for every open fence. Who waits with it is told so.
+func (a *asking) space(ctx context.Context, c *dlm.Client) (*dlm.Space, error) {
+	if a.lock.Wait == 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, spaceTime)
+		defer cancel()
+	} else {
+		told := make(chan struct{})
+		t := time.AfterFunc(spaceLook, func() {
+			defer close(told)
+			a.say(Event{NoSpace: true})
+		})
+		defer func() {
+			if !t.Stop() {
+				<-told
+			}
+		}()
+	}
+	s, err := c.Space(ctx, a.lock.Space)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errNoSpace
+	}
+	return s, err
 }
 
 // patience ends with the time that the user has for others.

@@ -192,6 +192,59 @@ func TestWithoutQuorumNobodyWaits(t *testing.T) {
 	})
 }
 
+// Who waits for a quorum hears that it is missing, at once and in the end.
+func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
+	t.Parallel()
+	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
+	h.Cut(1)
+	why := dlm.ErrNoLease.Error() + "\nnext: clusteradm status\n"
+	h.await("the quorum is named", func() bool {
+		_, errs, status := h.ends(h.run(1, "a", "--timeout", "2s", "--", "true"))
+		return status == 125 && strings.HasPrefix(errs, "waiting for lock a: "+why) &&
+			strings.HasSuffix(errs, "gives no locks here: "+why)
+	})
+}
+
+// A lockspace does not open while a fence is. Who waits for it is sent to where the reason stands, and goes on waiting.
+func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
+	t.Parallel()
+	h := newHosts(t, 2)
+	if _, errs, status := h.ends(h.run(2, "other", "--", "true")); status != 0 { // n2 shares the lockspace
+		t.Fatalf("status %d, %q", status, errs)
+	}
+	h.Stop(2)
+	h.Evict(2)
+	const why = "lockspace jobs is not open on this node yet, and may be waiting for a fence\n" +
+		"next: clusteradm lock spaces\n"
+
+	said, err := os.Create(filepath.Join(h.dir, "said"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer said.Close()
+	patient := h.run(1, "a", "--", "true")
+	patient.Stderr = said
+	if err := patient.Start(); err != nil {
+		t.Fatal(err)
+	}
+	_, errs, status := h.ends(h.run(1, "a", "--timeout", "10m", "--wait", "0", "--", "true"))
+	if status != 125 || errs != "clusteradm: lock a was not given in time: "+why {
+		t.Errorf("without a wait: status %d, %q", status, errs)
+	}
+	h.await("a wait ends with the reason", func() bool {
+		_, errs, status := h.ends(h.run(1, "a", "--wait", "200ms", "--", "true"))
+		return status == 124 && strings.HasSuffix(errs, "in time: "+why)
+	})
+	h.await("who waits is told", func() bool {
+		b, _ := os.ReadFile(said.Name())
+		return string(b) == "waiting for lock a: "+why
+	})
+	h.Fence(2)
+	if err := patient.Wait(); err != nil {
+		t.Errorf("after the fence: %v", err)
+	}
+}
+
 // Who waits is told who has the lock, or not.
 func TestWhoWaitsIsTold(t *testing.T) {
 	t.Parallel()

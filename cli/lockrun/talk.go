@@ -54,6 +54,9 @@ type Event struct {
 	Stuck bool         `json:"stuck,omitempty"` // it waits, and nobody is in the way
 	Left  []int        `json:"left,omitempty"`  // the command has ended, and these live, which it has started
 
+	NoQuorum bool `json:"no_quorum,omitempty"` // it waits until this node is a member of a cluster with a quorum
+	NoSpace  bool `json:"no_space,omitempty"`  // it waits until the lockspace is open on this node
+
 	End *End `json:"end,omitempty"` // for the runner alone
 }
 
@@ -98,8 +101,22 @@ func Explain(err error) *api.Error {
 	return api.Errorf(api.CodeInternal, next, "%s", text)
 }
 
+// NotOpen says why a lock of a lockspace cannot be asked for yet.
+func NotOpen(space string) string {
+	return "lockspace " + space + " is not open on this node yet, and may be waiting for a fence"
+}
+
 // refused is how it ends for a command whose lock was not given.
-func refused(name string, err error) *End {
+func refused(l Lock, err error) *End {
+	name := l.Name
+	if errors.Is(err, errNoSpace) {
+		status := ExitTimeout
+		if l.Wait == 0 { // a cron job must not take it for another host that does the work
+			status = ExitFailed
+		}
+		return &End{status, api.Errorf(api.CodeTimeout, "clusteradm lock spaces",
+			"lock %s was not given in time: %s", name, NotOpen(l.Space))}
+	}
 	if errors.Is(err, errTaken) {
 		return &End{ExitTimeout, api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "lock %s was not given in time", name)}
 	}

@@ -142,6 +142,11 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 			}
 		case e.Stuck && !quiet:
 			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster gives no locks at the moment, and clusteradm status says why\n", l.Name)
+		case e.NoQuorum && !quiet:
+			fmt.Fprintf(a.Err, "waiting for lock %s: %v\nnext: clusteradm status\n", l.Name, dlm.ErrNoLease)
+		case e.NoSpace && !quiet:
+			fmt.Fprintf(a.Err, "waiting for lock %s: %s\nnext: clusteradm lock spaces\n",
+				l.Name, lockrun.NotOpen(l.Space))
 		case len(e.Left) > 0:
 			fmt.Fprintf(a.Err, "note: the command has ended, and what it started has not: lock %s stays until then (pid %s)\n", l.Name, pids(e.Left))
 		}
