@@ -56,9 +56,6 @@ func (r *run) label(device string, n groups.NewPV) error {
 	if _, err := os.Stat(device); err != nil {
 		return err
 	}
-	if err := r.really("INITIALIZE", device, n.Force); err != nil {
-		return err
-	}
 	found, err := h.Search.Find()
 	if err != nil {
 		return err
@@ -68,6 +65,12 @@ func (r *run) label(device string, n groups.NewPV) error {
 		all = append(all, f.Path)
 	}
 	h.Search = &disks.Search{Named: all}
+	if err := r.spareDisk(h.Search, device, n.Force); err != nil {
+		return err
+	}
+	if err := r.really("INITIALIZE", device, n.Force); err != nil {
+		return err
+	}
 	if err := h.Label(r.ctx, device, n, func(d *disks.Disk) error { return r.clear(device, d) }); err != nil {
 		return err
 	}
@@ -175,6 +178,7 @@ func pvcreate(r *run) error {
 			return err
 		}
 	}
+	r.removes = !r.has("uuid") // else it is a repair
 	return r.each(func(device string) error { return r.label(device, n) })
 }
 
@@ -212,8 +216,12 @@ func pvremove(r *run) error {
 	if len(r.args) == 0 {
 		return usagef("name a physical volume")
 	}
+	r.removes = true
 	return r.each(func(device string) error {
 		force := len(r.opts["force"]) > 1
+		if err := r.spareDisk(r.host.Search, device, force); err != nil {
+			return err
+		}
 		if err := r.really("WIPE LABELS from", device, force); err != nil {
 			return err
 		}

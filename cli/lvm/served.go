@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/dlm"
@@ -145,6 +146,43 @@ func (r *run) spare(g *groups.Group, v *meta.LV) error {
 	}
 	return fmt.Errorf("volume %s/%s is in use: it has the data of volume %s, LUN %s of %s%s",
 		g.Name, v.Name, x.Name, number, target, advice("lun delete "+target+" "+number, "volume show "+x.Name))
+}
+
+// spareDisk returns an error if force would take a device from a logical volume that the cluster needs: it has data
+// of the volume, or the last metadata of its group. Without force no device is taken from a group.
+func (r *run) spareDisk(s *disks.Search, device string, force bool) error {
+	if !force {
+		return nil
+	}
+	found, err := s.Find()
+	if err != nil {
+		return err
+	}
+	inv := groups.Scan(found, false)
+	defer inv.Close()
+	p := inv.PV(device)
+	if p != nil && p.Group == nil && p.Twin != "" { // either may be the one that is served
+		p = inv.PV(p.Twin)
+	}
+	if p == nil || p.Group == nil {
+		return nil
+	}
+	last := true
+	for _, c := range p.Group.Copies {
+		last = last && (c.PV == p.Label.ID || c.Text == nil)
+	}
+	on := func(s meta.Segment) bool {
+		return slices.ContainsFunc(s.Stripes, func(a meta.Stripe) bool { return a.On == p.Member.Key })
+	}
+	for _, v := range p.Group.LVs {
+		if !last && !slices.ContainsFunc(v.Segments, on) {
+			continue
+		}
+		if err := r.spare(p.Group, v); err != nil {
+			return fmt.Errorf("physical volume %s is left as it is: %w", device, err)
+		}
+	}
+	return nil
 }
 
 // grow has the hosts of a LUN told that the logical volume under it is larger now.

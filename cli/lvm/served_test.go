@@ -57,3 +57,29 @@ func TestDeletedStays(t *testing.T) {
 	b.refused("lvremove -y vg0/ours", 5, "deleted volume db, which can be taken back until")
 	b.must("lvremove -y vg0/theirs")
 }
+
+// No force takes a disk that has data of a LUN, or the last metadata that tell where those lie.
+func TestDisksOfALUNStay(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, 4)
+	b.must("pvcreate --metadatacopies 0 DIR/disk1", "vgcreate vg0 DIR/disk0 DIR/disk1 DIR/disk2",
+		"lvcreate -L 4M -n data vg0 DIR/disk1", "lvcreate -L 4M -n idle vg0 DIR/disk2", "vgcreate vg1 DIR/disk3")
+	b.cluster(map[string]any{
+		api.PathVolumes: api.List[api.Volume]{Items: []api.Volume{
+			{Name: "db", Store: "lvm:vg0/data", Replicas: []string{"n2"}, LUNs: []string{"disks/1"}},
+		}},
+		api.PathDeleted: api.List[api.DeletedVolume]{},
+	})
+	const lun = "vg0/data is in use: it has the data of volume db, LUN 1 of disks\n  next: clusteradm "
+	before := b.content()
+	b.refused("pvremove -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
+	b.refused("pvcreate -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
+	b.refused("pvcreate -ff -y --devices DIR/disk0 DIR/disk1", 5, lun)
+	b.refused("vgcreate -ff -y vg2 DIR/disk1", 5, lun)
+	b.refused("vgextend -ff -y vg1 DIR/disk1", 5, lun)
+	if b.content() != before {
+		t.Fatal("a disk was changed")
+	}
+	b.must("pvremove -ff -y DIR/disk2")
+	b.refused("pvremove -ff -y DIR/disk0", 5, lun)
+}

@@ -146,6 +146,11 @@ func (r *run) labelNew(devices []string, with func(try func(*groups.Inventory, *
 	if err != nil {
 		return err
 	}
+	for _, d := range devices {
+		if err := r.spareDisk(r.host.Search, d, n.Force); err != nil {
+			return err
+		}
+	}
 	var fresh []string
 	err = with(func(inv *groups.Inventory, g *groups.Group) (err error) {
 		fresh, err = r.host.Trial(inv, g, devices, n, r.mayLose)
