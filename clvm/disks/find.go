@@ -19,6 +19,8 @@ import (
 type Search struct {
 	// Named are the only ones, where there are any: block devices and files.
 	Named []string
+	// MayLack has Find leave out those of Named that are not there, like disks that are away; else it fails.
+	MayLack bool
 	// Conf is lvm.conf.
 	Conf text.Section
 	// File is LVM2's devices file; empty: there is none, and every disk is looked at.
@@ -57,6 +59,9 @@ func (s *Search) Find() ([]Found, error) {
 		var out []Found
 		for _, p := range s.Named {
 			if _, err := os.Stat(p); err != nil {
+				if s.MayLack {
+					continue
+				}
 				return nil, fmt.Errorf("%w: leave it out of --devices or $BLOCKHOUSE_LVM_DEVICES", err)
 			}
 			if !slices.ContainsFunc(out, func(f Found) bool { return Same(f.Path, p) }) {

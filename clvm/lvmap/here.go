@@ -23,9 +23,19 @@ type Here struct {
 	Owner, Note string
 }
 
+// thisHost is this machine for a daemon: a listed device that is not there is a missing disk, not a mistyped name.
+func thisHost() (*groups.Host, error) {
+	h, _, err := groups.FromEnv(os.Getenv).Host()
+	if err != nil {
+		return nil, err
+	}
+	h.Search.MayLack = true
+	return h, nil
+}
+
 // OpenVolume opens one.
 func (x Here) OpenVolume(ctx context.Context, group, volume string, blockSize int) (block.Device, error) {
-	h, _, err := groups.FromEnv(os.Getenv).Host()
+	h, err := thisHost()
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +83,7 @@ type Seen struct {
 
 // Look sees one that may be open, also on another host.
 func (Here) Look(ctx context.Context, group, volume string) (Seen, error) {
-	h, _, err := groups.FromEnv(os.Getenv).Host()
+	h, err := thisHost()
 	if err != nil {
 		return Seen{}, err
 	}

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -123,6 +124,11 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 	defer func() { err = errors.Join(err, inv.Close()) }()
 	g, err := inv.Group(d.group)
 	if errors.Is(err, groups.ErrNotFound) {
+		for _, p := range d.host.Search.Named {
+			if _, lacks := os.Stat(p); lacks != nil {
+				err = fmt.Errorf("%w (%s is missing)", err, p)
+			}
+		}
 		return fmt.Errorf("%w: clusterd looks at files only if %s in /etc/default/clusterd names them", err,
 			groups.EnvDevices)
 	}
