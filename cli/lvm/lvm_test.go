@@ -261,11 +261,9 @@ func TestAtTheSameTime(t *testing.T) {
 	}
 }
 
-// A shared group is only read where the locks of the cluster are not there.
-func TestSharedGroup(t *testing.T) {
-	t.Parallel()
-	b := newBench(t, 1)
-	b.must("vgcreate -s 1m vg0 DIR/disk0")
+// share makes vg0 a shared group.
+func (b *bench) share() {
+	b.t.Helper()
 	h := groups.Host{Locker: locks.Files{Dir: filepath.Join(b.dir, "lock")}, Search: &disks.Search{Named: b.files},
 		Origin: func() meta.Origin { return meta.Origin{} }}
 	err := h.Edit(context.Background(), "vg0", groups.What{}, func(c *groups.Change) error {
@@ -275,8 +273,16 @@ func TestSharedGroup(t *testing.T) {
 		return nil
 	})
 	if err != nil {
-		t.Fatal(err)
+		b.t.Fatal(err)
 	}
+}
+
+// A shared group is only read where the locks of the cluster are not there.
+func TestSharedGroup(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, 1)
+	b.must("vgcreate -s 1m vg0 DIR/disk0")
+	b.share()
 	if out := b.must("vgs --noheadings -o vg_attr,vg_lock_type"); strings.Join(strings.Fields(out),
 		" ") != "wz--ns dlm" {
 		t.Error(out)

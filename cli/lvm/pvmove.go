@@ -70,8 +70,27 @@ func pvmove(r *run) error {
 	if !errors.Is(err, locks.ErrHeld) || at == nil {
 		return err
 	}
-	if !g.Shared() { // else the locks are clusterd's
-		r.instead = "systemctl stop clusterd; then this again, and systemctl start clusterd"
+	switch x, _ := r.storedOn(g, at); { // spare tells of an error
+	case x == nil:
+	case x.deleted != nil: // that is in no move's way, once it is closed
+		return fmt.Errorf("%w\nnext: this again in a few seconds: volume %s may not be closed yet", err, x.Name)
+	case g.Shared(): // the locks are clusterd's: it has to run
+		r.instead = aside(x)
+	default:
+		r.instead = "systemctl stop clusterd; then this again, and systemctl start clusterd\n" +
+			"or, while other LUNs go on: " + aside(x)
 	}
 	return cmp.Or(r.spare(g, at), err)
+}
+
+// aside says how the cluster lets go of a volume for a while. To delete one never touches its store.
+func aside(x *stored) string {
+	steps := []string{"clusteradm volume delete " + x.Name, "this again", "clusteradm volume undelete " + x.Name}
+	for _, l := range x.LUNs {
+		target, number := splitLUN(l)
+		steps = append([]string{"clusteradm lun delete " + target + " " + number}, steps...)
+		steps = append(steps, fmt.Sprintf("clusteradm lun create %s --target %s --lun %s", x.Name, target, number))
+	}
+	return "stop its use on all hosts, and note the options of its LUNs; then\n  " + strings.Join(steps, "\n  ") +
+		"\nits data stay; should it be too late to undelete it (keep_deleted), make it anew with --store " + x.Store
 }

@@ -140,12 +140,17 @@ func (r *run) spare(g *groups.Group, v *meta.LV) error {
 		return fmt.Errorf("volume %s/%s is in use: it has the data of volume %s of the cluster%s",
 			g.Name, v.Name, x.Name, advice("volume delete --now "+x.Name, "volume show "+x.Name))
 	}
-	target, number := x.LUNs[0], ""
-	if i := strings.LastIndexByte(target, '/'); i >= 0 {
-		target, number = target[:i], target[i+1:]
-	}
+	target, number := splitLUN(x.LUNs[0])
 	return fmt.Errorf("volume %s/%s is in use: it has the data of volume %s, LUN %s of %s%s",
 		g.Name, v.Name, x.Name, number, target, advice("lun delete "+target+" "+number, "volume show "+x.Name))
+}
+
+// splitLUN reads TARGET/NUMBER.
+func splitLUN(lun string) (target, number string) {
+	if i := strings.LastIndexByte(lun, '/'); i >= 0 {
+		return lun[:i], lun[i+1:]
+	}
+	return lun, ""
 }
 
 // spareDisk returns an error if force would take a device from a logical volume that the cluster needs: it has data

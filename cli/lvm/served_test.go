@@ -1,16 +1,19 @@
 package lvm
 
 import (
+	"bytes"
 	"encoding/json"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/clvm/locks"
 )
 
 // cluster answers as clusterd of node n2 does, whose leader is n1.
@@ -56,6 +59,56 @@ func TestDeletedStays(t *testing.T) {
 	})
 	b.refused("lvremove -y vg0/ours", 5, "deleted volume db, which can be taken back until")
 	b.must("lvremove -y vg0/theirs")
+}
+
+// everywhere are the locks of a machine that pass for those of a cluster.
+type everywhere struct{ locks.Files }
+
+func (everywhere) Cluster() bool { return true }
+
+// Who cannot move the data of a LUN is told each step, in a shared group too, where clusterd has to run.
+func TestPVMoveUnderALUN(t *testing.T) {
+	t.Parallel()
+	const steps = "stop its use on all hosts, and note the options of its LUNs; then clusteradm lun delete disks 3 " +
+		"clusteradm volume delete db this again clusteradm volume undelete db " +
+		"clusteradm lun create db --target disks --lun 3 Its data stay;"
+	for _, c := range []struct {
+		shared, deleted bool
+		want            string
+	}{
+		{false, false, "and systemctl start clusterd Or, while other LUNs go on: " + steps},
+		{true, false, "LUN 3 of disks next: " + steps},
+		{true, true, "next: this again in a few seconds"},
+	} {
+		b := newBench(t, 2)
+		b.must("vgcreate vg0 DIR/disk0 DIR/disk1", "lvcreate -L 4M -n data vg0 DIR/disk0")
+		id, locker := b.uuid("data"), everywhere{locks.Files{Dir: filepath.Join(b.dir, "lock")}}
+		if c.shared {
+			b.share()
+		}
+		l, err := locker.Lock(t.Context(), locks.Resource{Group: "vg0", Volume: id}, locks.Exclusive)
+		if err != nil {
+			t.Fatal(err)
+		}
+		there := []api.Volume{{Name: "db", Store: "lvm:vg0/data", LV: id, LUNs: []string{"disks/3"}}}
+		var gone []api.DeletedVolume
+		if c.deleted {
+			there, gone = nil, []api.DeletedVolume{{Name: "db", Store: "lvm:vg0/data", LV: id}}
+		}
+		b.cluster(map[string]any{
+			api.PathVolumes: api.List[api.Volume]{Items: there},
+			api.PathDeleted: api.List[api.DeletedVolume]{Items: gone},
+		})
+		var out bytes.Buffer
+		a := &App{Out: &out, Err: &out, Env: alone(b.dir, b.files), Locker: locker}
+		code := a.Run(t.Context(), "pvmove", b.files[:1])
+		if code != exitFailed || !strings.Contains(strings.Join(strings.Fields(out.String()), " "), c.want) {
+			t.Errorf("exit %d: %s\nwant %q", code, &out, c.want)
+		}
+		if err := l.Unlock(0); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // No force takes a disk that has data of a LUN, or the last metadata that tell where those lie.
