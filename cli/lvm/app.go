@@ -178,6 +178,12 @@ func (r *run) complain(err error) {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		r.errorf("next: run it as root")
 	}
+	// Where clusterd has left no socket it is ErrShared; that of another lock type is nothing that clusterd mends.
+	down := errors.Is(err, lockd.ErrNoServer) ||
+		errors.Is(err, groups.ErrShared) && strings.Contains(err.Error(), "lock type dlm")
+	if down && !strings.Contains(err.Error(), "\nnext: ") {
+		r.errorf("next: systemctl start clusterd; if it runs: clusteradm status")
+	}
 }
 
 // setUp reads lvm.conf and finds out where physical volumes are looked for.

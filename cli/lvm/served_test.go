@@ -136,3 +136,17 @@ func TestDisksOfALUNStay(t *testing.T) {
 	b.must("pvremove -ff -y DIR/disk2")
 	b.refused("pvremove -ff -y DIR/disk0", 5, lun)
 }
+
+// Without clusterd a change of a shared group says how to get it, whether it has left its socket behind or not.
+func TestSharedGroupWithoutClusterd(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, 1)
+	b.must("vgcreate vg0 DIR/disk0")
+	b.share()
+	const next = "\n  next: systemctl start clusterd; if it runs: clusteradm status\n"
+	b.refused("lvcreate -l 1 vg0", 5, "has the lock type dlm"+next)
+	if err := os.Mkdir(filepath.Join(b.dir, "none"), 0o700); err != nil { // there, and nobody answers
+		t.Fatal(err)
+	}
+	b.refused("lvcreate -l 1 vg0", 5, "clusterd gives no locks on this host"+next)
+}
