@@ -56,8 +56,6 @@ type Input struct {
 	// Beyond is what hosts share on disks that no target of the cluster serves, and to which the victim may write:
 	// that the targets have cut it off is no proof then. Empty: there is nothing.
 	Beyond string
-	// Told: a node that writes to such disks has said so before (fencing.FormatWithBeyond).
-	Told bool
 	// Silence is how long after the end of its node lease a target can still serve:
 	// T_orphan and the margin for clock rates.
 	Silence time.Duration
@@ -145,11 +143,6 @@ func (d *Driver) Next(in *Input) Act {
 		return Act{End: giveUp(&a, in.Wall), Why: "the executor is gone"}
 	}
 	pos, ok := in.Plan.Start()
-	if !ok && len(in.Volumes) == 0 && in.Beyond == "" && in.Told {
-		return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
-			Method: fencing.Target, Acks: in.names(), Output: "no target serves anything that it could write to"}},
-			Why: "there is nothing to cut it off from"}
-	}
 	if !ok {
 		who := "an operator who has reset it"
 		if in.Beyond != "" {
@@ -197,15 +190,6 @@ func Budget(m plan.Planned, ttl time.Duration) time.Duration {
 func Executor(a *fencing.Attempt, ttl time.Duration) time.Duration {
 	given := a.Deadline.Sub(a.Started)
 	return given - ttl - given/20
-}
-
-// names are those of the members.
-func (in *Input) names() (out []string) {
-	for _, m := range in.Members {
-		out = append(out, m.Node)
-	}
-	slices.Sort(out)
-	return out
 }
 
 // ended lists the ends of attempts of this fence, oldest first.

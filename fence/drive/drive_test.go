@@ -355,34 +355,3 @@ func TestACutIsNoFenceOfOtherDisks(t *testing.T) {
 		}
 	}
 }
-
-// Where no target serves anything there is nothing to cut a lost node off from, and nobody has to come for the locks and
-// services of the others to go on. A device that somebody configured is used all the same.
-func TestNothingToCutOff(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		told   bool
-		beyond string
-		plan   plan.Plan
-		closed bool
-	}{
-		"nothing":                         {told: true, closed: true},
-		"a node may not know what to say": {},
-		"disks of others":                 {told: true, beyond: "volume group vg0"},
-		"a device":                        {told: true, plan: powerPlan(t)},
-	} {
-		w := newWorld(c.plan)
-		w.in.Told, w.in.Beyond = c.told, c.beyond
-		var d Driver
-		a := d.Next(&w.in)
-		if (a.Close != nil) != c.closed || (a.Start != nil) != (len(c.plan.Methods) > 0) {
-			t.Errorf("%s: %+v", name, a)
-		}
-		if a.Close == nil {
-			continue
-		}
-		if err := a.Close.Validate(); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}

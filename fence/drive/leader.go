@@ -82,8 +82,7 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	devices := v.Fencing.Devices()
 	out := make([]Decision, 0, len(opens))
 	for _, o := range opens {
-		in := Input{Open: o, Members: members, Volumes: volumes, Silence: s.Silence, TTL: s.TTL, Wall: s.Wall, Now: s.Now,
-			Told: v.Settings.Format() >= fencing.FormatWithBeyond}
+		in := Input{Open: o, Members: members, Volumes: volumes, Silence: s.Silence, TTL: s.TTL, Wall: s.Wall, Now: s.Now}
 		if x, ok := v.Settings.Get(fencing.BeyondKey(o.Node)); ok {
 			in.Beyond = fencing.Beyond(x.Value, o.Incarnation)
 		}

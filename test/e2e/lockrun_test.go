@@ -126,7 +126,7 @@ func TestLockRun(t *testing.T) {
 	r.freeze()
 }
 
-// Nobody serves a disk. The lock of a machine that lost its power is free all the same, and nobody had to say a word.
+// Nobody serves a disk, so no target can vouch for a machine that lost its power: its lock waits for an operator.
 func TestLockRunWithoutLUNs(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -144,8 +144,25 @@ func TestLockRunWithoutLUNs(t *testing.T) {
 		return err == nil, fmt.Sprint(err)
 	})
 	lost.PowerCut()
-	if out, err := r.run(ctx, c.Nodes[1], "echo mine"); out != "mine\n" || err != nil {
-		t.Errorf("the next one wrote %q, %v", out, err)
+	next := make(chan string, 1)
+	go func() {
+		out, err := r.run(ctx, c.Nodes[1], "echo mine")
+		next <- fmt.Sprint(out, err)
+	}()
+	c.Wait("its fence is open", time.Minute, func() (bool, string) {
+		s, err := c.Nodes[0].Status()
+		return err == nil && len(s.Fences) > 0, fmt.Sprint(err)
+	})
+	select {
+	case got := <-next:
+		t.Fatalf("before the fence the next one ended with %q", got)
+	case <-time.After(3 * time.Second):
+	}
+	if out, err := c.Nodes[0].Command(ctx, "clusteradm fence_manual n3 --yes-i-reset-it n3"); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if got := <-next; got != "mine\n<nil>" {
+		t.Errorf("the next one ended with %q", got)
 	}
 	<-ended
 }
