@@ -94,11 +94,25 @@ func (m *Admin) narrow(ctx context.Context, v *storage.Volume, n replica.Config)
 	return web.Value[storage.Volume](res, err)
 }
 
+// heardTime is how long the copies of a volume that nobody serves have to say how they are.
+const heardTime = 5 * time.Second
+
 // refuseAwaited refuses to take a copy away for which all others wait: it may have writes that they
 // lack, and then only an operator who knows that may give it up.
 func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
-	if x := m.plightOf(v); !v.Config.InSync(node) || slices.Contains(x.Waiting, node) {
+	if !v.Config.InSync(node) {
 		return nil
+	}
+	// A node that was admitted a moment ago has not said yet that its copy waits.
+	heard, cancel := context.WithTimeout(ctx, heardTime)
+	defer cancel()
+	var x status.Plight
+	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
+		x = m.plightOf(now)
+		return x.Stuck() || len(now.Config.ISR) == 1 || m.served(now.Config.UUID, now.Config.Primary)
+	})
+	if err := ctx.Err(); err != nil || !x.Stuck() || slices.Contains(x.Waiting, node) {
+		return err
 	}
 	return m.refuseStuck(ctx, v)
 }
