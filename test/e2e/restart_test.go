@@ -353,12 +353,13 @@ func create(t *testing.T, c *cluster.Cluster, n int) {
 	}
 }
 
-// snapshotAndCopy stops n, which makes it take a snapshot, and copies its data
-// folder. The copy's control gets a high number: the rule under test is not the
-// one that refuses a control of a lower number.
+// snapshotAndCopy ends n's control, which makes it take a snapshot, and copies its data
+// folder. After a stop of the whole node the snapshot could say that it is evicted, and
+// then control tells workers nothing. The copy's control gets a high number: the rule
+// under test is not the one that refuses a control of a lower number.
 func snapshotAndCopy(t *testing.T, c *cluster.Cluster, n *cluster.Node, to string) {
 	t.Helper()
-	n.Stop()
+	n.Replace()
 	if out, err := exec.Command("cp", "-a", filepath.Join(n.Dir, "data"), to).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
