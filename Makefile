@@ -93,8 +93,8 @@ year: ## what an administrator meets in a year, at random, mended by what status
 SEEDS ?= 200
 
 .PHONY: sim
-sim: testsum ## the simulated cluster: make sim [SEEDS=2000]; each safety rule switched off; real Rafts under faults
-	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./test/sim
+sim: testsum ## the simulated cluster and its services: make sim [SEEDS=2000]; each safety rule switched off; real Rafts under faults
+	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./test/sim ./test/sim/service
 
 .PHONY: sim-lockspace
 sim-lockspace: testsum ## lockspaces over kernels that die: make sim-lockspace [SEEDS=2000]; each safety rule switched off

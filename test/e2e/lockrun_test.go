@@ -213,7 +213,7 @@ func (r *lockRuns) contend(total int) {
 	if err != nil || len(r.seen) < total || sum < len(r.seen) || sum > len(r.seen)+r.killed {
 		t.Errorf("they counted to %d: %d of %d runs came to their end, and %d did not, %v", sum, len(r.seen), total, r.killed, err)
 	}
-	t.Logf("%d runs, and %d that were killed", len(r.seen), r.killed)
+	t.Logf("PROOF %d runs, and %d that were killed", len(r.seen), r.killed)
 }
 
 // freeze has the processes of a node stand still, and the node fenced at once by a target. The command there ends

@@ -7,8 +7,7 @@
 //
 // Everything in the first suite follows from a seed. The invariants (invariants.go)
 // are looked at with each entry of the log, each write, each lease and each agent.
-// That an exclusive service has at most one owner is not among them: clusterd
-// places no services yet.
+// That an exclusive service has at most one owner is looked at by test/sim/service.
 package sim
 
 import (
