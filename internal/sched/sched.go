@@ -5,8 +5,10 @@
 package sched
 
 import (
+	"os"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,10 +23,20 @@ func RR() error {
 	return eachThread(func(tid int) error { return unix.SchedSetAttr(tid, &attr, 0) })
 }
 
-// Nice sets the nice value of every thread.
+// Nice sets the nice value of every thread, and of the session that this process leads.
 func Nice(n int) error {
-	return eachThread(func(tid int) error { return unix.Setpriority(unix.PRIO_PROCESS, tid, n) })
+	if err := eachThread(func(tid int) error { return unix.Setpriority(unix.PRIO_PROCESS, tid, n) }); err != nil {
+		return err
+	}
+	// Where the kernel shares time between sessions first (sched_autogroup_enabled), that of threads counts
+	// within their own alone. The session of a shell is not ours to raise, and other kernels have no such file.
+	if sid, err := unix.Getsid(0); err == nil && sid == os.Getpid() {
+		_ = os.WriteFile(autogroup, []byte(strconv.Itoa(n)), 0)
+	}
+	return nil
 }
+
+const autogroup = "/proc/self/autogroup"
 
 // Normal undoes what a child of a raised process inherited.
 func Normal() error {

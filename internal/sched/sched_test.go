@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -51,5 +52,28 @@ func TestStartedProcessHasSlack(t *testing.T) {
 	}
 	if after, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || after != before {
 		t.Errorf("the thread that started it had a slack of %d ns, and now %d, %v", before, after, err)
+	}
+}
+
+// A process that leads a session raises that, too; one that does not leaves it alone.
+func TestTheOwnSessionIsRaised(t *testing.T) {
+	const childEnv = "BLOCKHOUSE_TEST_NICE"
+	if os.Getenv(childEnv) != "" {
+		if err := Nice(-7); err != nil {
+			t.Fatal(err)
+		}
+		b, err := os.ReadFile(autogroup)
+		t.Log(string(b), err)
+		return
+	}
+	if b, _ := os.ReadFile(autogroup); len(b) == 0 || os.Geteuid() != 0 {
+		t.Skip("skip: needs root, and a kernel that groups processes by their session")
+	}
+	for _, leads := range []bool{true, false} {
+		c := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
+		c.Env, c.SysProcAttr = append(os.Environ(), childEnv+"=1"), &syscall.SysProcAttr{Setsid: leads}
+		if out, err := c.CombinedOutput(); err != nil || strings.Contains(string(out), "nice -7") != leads {
+			t.Errorf("it leads its session: %v: %v: %s", leads, err, out)
+		}
 	}
 }
