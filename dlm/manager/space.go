@@ -127,10 +127,13 @@ func (s *space) wake() {
 	}
 }
 
-// call does f and waits for it. Once the manager is closed nothing is done.
+// call does f and waits for it. Once the manager is closed nothing is done. When it returns f has ended, or never
+// begins: it writes to what is the caller's.
 func (s *space) call(f func()) error {
+	var once sync.Once
+	defer once.Do(func() {})
 	done := make(chan struct{})
-	s.do(func() { f(); close(done) })
+	s.do(func() { once.Do(f); close(done) })
 	select {
 	case <-done:
 		return nil
