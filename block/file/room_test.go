@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -40,6 +41,7 @@ func TestRoom(t *testing.T) {
 	const step = 64 << 10
 	ctx, p := t.Context(), bytes.Repeat([]byte{1}, step)
 	var ds [4]*File
+	var got [len(ds)]int64
 	var wg sync.WaitGroup
 	for k := range ds {
 		if ds[k], err = Create(filepath.Join(dir, string(rune('a'+k))), 64<<20, Options{Cache: Buffered, Room: room}); err != nil {
@@ -50,6 +52,7 @@ func TestRoom(t *testing.T) {
 			for off := int64(0); ; off += step {
 				err := ds[k].WriteAt(ctx, p, off, 0)
 				if errors.Is(err, block.ErrNoSpace) {
+					got[k] = off
 					return
 				}
 				if err != nil || off > 32<<20 {
@@ -60,25 +63,28 @@ func TestRoom(t *testing.T) {
 		})
 	}
 	wg.Wait()
+	// Nothing shares the space out: a store may have none of it, the fullest has a quarter.
+	k := slices.Index(got[:], slices.Max(got[:]))
+	fullest, other := ds[k], ds[(k+1)%len(ds)]
 
 	free, _, err := Space(dir)
 	if err != nil || free < Kept(size)-int64(len(ds))*step || free > Kept(size)+4<<20 {
 		t.Errorf("%d bytes are left, %d are kept: %v", free, Kept(size), err)
 	}
-	if err := ds[0].WriteAt(ctx, p, 0, 0); err != nil {
+	if err := fullest.WriteAt(ctx, p, 0, 0); err != nil {
 		t.Errorf("blocks that the store has: %v", err)
 	}
-	if err := ds[0].WriteZeroes(ctx, 48<<20, step, 0); !errors.Is(err, block.ErrNoSpace) {
+	if err := fullest.WriteZeroes(ctx, 48<<20, step, 0); !errors.Is(err, block.ErrNoSpace) {
 		t.Errorf("zeroes that take blocks: %v", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "log"), make([]byte, 1<<20), 0o600); err != nil {
 		t.Errorf("the log: %v", err)
 	}
 
-	if err := ds[1].Unmap(ctx, 0, 4<<20); err != nil {
+	if err := fullest.Unmap(ctx, 0, 4<<20); err != nil {
 		t.Fatal(err)
 	}
-	if err := ds[2].WriteAt(ctx, p, 48<<20, 0); err != nil {
+	if err := other.WriteAt(ctx, p, 48<<20, 0); err != nil {
 		t.Errorf("with room again: %v", err)
 	}
 }
