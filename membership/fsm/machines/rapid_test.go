@@ -542,8 +542,11 @@ func check(t *rapid.T, c *machines.Cluster) {
 		st := v.Storage.State()
 		for _, x := range st.ListVolumes() {
 			c := &x.Config
-			if !c.InSync(c.Primary) || c.Preferred != "" && !slices.Contains(c.Members(), c.Preferred) || slices.ContainsFunc(c.Others, func(o replica.Other) bool { return c.InSync(o.Node) || o.Since > c.Epoch }) {
+			if !c.InSync(c.Primary) || c.Preferred != "" && !x.Shown(c.Preferred) || slices.ContainsFunc(c.Others, func(o replica.Other) bool { return c.InSync(o.Node) || o.Since > c.Epoch }) {
 				t.Fatalf("volume %+v", x)
+			}
+			if x.Reaches() && len(c.Members()) != 1 { // it is handed to a node without a copy, and never gets a second one
+				t.Fatalf("a shared logical volume has several copies: %+v", x)
 			}
 			if x.State == storage.Ready && slices.ContainsFunc(c.ISR, func(n string) bool { return !x.Made(n) }) {
 				t.Fatalf("a member without a copy is in sync: %+v", x)
