@@ -156,7 +156,8 @@ func (a *app) serviceCmd() *cobra.Command {
 	move := a.verb("move NAME NODE", "move a service to another node", func(ctx context.Context, args []string) error {
 		return a.serviceMove(ctx, args[0], args[1])
 	})
-	move.Long = "Move a service to another node, once: it may leave it again as it might have without."
+	move.Long = "Move a service to another node, once: it may leave it again as it might have without.\n" +
+		"With --failback it returns when a better node has been away and is back."
 	restart := a.verb("restart NAME", "stop a service and start it on the same node", func(ctx context.Context, args []string) error {
 		was, err := get[api.Service](ctx, a, servicePath(args[0]))
 		if err != nil {

@@ -184,10 +184,19 @@ func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 	case x.Disabled && q.To != "" && q.Disabled == nil:
 		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", and move it then",
 			"service %s is disabled: only one that may run can move", x.Name)
-	case x.Owner != nil && starts && !q.Restart: // it would start when its node was reset, and nobody thinks of it
+	case x.Owner == nil && q.To != "" && q.Disabled == nil:
+		// Without a node nothing would use the wish up. A name that is none is for the log to refuse.
+		known := slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To })
+		if why := plan.Refuses(c, x, q.To); known && why != "" {
+			return api.Errorf(api.CodeRefused, cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name),
+				"service %s cannot move to %s: %s", name, q.To, why)
+		}
+	case x.Disabled && q.Restart && q.Disabled == nil:
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run: it is disabled", name)
+	case x.Owner != nil && starts: // it would start when its node was reset, and nobody thinks of it
 		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
 			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
-				"service %s cannot start or move now: %s", x.Name, w.Why)
+				"service %s cannot start, restart or move now: %s", x.Name, w.Why)
 		}
 	}
 	return nil

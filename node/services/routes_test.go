@@ -97,11 +97,36 @@ func TestNoWishIsLeftBehind(t *testing.T) {
 		{stuck, api.ServiceChange{Disabled: &no}, false},
 		{stuck, api.ServiceChange{To: "n2", Disabled: &no}, false},
 		{stuck, api.ServiceChange{Disabled: &yes}, true},
+		{&service.Owner{Node: "n1", Phase: service.Started}, api.ServiceChange{Restart: true}, false},
 		{&service.Owner{Node: "n1", Phase: service.Started}, api.ServiceChange{Disabled: &no}, true},
 	} {
 		x := &service.Service{Spec: service.Spec{Name: "web"}, Disabled: true, Owner: c.owner}
 		if err := idle(of(x), "web", c.q); (err == nil) != c.done {
 			t.Errorf("%+v of %+v: %v", c.q, c.owner, err)
 		}
+	}
+}
+
+// A restart of what could not be stopped orders nothing, and a move to a node that does not take the service is not kept.
+func TestRestartsAndMovesThatCannotBe(t *testing.T) {
+	t.Parallel()
+	x := &service.Service{Spec: service.Spec{Name: "web"}, Owner: &service.Owner{Node: "n1", Phase: service.Stuck}}
+	c := of(x)
+	c.Nodes = []plan.Node{{Name: "n1", Member: true, Up: true}, {Name: "n2", Member: true, Up: true}}
+	if err := idle(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 could not stop it") {
+		t.Errorf("restart of a stuck one: %v", err)
+	}
+	x.Owner.Phase = service.Started
+	if err := idle(c, "web", api.ServiceChange{Restart: true}); err != nil {
+		t.Errorf("restart of one that runs: %v", err)
+	}
+
+	x.Owner, c.Services.Standby = nil, map[string]bool{"n1": true, "n2": true}
+	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
+		t.Errorf("move to a node in standby: %v", err)
+	}
+	delete(c.Services.Standby, "n2")
+	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err != nil {
+		t.Errorf("move to a node that takes it: %v", err)
 	}
 }

@@ -115,22 +115,26 @@ type picker struct {
 	has    map[string]map[service.Claim]string // by node: whose it is there
 }
 
-// Next makes the plan of now.
-func Next(c Cluster) Plan {
-	out := Plan{Waits: map[string]Wait{}}
+// newPicker knows what runs where.
+func newPicker(c Cluster) *picker {
 	p := &picker{c: c, nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
 		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{}}
 	for _, n := range c.Nodes {
 		p.nodes[n.Name] = n
 	}
-	all := c.Services.List()
-	for _, s := range all {
+	for _, s := range c.Services.List() {
 		p.claims[s.Name] = s.Claims()
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
 		}
 	}
-	for _, s := range all {
+	return p
+}
+
+// Next makes the plan of now.
+func Next(c Cluster) Plan {
+	out, p := Plan{Waits: map[string]Wait{}}, newPicker(c)
+	for _, s := range c.Services.List() {
 		var step *Step
 		var wait Wait
 		if s.Owner != nil {
@@ -234,11 +238,18 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 		}
 	}
 	if d := &s.Domain; d.Failback {
-		if to, _ := p.pick(s); to != "" && rank(d, to) < rank(d, o.Node) && !p.failed(s, to) {
+		if to, _ := p.pick(s); to != "" && rank(d, to) < rank(d, o.Node) && !p.failed(s, to) && !p.passed(s, to) {
 			return stop("failback to "+to, to), Wait{}
 		}
 	}
 	return nil, wait
+}
+
+// passed tells whether a node has been there since an operator preferred another one: a failback
+// would undo the move at once.
+func (p *picker) passed(s *service.Service, node string) bool {
+	inc, was := s.Passed[node]
+	return was && inc == p.nodes[node].Incarnation
 }
 
 // unlock ends a lock of all services.

@@ -316,3 +316,28 @@ func TestWhatIsSaidOfAStuckService(t *testing.T) {
 		t.Errorf("%+v", w)
 	}
 }
+
+// An operator's move is not undone by the failback, until the better node has been away.
+func TestAMoveOutlastsTheFailback(t *testing.T) {
+	t.Parallel()
+	s := one("a", database(true), on("n1"), to("n2"))
+	s.Asked = true
+	c := Cluster{Nodes: nodes("n1", "n2"), Services: &service.State{Services: map[string]*service.Service{"a": s}}, Now: now}
+	ends := func(c Cluster, want string) *service.State {
+		t.Helper()
+		st, left := Settled(c)
+		if o := st.Services["a"].Owner; o == nil || o.Node != want || len(left.Steps) > 0 {
+			t.Fatalf("its owner is %+v, not %s; to be done: %v", o, want, left.Steps)
+		}
+		return st
+	}
+	c.Services = ends(c, "n2")
+	back, err := If(c, "n1 down, n1 up")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ends(back, "n1")
+	ends(c, "n2") // asking has changed nothing
+	c.Nodes[0].Incarnation++
+	ends(c, "n1")
+}

@@ -1,7 +1,9 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -50,6 +52,10 @@ func (c *Cluster) happens(w []string) error {
 		if s.Owner != nil && s.Owner.Node == n.Name && (!n.Up && w[1] == "down" || !was.Up && n.Up) {
 			s.Last, s.Owner = n.Name, nil
 		}
+		if s.Passed[n.Name] != 0 && !was.Up && n.Up { // it is back, in an incarnation that nobody knows yet
+			s.Passed = maps.Clone(s.Passed)
+			delete(s.Passed, n.Name)
+		}
 	}
 	return nil
 }
@@ -68,20 +74,25 @@ func Settled(c Cluster) (*service.State, Plan) {
 			s := st.Services[x.Service]
 			switch {
 			case x.Do == Start:
-				s.Owner, s.To = &service.Owner{Node: x.Node, Incarnation: incarnation(c.Nodes, x.Node), Seq: s.Seq, Phase: service.Started}, ""
+				st.Arrive(s, x.Node, c.incarnation)
+				s.Owner = &service.Owner{Node: x.Node, Incarnation: c.incarnation(x.Node), Seq: s.Seq, Phase: service.Started}
 			case s.Owner != nil: // it stops, or its node is fenced
-				s.Last, s.Owner, s.To = s.Owner.Node, nil, x.To
+				s.Last, s.Owner, s.To = s.Owner.Node, nil, cmp.Or(s.To, x.To)
 			}
 		}
 	}
 	return st, Next(c)
 }
 
-func incarnation(ns []Node, name string) uint64 {
-	for _, n := range ns {
-		if n.Name == name {
+// incarnation is that of a node that is up, else 0.
+func (c *Cluster) incarnation(name string) uint64 {
+	for _, n := range c.Nodes {
+		if n.Name == name && n.Up {
 			return n.Incarnation
 		}
 	}
 	return 0
 }
+
+// Refuses says why a node does not take a service now; "": it does.
+func Refuses(c Cluster, s *service.Service, node string) string { return newPicker(c).refuses(s, node) }

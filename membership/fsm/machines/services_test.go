@@ -315,3 +315,41 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 	}
 	return service.Standby{Node: node, On: yes}
 }
+
+// Which nodes an operator's move has passed over is known as long as the service stays where it was put.
+func TestWhatAMovePassesOver(t *testing.T) {
+	t.Parallel()
+	l := bootstrapped(t)
+	l.join("n2")
+	spec := newService("db")
+	spec.Domain = service.Domain{Nodes: map[string]int{"n1": 1, "n2": 2}, Ordered: true, Failback: true}
+	must[service.Service](l, service.Define{Request: "d", Spec: spec})
+	goes := func(what, node string, passed uint64) {
+		t.Helper()
+		s := l.service("db")
+		if o := s.Owner; o != nil {
+			l.apply(service.Stop{Name: "db", Seq: o.Seq, Why: what, To: node})
+			l.apply(service.Report{Name: "db", Seq: o.Seq, Node: o.Node, Incarnation: 1, Phase: service.Stopped, Now: epochStart})
+		}
+		got := must[service.Service](l, service.Place{Name: "db", Seq: s.Seq, Node: node, Incarnation: 1, Now: epochStart})
+		if got.Passed["n1"] != passed || got.Asked {
+			t.Errorf("%s: passed %v, asked %v", what, got.Passed, got.Asked)
+		}
+	}
+	move := func(node string) { must[service.Service](l, service.Wish{Name: "db", To: &node}) }
+
+	goes("first start", "n1", 0)
+	move("n2")
+	goes("move", "n2", 1)
+	goes("restart", "n2", 1)
+	move("n1")
+	move("n2")
+	goes("restart after a move that was taken back", "n2", 1)
+	goes("relocation", "n1", 0)
+	goes("relocation back", "n2", 0)
+
+	goes("failback", "n1", 0)
+	l.apply(service.Standby{Node: "n1", On: true})
+	move("n2")
+	goes("move from a node in standby", "n2", 0)
+}

@@ -231,6 +231,7 @@ func (m *Machine) wish(c *Wish) (any, error) {
 	if o := s.Owner; o != nil && o.Node == s.To && o.Stop == "" {
 		s.To = "" // it is there; later moves have a goal of their own
 	}
+	s.Asked = s.To != "" && (s.Asked || c.To != nil)
 	return *s.Clone(), nil
 }
 
@@ -257,9 +258,18 @@ func (m *Machine) place(c *Place) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: why}
 	}
 	m.s.Last++
-	s.Seq, s.To = m.s.Last, ""
+	s.Seq = m.s.Last
+	m.s.Arrive(s, c.Node, m.incarnation)
 	s.Owner = &Owner{Node: c.Node, Incarnation: c.Incarnation, Seq: s.Seq, Phase: Starting, Since: c.Now.UTC()}
 	return *s.Clone(), nil
+}
+
+// incarnation is that of an active member, else 0.
+func (m *Machine) incarnation(node string) uint64 {
+	if _, inc, active := m.members.Host(node); active {
+		return inc
+	}
+	return 0
 }
 
 func (m *Machine) stop(c *Stop) error {

@@ -44,6 +44,10 @@ type Service struct {
 	Disabled bool   `json:"disabled,omitempty"`
 	Frozen   bool   `json:"frozen,omitempty"` // nothing is done about it, whatever happens
 	To       string `json:"to,omitempty"`     // where it goes next, if it can; one place, not a rule
+	Asked    bool   `json:"asked,omitempty"`  // To is an operator's word
+	// Passed are the nodes that were there when an operator moved it to where it is, with their
+	// incarnations: none of them is one that came back. The map is never changed in place.
+	Passed map[string]uint64 `json:"passed,omitempty"`
 
 	Seq   uint64 `json:"seq"` // number of the last owner
 	Owner *Owner `json:"owner,omitempty"`
@@ -181,6 +185,27 @@ func (s *State) List() []*Service {
 		}
 		return 1
 	})
+}
+
+// Arrive notes that a service goes to a node now. member is the incarnation of a node, 0 if it is
+// no active member.
+func (s *State) Arrive(x *Service, node string, member func(node string) uint64) {
+	asked := x.Asked && x.To == node
+	if asked || x.Last != node {
+		x.Passed = nil
+	}
+	x.To, x.Asked = "", false
+	if !asked || !x.Domain.Failback {
+		return
+	}
+	for n := range x.Domain.Nodes {
+		if inc := member(n); inc != 0 && n != node && !s.Standby[n] {
+			if x.Passed == nil {
+				x.Passed = map[string]uint64{}
+			}
+			x.Passed[n] = inc
+		}
+	}
 }
 
 // Clone is a deep copy.
