@@ -246,6 +246,9 @@ func sizeOf(runs []run) int64 {
 	return last.start + last.size
 }
 
+// ID is the UUID of the volume that is open, whatever it is called by now.
+func (d *Device) ID() string { return d.lv.String() }
+
 // Info implements block.Device.
 func (d *Device) Info() block.Info {
 	d.mu.RLock()

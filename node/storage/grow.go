@@ -1,17 +1,14 @@
 package storage
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
-	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
@@ -66,65 +63,4 @@ func shortened(store string, got, want int64, v *fsmstorage.Volume) error {
 			err, v.Name, v.Name)
 	}
 	return fmt.Errorf("%w; bring it back, or to go on with zeroes in place of what is lost: truncate -s %d %s", err, want, store)
-}
-
-// lookLVs is how often open logical volumes are looked at: lvm2 may have made them larger, and disks may be gone.
-const lookLVs = 3 * time.Second
-
-// lvState is what is looked for.
-type lvState struct {
-	size  int64
-	lost  bool
-	taken bool
-}
-
-func lvStateOf(d *lvmap.Device) lvState { return lvState{d.Has(), d.Lost() != nil, d.Taken() != nil} }
-
-// watchLVs has volumes on logical volumes looked at when these have grown or were taken away, or their disks are gone or back.
-func (w *worker) watchLVs(ctx context.Context) {
-	var watch lvmap.Watch
-	for w.clock.Sleep(ctx, lookLVs) == nil {
-		var open []*lvmap.Device
-		had := map[*lvmap.Device]lvState{}
-		of := map[*lvmap.Device]string{}
-		w.reps.mu.Lock()
-		for id, m := range w.reps.list {
-			if d := lvOf(m.rep.Device()); d != nil {
-				open, of[d], had[d] = append(open, d), id, lvStateOf(d)
-			}
-		}
-		w.reps.mu.Unlock()
-
-		watch.Look(ctx, open)
-		lvmap.Reach(open)
-		for _, d := range open {
-			if lvStateOf(d) != had[d] {
-				w.stir(of[d])
-			}
-		}
-	}
-}
-
-// lvOf finds the logical volume on which a device lies; nil: it does on none.
-func lvOf(d block.Device) *lvmap.Device {
-	for {
-		switch x := d.(type) {
-		case *lvmap.Device:
-			return x
-		case block.Wrapper:
-			d = x.Inner()
-		default:
-			return nil
-		}
-	}
-}
-
-// grownTo is the size that a volume can have on its logical volume; 0 on another store. A file or a disk grows when
-// somebody says so.
-func grownTo(d block.Device, v *fsmstorage.Volume) int64 {
-	lv := lvOf(d)
-	if lv == nil {
-		return 0
-	}
-	return lv.Has() - lv.Has()%int64(v.Config.BlockSize)
 }

@@ -63,6 +63,9 @@ func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volum
 	if err != nil {
 		return nil, err
 	}
+	if err := w.sameLV(v, d); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
 	if v.Integrity {
 		s, err := w.withSums(ctx, v, d, making)
 		if err != nil {
@@ -264,7 +267,7 @@ func (w *worker) openJournal(ctx context.Context, path string) (*file.File, erro
 func (w *worker) eraseStore(id string) (err error) {
 	found := false
 	for _, p := range []string{w.storePath(id), w.sumsPath(id), w.sumsPath(id) + adoptMark, w.journalPath(id),
-		w.replicaPath(id), w.replicaPath(id) + ".new", w.labelPath(id), w.suspectPath(id)} {
+		w.replicaPath(id), w.replicaPath(id) + ".new", w.labelPath(id), w.suspectPath(id), w.lvPath(id)} {
 		switch e := os.Remove(p); {
 		case e == nil:
 			found = true
