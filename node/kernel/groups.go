@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 )
@@ -33,15 +35,31 @@ func volumes(root, dataDir string) (out []string, err error) {
 		for _, name := range names {
 			out = append(out, fmt.Sprintf("volume %s of shared group %s is active: vgchange -an %s", name, g.Name, g.Name))
 		}
-		who, err := locks.Files{Dir: filepath.Join(root, locks.DefaultDir)}.Changes(g.Name)
-		if err != nil {
-			return nil, err
-		}
-		if who != "" {
-			out = append(out, who+" changes shared group "+g.Name+": wait until it has ended")
+		for _, dir := range lockDirs(root) {
+			who, err := locks.Files{Dir: filepath.Join(root, dir)}.Changes(g.Name)
+			if err != nil {
+				return nil, err
+			}
+			if who != "" {
+				out = append(out, who+" changes shared group "+g.Name+": wait until it has ended")
+				break
+			}
 		}
 	}
 	return out, nil
+}
+
+// lockDirs are where commands have their lock files: where lvm.conf says, or did before somebody changed it. With one that
+// cannot be read no command begins.
+func lockDirs(root string) []string {
+	l := groups.FromEnv(os.Getenv)
+	l.SystemDir = filepath.Join(root, cmp.Or(l.SystemDir, groups.DefaultSystemDir))
+	if h, _, err := l.Host(); err == nil {
+		if f, ok := h.Locker.(locks.Files); ok && f.Dir != "" {
+			return []string{f.Dir, locks.DefaultDir}
+		}
+	}
+	return []string{locks.DefaultDir}
 }
 
 // ActiveIn names the volumes of a shared group that device-mapper has active on this machine.

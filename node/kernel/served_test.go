@@ -108,7 +108,15 @@ func TestActiveVolumesOfSharedGroups(t *testing.T) {
 // A command that changes a shared group writes to its disks, and would go on to do so beside the next one that has the lock.
 func TestAChangeOfASharedGroupIsNoCleanKernel(t *testing.T) {
 	t.Parallel()
-	root := tree(t, map[string]string{GroupsFile: `[{"name":"vg0","uuid":"u"}]`})
+	const elsewhere = `global { locking_dir = "/var/lock/own" }`
+	changeIsSeen(t, "", locks.DefaultDir)
+	changeIsSeen(t, elsewhere, "/var/lock/own")
+	changeIsSeen(t, elsewhere, locks.DefaultDir)
+	changeIsSeen(t, "global {", locks.DefaultDir)
+}
+
+func changeIsSeen(t *testing.T, conf, dir string) {
+	root := tree(t, map[string]string{GroupsFile: `[{"name":"vg0","uuid":"u"}]`, "etc/lvm/lvm.conf": conf})
 	found := func() string {
 		t.Helper()
 		p, err := proveGone(root, config.Config{RunDir: root, DataDir: root}, "b1", nil)
@@ -117,14 +125,14 @@ func TestAChangeOfASharedGroupIsNoCleanKernel(t *testing.T) {
 		}
 		return strings.Join(p.Found, "\n")
 	}
-	files := locks.Files{Dir: filepath.Join(root, locks.DefaultDir)}
+	files := locks.Files{Dir: filepath.Join(root, dir)}
 	for mode, busy := range map[locks.Mode]bool{locks.Shared: false, locks.Exclusive: true} {
 		l, err := files.Lock(t.Context(), locks.Resource{Group: "vg0"}, mode)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := found(); strings.Contains(got, "changes shared group vg0") != busy || !busy && got != "" {
-			t.Errorf("mode %v: %q", mode, got)
+			t.Errorf("mode %v in %s, with %q: %q", mode, dir, conf, got)
 		}
 		if err := l.Unlock(0); err != nil {
 			t.Fatal(err)
