@@ -42,6 +42,7 @@ func disksOf(group string) (on machine.Disks, seen bool) {
 	if err != nil {
 		return unknown, true
 	}
+	h.Search.MayLack = true // a listed device that is away says nothing of groups on the others
 	found, err := h.Search.Find()
 	if err != nil {
 		return unknown, true

@@ -1,0 +1,18 @@
+package locks
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+)
+
+// A listed device that is away is not taken for the sight of a group.
+func TestAListedDeviceIsAway(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("LVM_SYSTEM_DIR", dir)
+	t.Setenv(groups.EnvDevices, filepath.Join(dir, "away"))
+	if on, seen := disksOf("vg0"); seen || !on.Others {
+		t.Errorf("it is seen: %v, on %+v", seen, on)
+	}
+}
