@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
@@ -57,7 +58,7 @@ func halfXFS(dev string) bool {
 }
 
 // lockProto is how a gfs2 takes its locks when it is mounted with these options: by lockproto=, or else by
-// sb_lockproto of gfs2_ondisk.h.
+// its superblock.
 func lockProto(dev, options string) (string, error) {
 	for _, o := range slices.Backward(strings.Split(options, ",")) {
 		if proto, _ := strings.CutPrefix(o, "lockproto="); proto != o && proto != "" {
@@ -69,12 +70,15 @@ func lockProto(dev, options string) (string, error) {
 		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
 	}
 	defer f.Close()
-	b := make([]byte, 64)
-	if _, err := f.ReadAt(b, 64<<10+96); err != nil {
+	var sb ondisk.Superblock
+	b := make([]byte, 512)
+	if _, err = f.ReadAt(b, ondisk.SBOffset); err == nil {
+		err = sb.Decode(b)
+	}
+	if err != nil {
 		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
 	}
-	proto, _, _ := strings.Cut(string(b), "\x00")
-	return proto, nil
+	return ondisk.CString(sb.LockProto[:]), nil
 }
 
 // mounted is the device number of what is mounted on a folder, "" if nothing is.
