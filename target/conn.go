@@ -99,11 +99,13 @@ type conn struct {
 	out struct {
 		sync.Mutex
 		q       []response
-		pending int // bytes queued and being written
+		pending int  // bytes queued and being written
+		slow    bool // q has a response that is not for flushNow
 		room    chan struct{}
 	}
 	flushing sync.Mutex // held by who encodes and writes; guards what follows
 	w        *iscsi.Writer
+	outlet   outlet // of w, with tcp
 	spare    []response
 	statSN   iscsi.Serial
 	kept     []kept // in order of StatSN
@@ -128,7 +130,12 @@ func newConn(srv *Server, nc net.Conn) *conn {
 	c.text.ttt = iscsi.ReservedTag
 	c.remote, c.local = addrPort(nc.RemoteAddr()), addrPort(nc.LocalAddr())
 	c.r = iscsi.NewReader(c.src, iscsi.DefaultMaxRecv)
-	c.w = iscsi.NewWriter(nc, iscsi.DefaultMaxRecv)
+	var dst io.Writer = nc
+	if tcp != nil {
+		c.outlet.init(tcp)
+		dst = &c.outlet
+	}
+	c.w = iscsi.NewWriter(dst, iscsi.DefaultMaxRecv)
 	c.log = srv.log.With(zap.Stringer("remote", c.remote))
 	c.out.room = make(chan struct{}, 1)
 	return c

@@ -39,11 +39,16 @@ type response struct {
 
 func (o *response) size() int { return iscsi.BHSLen + len(o.data) + len(o.in) }
 
+// slow tells that the response is for who may wait: size does not know how much a SNACK asks for,
+// and the last one has to be written whole before the connection is closed.
+func (o *response) slow() bool { return o.snack != nil || o.last }
+
 // queue appends a response. The reader flushes by itself; anyone else calls kick.
 func (c *conn) queue(o response) {
 	c.out.Lock()
 	c.out.q = append(c.out.q, o)
 	c.out.pending += o.size()
+	c.out.slow = c.out.slow || o.slow()
 	c.out.Unlock()
 }
 
@@ -105,8 +110,11 @@ func (c *conn) flushNow() {
 	}
 	done := false
 	if c.flushing.TryLock() {
-		n := c.takes()
-		done = n > 0 && c.flushSome(n) >= 0
+		if n := c.takes(); n > 0 && len(c.outlet.rest) == 0 {
+			c.outlet.hurried = true
+			done = c.flushSome(n) >= 0 && len(c.outlet.rest) == 0
+			c.outlet.hurried = false
+		}
 		c.flushing.Unlock()
 	}
 	if !done {
@@ -114,8 +122,8 @@ func (c *conn) flushNow() {
 	}
 }
 
-// takes is how many bytes the kernel takes now without waiting for the initiator. It counts a
-// segment with what surrounds it, so that is half of the room which it says it has.
+// takes is how many bytes the kernel is likely to take now without waiting for the initiator. It
+// counts a segment with what surrounds it, so that is half of the room which it says it has.
 func (c *conn) takes() (n int) {
 	if c.tcp == nil {
 		return 0
@@ -138,25 +146,29 @@ func (c *conn) takes() (n int) {
 
 // flushLocked writes everything queued; the caller holds flushing.
 func (c *conn) flushLocked() {
+	if len(c.outlet.rest) > 0 {
+		c.send()
+	}
 	for c.flushSome(math.MaxInt) > 0 {
 	}
 }
 
 // flushSome writes what is queued now and returns how many responses that was, or -1 and
-// does nothing if it is more than most bytes. The caller holds flushing.
+// does nothing if it is more than most bytes, or too slow for who is hurried. The caller
+// holds flushing.
 func (c *conn) flushSome(most int) int {
 	if len(c.kept) > 0 {
 		c.trim()
 	}
 
 	c.out.Lock()
-	if c.out.pending > most {
+	if c.out.pending > most || c.out.slow && c.outlet.hurried {
 		c.out.Unlock()
 		return -1
 	}
 
 	q := c.out.q
-	c.out.q = c.spare[:0]
+	c.out.q, c.out.slow = c.spare[:0], false
 	c.out.Unlock()
 	done := 0
 	for i := range q {
@@ -198,6 +210,10 @@ func (c *conn) send() {
 			c.fail(err)
 			return
 		}
+	}
+	if err := c.outlet.catchUp(); err != nil {
+		c.fail(err)
+		return
 	}
 	if err := c.w.Flush(); err != nil {
 		c.fail(err)
