@@ -1,6 +1,7 @@
 package target
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,52 +18,129 @@ type Limits struct {
 }
 
 // limiter spreads the commands of a logical unit. Each begins when those before it have had their
-// time; who finds that in the future waits, and nobody overtakes.
+// time; who finds that in the future waits, and nobody overtakes. A command is booked only when it
+// begins, so what waits follows a new limit, and what is aborted has cost nothing. Hosts give up
+// what waits for long and send it again: if that were behind what they have given up, nothing would
+// ever be done.
 type limiter struct {
-	l    atomic.Pointer[Limits] // nil: none
-	mu   sync.Mutex
-	next [2]int64 // when the next one may begin, by number and by bytes
+	l atomic.Pointer[Limits] // nil: none; changed with mu held
+
+	// mu guards what follows. Lock order: session.mu → limiter.mu → pool.mu.
+	mu      sync.Mutex
+	next    [2]int64    // when the next one may begin, by number and by bytes
+	waiting []waiter    // in order of arrival
+	timer   *time.Timer // runs while any waits
 }
 
+// waiter is a command of n bytes that waits since a time, in ns since the server's start.
+type waiter struct {
+	t        *task
+	n, since int64
+}
+
+// set changes the limits, also for the commands that wait.
 func (r *limiter) set(l Limits) {
+	to := &l
 	if l.IOPS == 0 && l.Bytes == 0 {
-		r.l.Store(nil)
-	} else if old := r.l.Load(); old == nil || *old != l {
-		r.mu.Lock()
-		r.next = [2]int64{} // the old limit holds nobody up any more
-		r.l.Store(&l)
-		r.mu.Unlock()
-	}
-}
-
-// take is how long a command of n bytes has to wait at a time now, in ns.
-func (r *limiter) take(n, now int64) (wait time.Duration) {
-	l := r.l.Load()
-	if l == nil {
-		return 0
+		to = nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for i, cost := range l.costs(n) {
-		at := max(r.next[i], now-int64(l.Burst))
-		r.next[i] = at + cost
-		wait = max(wait, time.Duration(at-now))
-	}
-	return wait
-}
-
-// give takes back the time of a command of n bytes that did not begin. Hosts give up what waits for
-// long and send it again: if that were behind what they have given up, nothing would ever be done.
-func (r *limiter) give(n int64) {
-	l := r.l.Load()
-	if l == nil {
+	if old := r.l.Load(); old == to || old != nil && *old == l {
 		return
 	}
+
+	r.next = [2]int64{} // the old limit holds nobody up any more
+	for i := range r.waiting {
+		w := &r.waiting[i]
+		w.since = w.t.c.srv.now() // nor is the time under it saved up
+	}
+	r.release(&l)
+	r.l.Store(to) // last: who finds none does not look for others that wait
+}
+
+// wait is how long the next command has to wait at a time now, in ns.
+func (r *limiter) wait(now int64) time.Duration {
+	return time.Duration(max(r.next[0], r.next[1], now) - now)
+}
+
+// book gives a command of n bytes its time. That counts from when it came, so that a timer which
+// is late does not lower the rate.
+func (r *limiter) book(l *Limits, n, since int64) {
+	for i, cost := range l.costs(n) {
+		r.next[i] = max(r.next[i], since-int64(l.Burst)) + cost
+	}
+}
+
+// hold tells whether a command of n bytes has to wait. Then it goes to the pool in its turn.
+func (r *limiter) hold(t *task, n int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for i, cost := range l.costs(n) {
-		r.next[i] -= cost
+	l := r.l.Load()
+	if l == nil {
+		return false
 	}
+	now := t.c.srv.now()
+	if len(r.waiting) == 0 {
+		wait := r.wait(now)
+		if wait == 0 {
+			r.book(l, n, now)
+			return false
+		}
+		r.wakeIn(wait)
+	}
+	r.waiting = append(r.waiting, waiter{t: t, n: n, since: now})
+	return true
+}
+
+// release lets the commands begin whose time has come under l. mu is held.
+func (r *limiter) release(l *Limits) {
+	for len(r.waiting) > 0 {
+		w := r.waiting[0]
+		if wait := r.wait(w.t.c.srv.now()); wait > 0 {
+			r.wakeIn(wait)
+			return
+		}
+		r.book(l, w.n, w.since)
+		r.dismiss(0)
+	}
+}
+
+// cancel ends the wait of a command that was aborted, if it still waits.
+func (r *limiter) cancel(t *task) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i := slices.IndexFunc(r.waiting, func(w waiter) bool { return w.t == t }); i >= 0 {
+		r.dismiss(i)
+	}
+}
+
+// dismiss hands a waiter to the pool. mu is held, which keeps their order.
+func (r *limiter) dismiss(i int) {
+	t := r.waiting[i].t
+	if i == 0 { // as a rule: the others need not be moved
+		r.waiting[0] = waiter{}
+		r.waiting = r.waiting[1:]
+	} else {
+		r.waiting = slices.Delete(r.waiting, i, i+1)
+	}
+	if len(r.waiting) == 0 {
+		r.timer.Stop()
+	}
+	t.lu.pool.submit(t)
+}
+
+// wakeIn has those that wait looked at in a while. mu is held.
+func (r *limiter) wakeIn(d time.Duration) {
+	if r.timer != nil {
+		r.timer.Reset(d)
+		return
+	}
+	r.timer = time.AfterFunc(d, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.release(r.l.Load()) // without limits nobody waits
+	})
 }
 
 // costs is the time in ns that a command of n bytes has, by number and by bytes.
@@ -90,21 +168,15 @@ func (t *task) delayed() bool {
 	if t.cdb.Cmd.Effect == scsi.EffectRead {
 		n = min(int64(t.edtl), int64(t.transferLength()))
 	}
-	wait := t.lu.limit.take(n, t.c.srv.now())
-	if wait <= 0 {
+	if !t.lu.limit.hold(t, n) {
 		return false
 	}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	if t.aborted {
-		return false
-	}
-	timer := time.AfterFunc(wait, func() { t.lu.pool.submit(t) })
-	t.onAbort = func() {
-		if timer.Stop() {
-			t.lu.limit.give(n)
-			t.lu.pool.submit(t)
-		}
+		t.lu.limit.cancel(t)
+	} else {
+		t.onAbort = func() { t.lu.limit.cancel(t) }
 	}
 	return true
 }

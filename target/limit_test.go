@@ -1,6 +1,7 @@
 package target
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -12,7 +13,12 @@ func TestLimiter(t *testing.T) {
 	t.Parallel()
 	const ms = int64(time.Millisecond)
 	r := &limiter{}
-	if r.take(1<<20, 0) != 0 {
+	take := func(n, now int64) time.Duration {
+		wait := r.wait(now)
+		r.book(r.l.Load(), n, now)
+		return wait
+	}
+	if r.hold(nil, 1<<20) {
 		t.Error("a command waits without any limit")
 	}
 	r.set(Limits{IOPS: 100, Bytes: 1 << 20, Burst: 100 * time.Millisecond})
@@ -24,13 +30,13 @@ func TestLimiter(t *testing.T) {
 		{1 << 20, 3000 * ms, 0}, // what is saved up does not grow
 		{0, 3000 * ms, 900 * ms},
 	} {
-		if got := int64(r.take(x.n, x.now)); got != x.wait {
+		if got := int64(take(x.n, x.now)); got != x.wait {
 			t.Errorf("%d: waits for %v, want %v", i, time.Duration(got), time.Duration(x.wait))
 		}
 	}
 	r.set(Limits{IOPS: 100}) // from now on
 	for i := range 20 {
-		if got, want := r.take(0, 9000*ms), time.Duration(i)*10*time.Millisecond; got != want {
+		if got, want := take(0, 9000*ms), time.Duration(i)*10*time.Millisecond; got != want {
 			t.Errorf("command %d of 20 at once waits for %v, want %v", i, got, want)
 		}
 	}
@@ -127,5 +133,70 @@ func TestLimitsOfWhatIsAborted(t *testing.T) {
 	}
 	if took := time.Since(began); took > time.Second {
 		t.Errorf("a read waited %v behind commands that were given up", took)
+	}
+}
+
+// crawl is a limit under which a block takes more than eight minutes.
+var crawl = Limits{Bytes: 1}
+
+// limit changes the limits of the first unit.
+func (b *bench) limit(l Limits) {
+	b.t.Helper()
+	b.conf.Targets[0].LUNs[0].Limits = l
+	b.apply()
+}
+
+// held sends n reads that have to wait, and returns their tags when the target has taken them.
+func (c *client) held(n int) (itts []uint32) {
+	c.t.Helper()
+	for i := range n {
+		p := c.command(0, scsi.Read(uint64(i), 1), nil, 512)
+		c.send(p)
+		itts = append(itts, p.ITT)
+	}
+	c.nop(nil)
+	return itts
+}
+
+// What waits goes on when the limit is lifted or raised.
+func TestLimitsChangeForWhatWaits(t *testing.T) {
+	t.Parallel()
+	for name, to := range map[string]Limits{"lifted": {}, "raised": {Bytes: 1 << 20}, "of another kind": {IOPS: 1000}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := lunOf(t, 0)
+			l.Limits = crawl
+			b := newBench(t, Options{}, l)
+			c := b.ready(loginOpt{})
+			c.do(0, scsi.Read(0, 1), nil, 512).want(t, "the first read", scsi.StatusGood, 0, 0)
+			itts := c.held(8)
+			b.limit(to)
+			if got := slices.Sorted(slices.Values(c.statuses(len(itts)))); !slices.Equal(got, itts) {
+				t.Errorf("%v were answered, want %v", got, itts)
+			}
+		})
+	}
+}
+
+// A new limit holds for what waits, which keeps its order: neither what comes later overtakes, nor
+// is an abort in the way. Each of these limits lets one command begin.
+func TestLimitsChangeInOrder(t *testing.T) {
+	t.Parallel()
+	l := lunOf(t, 0)
+	l.Limits = crawl
+	b := newBench(t, Options{}, l)
+	c := b.ready(loginOpt{})
+	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "the first read", scsi.StatusGood, 0, 0)
+	itts := c.held(4)
+	c.tmf(iscsi.FuncAbortTask, 0, itts[0], 0)
+	var r iscsi.TaskMgmtResponse
+	c.must(&r)
+	itts = itts[1:]
+	for i := range 6 {
+		b.limit(Limits{Bytes: int64(2 - i%2)})
+		if got := c.statuses(1); got[0] != itts[i] {
+			t.Fatalf("change %d lets %#x begin, want %#x", i, got[0], itts[i])
+		}
+		itts = append(itts, c.held(1)...)
 	}
 }
