@@ -81,6 +81,9 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 
 // known adds what core knows an error of a store by.
 func known(err error) error {
+	if errors.Is(err, block.ErrFlushFailed) {
+		err = alias{err, core.ErrUnflushed} // besides what made it fail
+	}
 	switch {
 	case errors.Is(err, block.ErrNoSpace):
 		return alias{err, core.ErrNoSpace}

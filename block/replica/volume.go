@@ -588,9 +588,6 @@ func (v *Volume) ended(a *core.Action, r core.Result) {
 		}
 	}
 	v.rest()
-	if a.Kind != core.Flush && errors.Is(r.Err, block.ErrFlushFailed) {
-		v.mu.m.Unflushed(r.Err, 0) // the sync of a write, or the store's own: more than this may be lost
-	}
 	v.mu.m.Done(a.ID, r, 0)
 }
 

@@ -89,6 +89,10 @@ var ErrNoSpace = errors.New("no space left on the store")
 // block (a bad checksum, EIO): the range is then fetched from another member.
 var ErrMedium = errors.New("medium error")
 
+// ErrUnflushed is to be in the chain of a Result's error when a flush of the store has failed:
+// the sync of this write, or an earlier one. More than this Action may be lost.
+var ErrUnflushed = errors.New("a flush of the store failed")
+
 // Action is a step on the local store or on the durable part of the member
 // (Persist != nil). Its end is told with Member.Done, also when it failed and also
 // when the member has changed its role meanwhile: a promise waits for it (SAFETY §1.9).

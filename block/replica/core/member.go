@@ -1,6 +1,7 @@
 package core
 
 import (
+	"errors"
 	"fmt"
 	"math"
 
@@ -126,6 +127,7 @@ type job struct {
 	gen    uint32
 	used   bool
 	writes bool
+	flush  bool
 	at     env.Boot // when it began, or later for what may take longer (stall.go)
 	t      *task
 	done   func(*Member, *task, Result) // for tasks: no closure for each write
@@ -329,6 +331,9 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	if i < 0 || i >= len(m.jobs) || m.jobs[i].gen != uint32(id>>32) || !m.jobs[i].used {
 		return
 	}
+	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) {
+		m.Unflushed(r.Err, now) // who waits for the Action would take it for one that failed alone
+	}
 	j := m.jobs[i]
 	m.jobs[i] = job{gen: j.gen + 1}
 	m.idle = append(m.idle, int32(i))
@@ -450,7 +455,7 @@ func (m *Member) begin(a Action, j job) {
 	if a.Kind == Grow {
 		j.at = never // it takes as long as it takes
 	}
-	j.writes = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap
+	j.writes, j.flush = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap, a.Kind == Flush
 	if j.writes {
 		m.writing++
 	}
