@@ -104,6 +104,7 @@ func (c *cluster) client(i int) {
 type wish struct {
 	kind     core.Kind
 	off, end int64 // bytes in which it lies
+	fua      bool
 }
 
 // issue sends an operation to p, or to any member that takes itself for the primary.
@@ -153,7 +154,7 @@ func (c *cluster) issue(i int, p *proc, w wish) {
 	}
 	switch {
 	case x < 9:
-		o.kind, o.val, o.fua = core.Write, o.id, x == 0
+		o.kind, o.val, o.fua = core.Write, o.id, x == 0 || w.fua
 		for range o.n {
 			o.data = append(o.data, encode(o.val)...)
 		}
@@ -291,7 +292,7 @@ func (h *history) ok(o *op, p *proc) {
 		for _, name := range c.log.rec.ISR {
 			n := c.find(name)
 			for i := range o.n {
-				c.hold("I1 acknowledged is on every in-sync member", n.lostPower > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
+				c.hold("I1 acknowledged is on every in-sync member", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
 					"write %d of block %d is acknowledged by %s, %s holds %d", o.val, o.off+i, p.inc, name, n.disk.now[o.off+i])
 			}
 		}

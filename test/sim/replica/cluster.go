@@ -46,10 +46,12 @@ type node struct {
 	erased bool   // its copy was removed, and it has not got a new one
 
 	lostPower time.Duration
-	image     *image // of an earlier moment
-	back      bool   // it was put back to one, and has not been in sync since
-	joins     bool   // its disk let no extents leave the activity log once
-	failed    bool   // its disk did, since its process was started
+	forgot    map[int64]time.Duration // when a flush that failed took the content of a block
+	image     *image                  // of an earlier moment
+	back      bool                    // it was put back to one, and has not been in sync since
+	lacks     bool                    // it lost something by a flush, and has not come into sync since
+	joins     bool                    // its disk let no extents leave the activity log once
+	failed    bool                    // its disk did, since its process was started
 }
 
 // io is something under way in the kernel.
@@ -73,6 +75,7 @@ type proc struct {
 	conns    map[int]*conn
 	ops      map[uint64]*op
 	served   time.Duration // since when it does, the last time
+	lossy    error         // of a flush: its store takes no write and no flush any more
 }
 
 func (c *cluster) find(name string) *node {
@@ -146,7 +149,7 @@ func (n *node) kill() {
 func (n *node) powerOff() {
 	n.c.say("%s loses power", n.name)
 	n.kill()
-	n.on, n.lostPower = false, n.c.now
+	n.on, n.lostPower, n.disk.late = false, n.c.now, nil
 	n.disk.powerLost(n.c.r)
 	n.part.powerLost(n.c.r)
 }
@@ -359,15 +362,24 @@ func (p *proc) act(a core.Action) {
 	if n.slow > 0 {
 		d += c.between(0, n.slow)
 	}
-	c.after(d, func() {
-		if f.gone {
+	var end func()
+	end = func() {
+		if f.gone || p.hangs(&a, end) {
 			return
 		}
 		f.gone = true
-		f.land()
+		if res.Err = p.refuses(&a); res.Err == nil {
+			f.land()
+		} else if a.Flags&core.FUA != 0 {
+			f.tear() // it may have reached the cache
+		}
 		n.flight = slices.DeleteFunc(n.flight, func(o *io) bool { return o == f })
-		p.handle("kernel", func() { p.m.Done(a.ID, res, p.now()) })
-	})
+		p.handle("kernel", func() {
+			p.m.Done(a.ID, res, p.now())
+			p.told(res.Err)
+		})
+	}
+	c.after(d, end)
 }
 
 func (p *proc) persist() {

@@ -54,6 +54,7 @@ func (c *cluster) compare() {
 		for _, n := range all {
 			switch {
 			case busy[b] || n.disk.damaged(b) || c.rot(n.disk.now[b]) && !c.o.Sums:
+			case n != p.n && n.owns(b, max(p.served, c.log.since[n.name])):
 			case first == nil:
 				first = n
 			default:

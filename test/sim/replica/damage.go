@@ -86,7 +86,7 @@ next:
 		n.disk.was[b] = n.disk.now[b]
 		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // also its sum is another
 		if p := n.proc; p != nil && p.m.State().Role == core.Serving && c.o.Sums && c.chance(0.5) {
-			c.issue(extra, p, wish{core.Read, b * block, (b + 1) * block})
+			c.issue(extra, p, wish{kind: core.Read, off: b * block, end: (b + 1) * block})
 		}
 	}
 }
@@ -105,7 +105,7 @@ func (c *cluster) dies(n *node, for_ time.Duration) {
 	d := n.disk
 	if p := n.proc; p != nil && p.m.State().Role == core.Serving {
 		for i := range 8 {
-			c.issue(extra+i, p, wish{core.Read, y.off, y.end}) // what notices it together
+			c.issue(extra+i, p, wish{kind: core.Read, off: y.off, end: y.end}) // what notices it together
 		}
 	}
 	c.after(for_, func() {
@@ -124,7 +124,7 @@ const extra = 10
 func (c *cluster) floods(p *proc) {
 	c.say("every extent is written to")
 	for e := range c.o.Extents {
-		c.issue(flood+int(e), p, wish{core.Write, e * core.ExtentSize, (e + 1) * core.ExtentSize})
+		c.issue(flood+int(e), p, wish{kind: core.Write, off: e * core.ExtentSize, end: (e + 1) * core.ExtentSize})
 	}
 }
 

@@ -35,6 +35,7 @@ type disk struct {
 	takes bool // see adopt
 	full  bool // what was never written has no place
 	dying *dying
+	late  *lateFlush
 }
 
 // past is a content that a block had.

@@ -207,7 +207,7 @@ func (l *register) apply(p *proc, k core.CAS) bool {
 	for _, m := range n.ISR {
 		if !o.InSync(m) {
 			l.since[m] = l.asked[k.Request]
-			c.find(m).back = false
+			c.find(m).back, c.find(m).lacks = false, false
 		}
 	}
 	l.commit(n.Clone(), k.Request)

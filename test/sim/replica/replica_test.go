@@ -37,6 +37,16 @@ func TestTogether(t *testing.T) {
 	})
 }
 
+// TestLateFlush has flushes that hang while other things happen, and then fail.
+func TestLateFlush(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n, func(seed uint64) Options {
+		o := Shape(seed)
+		o.delay()
+		return o
+	})
+}
+
 // TestOldDiskAfterARejoin puts a copy's disk back a second after the copy was out of the in-sync set for a
 // moment, while the primary stands still. Only the record can say that the disk is old.
 func TestOldDiskAfterARejoin(t *testing.T) { runs(t, 2162, 1, Shape) }

@@ -37,6 +37,7 @@ type Options struct {
 	Old         bool          // machines are put back to an earlier moment
 	Forced      bool          // all machines lose power, one stays away, and an operator gives it up
 	Together    bool          // a disk fails, and at once the power of the other machines
+	Late        bool          // flushes hang and fail, and what they were to make durable is gone
 	Breaks      float64       // how often a resync is broken off, for each range that it compares
 	Loud        bool
 	Watch       int64 // a block, each write to which is told
@@ -87,13 +88,16 @@ func Shape(seed uint64) Options {
 	if os.Getenv("SIM_WITH") == "together" {
 		o.pair()
 	}
+	if os.Getenv("SIM_WITH") == "late" {
+		o.delay()
+	}
 	return o
 }
 
 // Run runs one seed.
 func Run(o Options) Result {
 	c := &cluster{o: o, cut: map[[2]int]bool{}, taken: map[uint64]bool{}, stop: o.Faults + 14*time.Second}
-	if o.Dying {
+	if o.Dying || o.Late {
 		c.stop += 18 * time.Second // whose disk failed is left alone for a while
 	}
 	c.world = world{r: rand.New(rand.NewPCG(o.Seed, 0xB10C)), loud: o.Loud, seen: map[string]int{}}
@@ -111,7 +115,7 @@ func Run(o Options) Result {
 	c.log = register{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{}, since: map[string]time.Duration{}}
 	cfg := core.Config{UUID: "v", Size: c.size(), BlockSize: 4096, Epoch: 1, Lineage: "l1"}
 	for i := range o.Nodes {
-		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1}
+		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1, forgot: map[int64]time.Duration{}}
 		n.clock = clock{w: &c.world, rate: 1 + 0.02*(2*c.r.Float64()-1), base: env.Boot(time.Hour)}
 		c.nodes = append(c.nodes, n)
 		cfg.ISR = append(cfg.ISR, n.name)
@@ -134,6 +138,9 @@ func Run(o Options) Result {
 	}
 	if o.Together {
 		c.together()
+	}
+	if o.Late {
+		c.lateFlushes()
 	}
 	c.run(o.Faults)
 	if c.broken == "" {
@@ -304,7 +311,7 @@ func (c *cluster) replace(n *node) {
 	if n.name == r.Primary || len(r.ISR) == 1 && r.InSync(n.name) || r.Other(n.name) == nil && !r.InSync(n.name) {
 		return
 	}
-	if slices.ContainsFunc(c.nodes, func(m *node) bool { return m.back }) {
+	if slices.ContainsFunc(c.nodes, func(m *node) bool { return m.back || m.lacks }) {
 		return // it may be the only one that has everything
 	}
 	c.log.operator(func(r *core.Config) {
@@ -433,7 +440,7 @@ func (c *cluster) heal() {
 	clear(c.cut)
 	c.slow = 0
 	for _, n := range c.nodes {
-		n.slow, n.disk.dying, n.disk.full = 0, nil, false
+		n.slow, n.disk.dying, n.disk.late, n.disk.full = 0, nil, nil, false
 		c.joinRaft(n)
 		if n.clock.held {
 			n.clock.hold(false)
@@ -445,7 +452,7 @@ func (c *cluster) heal() {
 		n.start()
 	}
 	c.after(8*time.Second, func() { c.answered(began) })
-	if !c.o.Dying {
+	if !c.o.Dying && !c.o.Late {
 		return
 	}
 	c.after(14*time.Second, func() {

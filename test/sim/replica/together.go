@@ -23,7 +23,7 @@ func (c *cluster) together() {
 			c.say("the disk of %s fails, and then the power of the others", n.name)
 			n.failed, n.joins = true, true
 			n.disk.dying = &dying{end: c.size(), writes: true, flushes: c.chance(0.3), first: func() { c.powerBeside(n) }}
-			c.issue(extra, p, wish{core.Write, 0, c.size()})
+			c.issue(extra, p, wish{kind: core.Write, end: c.size()})
 		}
 		c.together()
 	})
