@@ -331,7 +331,7 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	if i < 0 || i >= len(m.jobs) || m.jobs[i].gen != uint32(id>>32) || !m.jobs[i].used {
 		return
 	}
-	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) {
+	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !fault.Off(fault.ReplicaCountsSyncs) {
 		m.Unflushed(r.Err, now) // who waits for the Action would take it for one that failed alone
 	}
 	j := m.jobs[i]

@@ -298,7 +298,7 @@ func (m *Member) flush(t *task) {
 	m.doTask(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
 		switch {
 		case t.dead:
-			if r.Err != nil {
+			if r.Err != nil && !fault.Off(fault.ReplicaCountsLateFlush) {
 				m.failFlush(r.Err)
 			}
 			m.answer(t, ErrNotServing)

@@ -42,6 +42,8 @@ var mutations = []struct {
 	{off: fault.ReplicaKeepsLiving, with: "forced"},
 	{off: fault.ReplicaWholeFirst, from: 1259},
 	{off: fault.ReplicaGoesOn, with: "together"},
+	{off: fault.ReplicaCountsLateFlush, with: "late"},
+	{off: fault.ReplicaCountsSyncs, with: "late"},
 }
 
 // TestMutations switches off one rule after the other: each must be missed. The rules
