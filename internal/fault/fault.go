@@ -185,9 +185,9 @@ const (
 	ReplicaSuspects Rule = "replica-suspects"
 	// ReplicaGoesOn: when something speaks against every in-sync copy the best of them serves (SAFETY §1.31).
 	ReplicaGoesOn Rule = "replica-goes-on"
-	// ReplicaCountsLateFlush: a flush that fails after its term has ended speaks against the copy as any other (SAFETY §1).
+	// ReplicaCountsLateFlush: a flush that fails after its term has ended speaks against the copy as any other (SAFETY §1.32).
 	ReplicaCountsLateFlush Rule = "replica-counts-late-flush"
-	// ReplicaCountsSyncs: a write whose sync fails is a flush that failed (SAFETY §1).
+	// ReplicaCountsSyncs: a write whose sync fails is a flush that failed (SAFETY §1.33).
 	ReplicaCountsSyncs Rule = "replica-counts-syncs"
 	// ReplicaKeepsLiving: an operator's word that others are dead takes no copy out of the in-sync set that runs (SAFETY §1.29).
 	ReplicaKeepsLiving Rule = "replica-keeps-living"
