@@ -238,8 +238,10 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 		}
 	}
 	if d := &s.Domain; d.Failback {
-		if to, _ := p.pick(s); to != "" && rank(d, to) < rank(d, o.Node) && !p.failed(s, to) && !p.passed(s, to) {
-			return stop("failback to "+to, to), Wait{}
+		all, _ := p.takers(s)
+		all = slices.DeleteFunc(all, func(n string) bool { return p.passed(s, n) })
+		if len(all) > 0 && rank(d, all[0]) < rank(d, o.Node) && !p.failed(s, all[0]) {
+			return stop("failback to "+all[0], all[0]), Wait{}
 		}
 	}
 	return nil, wait
@@ -511,7 +513,15 @@ func (w whys) String() string {
 
 // pick is the best node that can take a service, other than its owner; or why there is none.
 func (p *picker) pick(s *service.Service) (node, why string) {
-	var ok []string
+	ok, why := p.takers(s)
+	if len(ok) == 0 {
+		return "", why
+	}
+	return ok[0], ""
+}
+
+// takers are all nodes that pick chooses from, the best one first; or why there is none.
+func (p *picker) takers(s *service.Service) (ok []string, why string) {
 	not := whys{}
 	for _, n := range slices.Sorted(maps.Keys(p.nodes)) {
 		if s.Owner != nil && s.Owner.Node == n {
@@ -524,10 +534,10 @@ func (p *picker) pick(s *service.Service) (node, why string) {
 		}
 	}
 	if len(ok) == 0 {
-		return "", not.String()
+		return nil, not.String()
 	}
 	slices.SortStableFunc(ok, func(a, b string) int {
 		return cmp.Or(rank(&s.Domain, a)-rank(&s.Domain, b), p.load[a]-p.load[b])
 	})
-	return ok[0], ""
+	return ok, ""
 }

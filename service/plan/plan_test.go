@@ -341,3 +341,21 @@ func TestAMoveOutlastsTheFailback(t *testing.T) {
 	c.Nodes[0].Incarnation++
 	ends(c, "n1")
 }
+
+// Any better node that has been away gets a moved service back, and those that were passed over stay so.
+func TestAnyBetterNodeThatWasAway(t *testing.T) {
+	t.Parallel()
+	s := one("a", database(true), on("n1"), to("n3"))
+	s.Asked, s.Domain.Nodes["n3"] = true, 3
+	c := Cluster{Nodes: nodes("n1", "n2", "n3"), Services: &service.State{Services: map[string]*service.Service{"a": s}}, Now: now}
+	c.Services, _ = Settled(c)
+	for what, want := range map[string]string{"n1 up": "n3", "n2 down, n2 up": "n2", "n1 standby, n1 up": "n1", "n2 standby": "n3"} {
+		then, err := If(c, what)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if st, _ := Settled(then); st.Services["a"].Owner.Node != want {
+			t.Errorf("%s: it is on %s, not on %s", what, st.Services["a"].Owner.Node, want)
+		}
+	}
+}

@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -52,10 +51,9 @@ func (c *Cluster) happens(w []string) error {
 		if s.Owner != nil && s.Owner.Node == n.Name && (!n.Up && w[1] == "down" || !was.Up && n.Up) {
 			s.Last, s.Owner = n.Name, nil
 		}
-		if s.Passed[n.Name] != 0 && !was.Up && n.Up { // it is back, in an incarnation that nobody knows yet
-			s.Passed = maps.Clone(s.Passed)
-			delete(s.Passed, n.Name)
-		}
+	}
+	if w[1] == "standby" || !was.Up && n.Up { // or it is back, in an incarnation that nobody knows yet
+		st.Away(n.Name)
 	}
 	return nil
 }

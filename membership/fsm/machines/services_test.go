@@ -352,4 +352,11 @@ func TestWhatAMovePassesOver(t *testing.T) {
 	l.apply(service.Standby{Node: "n1", On: true})
 	move("n2")
 	goes("move from a node in standby", "n2", 0)
+
+	l.apply(service.Standby{Node: "n1"})
+	goes("failback after the standby", "n1", 0)
+	move("n2")
+	goes("move before a standby", "n2", 1)
+	l.apply(service.Standby{Node: "n1", On: true})
+	goes("restart in it", "n2", 0)
 }

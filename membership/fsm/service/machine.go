@@ -361,6 +361,7 @@ func (m *Machine) standby(c *Standby) error {
 		m.s.Standby = map[string]bool{}
 	}
 	m.s.Standby[c.Node] = true
+	m.s.Away(c.Node)
 	return nil
 }
 

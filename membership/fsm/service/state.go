@@ -45,7 +45,7 @@ type Service struct {
 	Frozen   bool   `json:"frozen,omitempty"` // nothing is done about it, whatever happens
 	To       string `json:"to,omitempty"`     // where it goes next, if it can; one place, not a rule
 	Asked    bool   `json:"asked,omitempty"`  // To is an operator's word
-	// Passed are the nodes that were there when an operator moved it to where it is, with their
+	// Passed are the nodes that were there when an operator moved it last, with their
 	// incarnations: none of them is one that came back. The map is never changed in place.
 	Passed map[string]uint64 `json:"passed,omitempty"`
 
@@ -191,7 +191,7 @@ func (s *State) List() []*Service {
 // no active member.
 func (s *State) Arrive(x *Service, node string, member func(node string) uint64) {
 	asked := x.Asked && x.To == node
-	if asked || x.Last != node {
+	if inc, was := x.Passed[node]; asked || was && inc == member(node) { // the last move is outdone, or undone
 		x.Passed = nil
 	}
 	x.To, x.Asked = "", false
@@ -204,6 +204,20 @@ func (s *State) Arrive(x *Service, node string, member func(node string) uint64)
 				x.Passed = map[string]uint64{}
 			}
 			x.Passed[n] = inc
+		}
+	}
+}
+
+// Away notes that a node takes no services for a while: a move has not passed it over when it is back.
+func (s *State) Away(node string) {
+	for _, x := range s.Services {
+		if _, was := x.Passed[node]; !was {
+			continue
+		}
+		x.Passed = maps.Clone(x.Passed)
+		delete(x.Passed, node)
+		if len(x.Passed) == 0 {
+			x.Passed = nil // one form of nothing, also after a snapshot
 		}
 	}
 }
