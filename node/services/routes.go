@@ -188,8 +188,11 @@ func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 		// Without a node nothing would use the wish up. A name that is none is for the log to refuse.
 		known := slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To })
 		if why := plan.Refuses(c, x, q.To); known && why != "" {
-			return api.Errorf(api.CodeRefused, cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name),
-				"service %s cannot move to %s: %s", name, q.To, why)
+			next := cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name)
+			if c.Services.Standby[q.To] {
+				next = "clusteradm node standby --off " + q.To
+			}
+			return api.Errorf(api.CodeRefused, next, "service %s cannot move to %s: %s", name, q.To, why)
 		}
 	case x.Disabled && q.Restart && q.Disabled == nil:
 		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run: it is disabled", name)

@@ -125,6 +125,9 @@ func TestRestartsAndMovesThatCannotBe(t *testing.T) {
 	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
 		t.Errorf("move to a node in standby: %v", err)
 	}
+	if err := idle(c, "web", api.ServiceChange{To: "n1"}); err == nil || api.AsError(err).Next != "clusteradm node standby --off n1" {
+		t.Errorf("what helps a move to n1: %+v", api.AsError(err))
+	}
 	delete(c.Services.Standby, "n2")
 	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err != nil {
 		t.Errorf("move to a node that takes it: %v", err)
