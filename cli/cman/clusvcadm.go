@@ -222,7 +222,7 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	if target != "" && !slices.ContainsFunc(c.Nodes, func(n api.Node) bool { return n.Name == target && c.member(n) }) {
 		return noNode, ""
 	}
-	if (q.do == 'e' || q.do == 'c' || q.do == 'r') && (g.For == api.ForPerson || g.For == api.ForFence) {
+	if (q.do == 'e' || q.do == 'c' || q.do == 'r' || q.do == 'R') && (g.For == api.ForPerson || g.For == api.ForFence) {
 		a.explain(g.Service) // and nothing is asked for, which would come true when the node is fenced
 		return hopeless(g.Service, 0), g.Node
 	}
@@ -306,7 +306,11 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 			if api.AsError(err).Code == api.CodeRefused && a.groupsLocked() {
 				return tryAgain, ""
 			}
-			return a.resultOf(err), ""
+			r := a.resultOf(err)
+			if api.AsError(err).Code == api.CodeRefused && g.Node == "" && change.To != "" && change.Disabled == nil {
+				r = notRunnable // that node does not take it
+			}
+			return r, ""
 		}
 		if ok(s) {
 			return done, s.Node

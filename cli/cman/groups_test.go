@@ -63,6 +63,8 @@ func (g *fakeGroups) answer(r *http.Request) any {
 		s.Frozen = *q.Frozen
 	case g.locked && starts:
 		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "services are locked")
+	case s.For == api.ForPerson && starts, s.For == api.ForNode && s.Node == "" && q.To != "" && q.Disabled == nil:
+		return api.Errorf(api.CodeRefused, "", "%s", s.Why)
 	case s.For == api.ForNode || s.For == api.ForFence || s.For == api.ForPerson:
 	case !starts:
 		s.State, s.Node, s.For = api.ServiceDisabled, "", api.ForStart
@@ -147,6 +149,8 @@ func TestClusvcadm(t *testing.T) {
 		{"-s web", 0, "Local machine stopping service:web...Success\n", "it stays off until clusvcadm -e web"},
 		{"-R web", 0, "Local machine trying to restart service:web...Success\n", ""},
 		{"-R old", 248, "Local machine trying to restart service:old...Invalid operation for resource\n", ""},
+		{"-R stuck", 254, "Local machine trying to restart service:stuck...Aborted; service failed\n", "could not stop it"},
+		{"-r never -m n2", 241, "Trying to relocate service:never to n2...Service not runnable\n", "n1 is down"},
 		{"-r web", 0, "Trying to relocate service:web...Success\nservice:web is now running on n2\n", ""},
 		{"-r web -n n2", 0, "Trying to relocate service:web to n2...Success\nservice:web is now running on n2\n", ""},
 		{"-r web -m n10", 239, "Trying to relocate service:web to n10...Failed; service running on original owner\n", "cannot"},
@@ -192,7 +196,7 @@ func TestClusvcadmLeavesNothingBehind(t *testing.T) {
 func TestClusvcadmRefusesAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]int{"stuck": 254, "lost": 243} {
-		for _, argv := range []string{"-c " + name, "-e " + name, "-r " + name + " -m n3"} {
+		for _, argv := range []string{"-c " + name, "-e " + name, "-R " + name, "-r " + name + " -m n3"} {
 			f := newFake(t, quorate)
 			f.groups = someGroups()
 			code, _, errs := f.run(t, strings.Fields("clusvcadm "+argv)...)
