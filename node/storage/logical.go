@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
@@ -30,14 +32,17 @@ func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 	}
 	path := w.lvPath(v.Config.UUID)
 	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = durable.WriteFile(path, []byte(lv.ID()+"\n"), 0o600)
-	} else if was := strings.TrimSpace(string(b)); err == nil && was != lv.ID() {
+	switch was := strings.TrimSpace(string(b)); {
+	case errors.Is(err, fs.ErrNotExist):
+		// Nothing is known that would speak against this one, and the next opening tries it again.
+		if err := durable.WriteFile(path, []byte(lv.ID()+"\n"), 0o600); err != nil {
+			w.log.Warn("cannot note on which logical volume a volume lies", zap.String("volume", v.Name), zap.Error(err))
+		}
+	case err != nil:
+		return fmt.Errorf("find out which logical volume %s was: %w", v.Store, err)
+	case was != lv.ID():
 		return fmt.Errorf("%s is another logical volume (%s) than the one that was served (%.38q): "+
 			"give that one its name back with lvrename; or to serve this one in its place: rm %s", v.Store, lv.ID(), was, path)
-	}
-	if err != nil {
-		return fmt.Errorf("remember which logical volume %s is: %w", v.Store, err)
 	}
 	return nil
 }

@@ -92,3 +92,20 @@ func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 		t.Errorf("of a removed volume: %v", err)
 	}
 }
+
+// A LUN that was served without a note of its logical volume still is where none can be written.
+func TestALogicalVolumeThatCannotBeNoted(t *testing.T) {
+	_, w := localGroup(t), testWorker(t)
+	rec := record(theID, fsmstorage.Ready, 1<<20)
+	rec.Store = "lvm:vg0/data"
+	if err := os.Remove(w.cfg.VolumeDir()); err != nil { // as good as a full disk
+		t.Fatal(err)
+	}
+	d, err := openStore(t.Context(), w, rec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Close(); err != nil {
+		t.Error(err)
+	}
+}
