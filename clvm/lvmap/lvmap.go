@@ -46,6 +46,7 @@ type Device struct {
 	has           atomic.Int64 // see Has
 	lost          atomic.Pointer[error]
 	taken         atomic.Pointer[error]
+	near          atomic.Pointer[[]string] // the disks of its group, when that was seen last
 
 	mu struct {
 		sync.RWMutex // read: I/O is under way
@@ -116,11 +117,10 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Unlock(0)) }()
-	found, err := d.host.Search.Find()
+	inv, err := scan(d)
 	if err != nil {
 		return err
 	}
-	inv := groups.Scan(found, false)
 	defer func() { err = errors.Join(err, inv.Close()) }()
 	g, err := inv.Group(d.group)
 	if errors.Is(err, groups.ErrNotFound) {
@@ -203,6 +203,7 @@ func (d *Device) add(g *groups.Group, v *meta.LV) error {
 	}
 	d.mu.runs, d.mu.seqno = runs, g.Seqno
 	d.has.Store(sizeOf(runs))
+	d.liesIn(g)
 	return nil
 }
 

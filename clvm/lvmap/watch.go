@@ -76,14 +76,14 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 // judge reads the metadata; of whom they tell nothing is looked at again. It takes no lock: a change of a group
 // replaces its metadata at once.
 func (w *Watch) judge(all []*Device) {
-	found, err := all[0].host.Search.Find()
+	inv, err := scan(all...)
 	if err != nil {
 		return
 	}
-	inv := groups.Scan(found, false)
 	defer inv.Close()
 	for _, d := range all {
 		if g := d.keeps(inv); g != nil {
+			d.liesIn(g)
 			if m, ok := markOf(g); ok {
 				w.seen[d] = m
 			}

@@ -1,9 +1,14 @@
 package lvmap
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
@@ -37,4 +42,51 @@ func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
 			t.Errorf("%d bytes are told for %d extents", d.Has(), size)
 		}
 	}
+}
+
+// hang makes a file that nobody can open until the test ends, or fs.lease-break-time is over.
+func hang(t *testing.T, path string) {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_RDONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		t.Skipf("no leases here: %v", err)
+	}
+}
+
+// A disk that hangs, and is none of the group's, keeps a volume neither from growing nor from being found removed.
+func TestADiskOfOthersHangs(t *testing.T) {
+	t.Parallel()
+	h := host(t)
+	volume(t, h, "v", meta.Request{Extents: 4})
+	all, other := *h, filepath.Join(t.TempDir(), "other")
+	all.Search = &disks.Search{Named: append([]string{other}, h.Search.Named...), MayLack: true}
+	d := opened(t, &all, "v")
+	var w Watches
+	t.Cleanup(w.Wait)
+	hang(t, other)
+
+	until := func(what string, done func() bool) {
+		t.Helper()
+		for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("it is not seen that the volume %s", what)
+			}
+			w.Look(t.Context(), []*Device{d}, func(*Device) {})
+		}
+	}
+	edit(t, h, "vg0", func(c *groups.Change) error { return c.Extend(c.LV("v"), meta.Request{Extents: 100}) }) // to a second disk
+	until("has grown", func() bool { return d.Has() == 104*65536 })
+	began := time.Now()
+	if err := d.Resize(d.Has()); err != nil || time.Since(began) > 30*time.Second {
+		t.Fatalf("resize, after %v: %v", time.Since(began), err)
+	}
+	edit(t, h, "vg0", func(c *groups.Change) error {
+		c.LVs = nil
+		return nil
+	})
+	until("is removed", func() bool { return d.Taken() != nil })
 }

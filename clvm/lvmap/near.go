@@ -1,0 +1,58 @@
+package lvmap
+
+import (
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+)
+
+// scan reads the metadata that tell of some volumes of one host. Disks of others, which may hang, are read only if
+// those that their groups had do not tell all.
+func scan(all ...*Device) (*groups.Inventory, error) {
+	found, err := all[0].host.Search.Find()
+	if err != nil {
+		return nil, err
+	}
+	near := slices.DeleteFunc(slices.Clone(found), func(f disks.Found) bool {
+		return !slices.ContainsFunc(all, func(d *Device) bool {
+			paths := d.near.Load()
+			return paths != nil && slices.Contains(*paths, f.Path)
+		})
+	})
+	if len(near) > 0 && len(near) < len(found) {
+		inv := groups.Scan(near, false)
+		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.wholeIn(inv) }) {
+			return inv, nil
+		}
+		_ = inv.Close() // they were only read
+	}
+	return groups.Scan(found, false), nil
+}
+
+// liesIn notes the disks of the volume's group; not those with a twin, which would be overlooked.
+func (d *Device) liesIn(g *groups.Group) {
+	var paths []string
+	for _, p := range g.PVs {
+		if p.Twin == "" {
+			paths = append(paths, p.Path)
+		}
+	}
+	d.near.Store(&paths)
+}
+
+// wholeIn tells whether all disks of the volume's group were read, and those of the volume are still among them.
+func (d *Device) wholeIn(inv *groups.Inventory) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	g, err := inv.Group(string(d.vg))
+	if err != nil || g.Err != nil || len(g.Missing) > 0 {
+		return false
+	}
+	for id := range d.mu.disks {
+		if g.PV(string(id)) == nil {
+			return false
+		}
+	}
+	return true
+}
