@@ -42,7 +42,7 @@ func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 		return fmt.Errorf("find out which logical volume %s was: %w", v.Store, err)
 	case was != lv.ID():
 		return fmt.Errorf("%s is another logical volume (%s) than the one that was served (%.38q): "+
-			"give that one its name back with lvrename; or to serve this one in its place: rm %s", v.Store, lv.ID(), was, path)
+			"give that one its name back with lvm2's lvrename; or to serve this one in its place: rm %s", v.Store, lv.ID(), was, path)
 	}
 	return nil
 }
