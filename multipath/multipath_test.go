@@ -338,48 +338,10 @@ func TestGhostWrite(t *testing.T) {
 	for _, fences := range []bool{true, false} {
 		t.Run(fmt.Sprintf("fences=%t", fences), func(t *testing.T) {
 			t.Parallel()
-			dev := disk(t, 1<<20)
-			a := newArray(t, dev, scsi.AccessOptimized)
-			defer a.end()
-			r := newRelay(t, a.nodes[0].at[0])
-			o := options(r.addr(), a.nodes[0].at[1])
-			o.Selector = multipath.RoundRobin
-			if !fences {
-				multipath.Careless(&o)
-				o.Session.NopInterval = 300 * time.Millisecond
-				o.Session.NopTimeout = 300 * time.Millisecond
-			}
-			d := open(t, o)
-			defer d.Close()
-			eventually(t, "two paths", func() bool { return usable(d) == 2 })
-			r.set(false)
-			// Several, so that some take the path that is shut.
-			var wg sync.WaitGroup
-			for k := range int64(8) {
-				wg.Go(func() {
-					for _, v := range []byte{1, 2} {
-						if err := d.WriteAt(t.Context(), same(v), k*4096, 0); err != nil {
-							t.Errorf("write: %v", err)
-						}
-					}
-				})
-			}
-			wg.Wait()
-			if r.held.Load() == 0 {
-				t.Fatal("the network holds nothing")
-			}
-			r.set(true)
-			eventually(t, "the old bytes have arrived", func() bool { return r.held.Load() == 0 })
-			time.Sleep(100 * time.Millisecond)
-			ghosts := 0
-			for k := range int64(8) {
-				got := make([]byte, 4096)
-				if err := dev.ReadAt(t.Context(), got, k*4096); err != nil {
-					t.Fatal(err)
-				}
-				if !bytes.Equal(got, same(2)) {
-					ghosts++
-				}
+			ghosts := ghostWrites(t, fences)
+			// Without a fence they need not land: the target may see the connection's end first.
+			for try := 1; !fences && ghosts == 0 && try < 10; try++ {
+				ghosts = ghostWrites(t, fences)
 			}
 			if fences && ghosts > 0 {
 				t.Errorf("%d blocks hold an older write than the one that was acknowledged", ghosts)
@@ -389,6 +351,54 @@ func TestGhostWrite(t *testing.T) {
 			}
 		})
 	}
+}
+
+// ghostWrites has the network keep writes, and counts the blocks that hold one of them in the end.
+func ghostWrites(t *testing.T, fences bool) int {
+	dev := disk(t, 1<<20)
+	a := newArray(t, dev, scsi.AccessOptimized)
+	defer a.end()
+	r := newRelay(t, a.nodes[0].at[0])
+	o := options(r.addr(), a.nodes[0].at[1])
+	o.Selector = multipath.RoundRobin
+	if !fences {
+		multipath.Careless(&o)
+		o.Session.NopInterval = 300 * time.Millisecond
+		o.Session.NopTimeout = 300 * time.Millisecond
+	}
+	d := open(t, o)
+	defer d.Close()
+	eventually(t, "two paths", func() bool { return usable(d) == 2 })
+	r.set(false)
+	// Several, so that some take the path that is shut.
+	var wg sync.WaitGroup
+	for k := range int64(8) {
+		wg.Go(func() {
+			for _, v := range []byte{1, 2} {
+				if err := d.WriteAt(t.Context(), same(v), k*4096, 0); err != nil {
+					t.Errorf("write: %v", err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if r.held.Load() == 0 {
+		t.Fatal("the network holds nothing")
+	}
+	r.set(true)
+	eventually(t, "the old bytes have arrived", func() bool { return r.held.Load() == 0 })
+	time.Sleep(100 * time.Millisecond)
+	ghosts := 0
+	for k := range int64(8) {
+		got := make([]byte, 4096)
+		if err := dev.ReadAt(t.Context(), got, k*4096); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(got, same(2)) {
+			ghosts++
+		}
+	}
+	return ghosts
 }
 
 // Paths are broken again and again under load: no call fails, and every block holds what
