@@ -23,6 +23,12 @@ func TestLookingChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
+	// A node asks those whom its own copy of the log names, and no lock has waited for this one's.
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if all, err := k.Holders(t.Context(), "jobs", ""); err != nil || len(all) >= 2 {
+			break
+		}
+	}
 	got, err := k.Holders(t.Context(), "jobs", "r")
 	if err != nil || len(got) != 1 || got[0].Node != "n1" || got[0].Note != "first" || got[0].Token != l.Token() {
 		t.Errorf("who has the lock, as another node sees it: %+v, %v", got, err)
