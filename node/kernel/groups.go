@@ -21,9 +21,10 @@ const GroupsFile = "lvm.json"
 // their locks by now writes to the same disks, whoever's they are.
 func volumes(root, dataDir string) (out []string, err error) {
 	started, err := lockd.ReadStarted(filepath.Join(dataDir, GroupsFile))
-	if err != nil {
+	if err != nil || len(started) == 0 {
 		return nil, err
 	}
+	dirs := lockDirs(root)
 	for _, g := range started {
 		if g.Name == "" { // the place of the global lock
 			continue
@@ -35,7 +36,7 @@ func volumes(root, dataDir string) (out []string, err error) {
 		for _, name := range names {
 			out = append(out, fmt.Sprintf("volume %s of shared group %s is active: vgchange -an %s", name, g.Name, g.Name))
 		}
-		for _, dir := range lockDirs(root) {
+		for _, dir := range dirs {
 			who, err := locks.Files{Dir: filepath.Join(root, dir)}.Changes(g.Name)
 			if err != nil {
 				return nil, err
