@@ -107,6 +107,7 @@ const Retry = 10 * time.Minute
 // picker chooses nodes.
 type picker struct {
 	c     Cluster
+	all   []*service.Service // the first to be placed first
 	nodes map[string]Node
 	load  map[string]int    // services on a node, or on their way there
 	alone map[string]string // an exclusive one among them
@@ -117,12 +118,12 @@ type picker struct {
 
 // newPicker knows what runs where.
 func newPicker(c Cluster) *picker {
-	p := &picker{c: c, nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
+	p := &picker{c: c, all: c.Services.List(), nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
 		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{}}
 	for _, n := range c.Nodes {
 		p.nodes[n.Name] = n
 	}
-	for _, s := range c.Services.List() {
+	for _, s := range p.all {
 		p.claims[s.Name] = s.Claims()
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
@@ -134,7 +135,7 @@ func newPicker(c Cluster) *picker {
 // Next makes the plan of now.
 func Next(c Cluster) Plan {
 	out, p := Plan{Waits: map[string]Wait{}}, newPicker(c)
-	for _, s := range c.Services.List() {
+	for _, s := range p.all {
 		var step *Step
 		var wait Wait
 		if s.Owner != nil {
