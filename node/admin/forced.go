@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -97,24 +98,38 @@ func (m *Admin) narrow(ctx context.Context, v *storage.Volume, n replica.Config)
 // heardTime is how long the copies of a volume that nobody serves have to say how they are.
 const heardTime = 5 * time.Second
 
-// refuseAwaited refuses to take a copy away for which all others wait: it may have writes that they
-// lack, and then only an operator who knows that may give it up.
+// refuseAwaited refuses to take an in-sync copy away for which the others may wait: it may have writes
+// that they lack, and then only an operator who knows that may give it up. That nobody is known to
+// wait proves nothing: a node that was admitted a moment ago has not said yet how its copy is.
 func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
-	if !v.Config.InSync(node) {
-		return nil
-	}
-	// A node that was admitted a moment ago has not said yet that its copy waits.
 	heard, cancel := context.WithTimeout(ctx, heardTime)
 	defer cancel()
-	var x status.Plight
+	var spare bool
+	var stuck error
 	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
-		x = m.plightOf(now)
-		return x.Stuck() || len(now.Config.ISR) == 1 || m.served(now.Config.UUID, now.Config.Primary)
+		if spare = m.spare(now, node); !spare {
+			stuck = m.refuseStuck(ctx, now)
+		}
+		return spare || stuck != nil
 	})
-	if err := ctx.Err(); err != nil || !x.Stuck() || slices.Contains(x.Waiting, node) {
+	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
 		return err
 	}
-	return m.refuseStuck(ctx, v)
+	return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+		"volume %s is not served, and its copy on %s may have writes that the others lack: it stays", v.Name, node)
+}
+
+// spare tells whether it is known that no copy waits for the one on node to come back.
+func (m *Admin) spare(v *storage.Volume, node string) bool {
+	c := &v.Config
+	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
+		return true // the record itself keeps the last one
+	}
+	x := m.plightOf(v)
+	if x.Stuck() {
+		return slices.Contains(x.Waiting, node)
+	}
+	return slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
 }
 
 // refuseStuck refuses to move or to take apart a volume that nobody serves, because its in-sync copies

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -19,6 +20,69 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/node/part"
 )
+
+// threeCopies is a leader that knows a volume with copies on n1, its primary, n2 and n3. No worker
+// lives on the nodes that are dead. What a node says comes with a renewal of its lease.
+func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says func(node string, r link.VolumeReport)) {
+	t.Helper()
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := hosttest.Lead(t, t.TempDir(), clock)
+	hosttest.Populate(t, h.Raft, "n2", "n3")
+	id := uuid.New()
+	names, err := storage.NewIdentity(id, rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := []string{"n1", "n2", "n3"}
+	hosttest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
+		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1", ISR: all}}})
+	for _, n := range all {
+		hosttest.Must(t, h.Raft, storage.VolumeReady{UUID: id.String(), Epoch: 1, Node: n})
+	}
+	for _, n := range dead {
+		hosttest.Must(t, h.Raft, storage.WorkerSet{Node: n, Incarnation: 1, Control: 1, Seq: 1})
+	}
+
+	m = &Admin{Needs: part.Needs{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
+	m.Table.Lead()
+	m.Cluster().Read(func(x machines.View) { v, _ = x.Storage.Volume(id.String()) })
+	if v.State != storage.Ready {
+		t.Fatalf("the volume is %s", v.State)
+	}
+	return m, v, func(node string, r link.VolumeReport) {
+		r.UUID = id.String()
+		m.Table.Heard(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []link.VolumeReport{r}}, 1, nil)
+	}
+}
+
+// The copy on n3, which is silent, may be removed only while the volume is known to do without it.
+func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
+	t.Parallel()
+	waits := link.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
+	serves := link.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
+	for _, c := range []struct {
+		name  string
+		dead  []string
+		said  map[string]link.VolumeReport
+		stays bool
+	}{
+		{"n1 serves", nil, map[string]link.VolumeReport{"n1": serves}, false},
+		{"n1 served until it died", []string{"n1"}, map[string]link.VolumeReport{"n1": serves}, true},
+		{"n1 was admitted just now", nil, map[string]link.VolumeReport{"n1": {}, "n2": waits}, true},
+		{"all are silent", nil, nil, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			m, v, says := threeCopies(t, c.dead...)
+			for node, r := range c.said {
+				says(node, r)
+			}
+			if err := m.refuseAwaited(t.Context(), &v, "n3"); (err != nil) != c.stays || err != nil && api.AsError(err).Code != api.CodeRefused {
+				t.Errorf("%v; want that it stays: %v", err, c.stays)
+			}
+		})
+	}
+}
 
 // The primary is dead, and the copy on n2 may lack writes. As long as n3 may take the volume over, or nobody knows what
 // becomes of n3, its copy stays in sync: else a forced promotion of n2 would lose what n3 has.
@@ -33,36 +97,10 @@ func TestNobodyStandsAloneBesideAGoodCopy(t *testing.T) {
 		{"n3 is silent", nil, false},
 		{"n3 waits as well", &replica.State{Role: core.Suspended, Suspect: true}, true},
 	} {
-		clock := env.NewManual(env.Boot(time.Hour))
-		h := hosttest.Lead(t, t.TempDir(), clock)
-		hosttest.Populate(t, h.Raft, "n2", "n3")
-		id := uuid.New()
-		names, err := storage.NewIdentity(id, rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		all := []string{"n1", "n2", "n3"}
-		hosttest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
-			Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1", ISR: all}}})
-		for _, n := range all {
-			hosttest.Must(t, h.Raft, storage.VolumeReady{UUID: id.String(), Epoch: 1, Node: n})
-		}
-		hosttest.Must(t, h.Raft, storage.WorkerSet{Node: "n1", Incarnation: 1, Control: 1, Seq: 1})
-
-		m := &Admin{Needs: part.Needs{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
-		m.Table.Lead()
-		says := func(node string, st *replica.State) {
-			m.Table.Heard(lease.Renewal{Node: node, Incarnation: 1, BootID: "b",
-				Volumes: []link.VolumeReport{{UUID: id.String(), Replica: st}}}, 1, nil)
-		}
-		says("n2", &replica.State{Role: core.Suspended, Suspect: true})
+		m, v, says := threeCopies(t, "n1")
+		says("n2", link.VolumeReport{Replica: &replica.State{Role: core.Suspended, Suspect: true}})
 		if c.third != nil {
-			says("n3", c.third)
-		}
-		var v storage.Volume
-		m.Cluster().Read(func(x machines.View) { v, _ = x.Storage.Volume(id.String()) })
-		if v.State != storage.Ready {
-			t.Fatalf("the volume is %s", v.State)
+			says("n3", link.VolumeReport{Replica: c.third})
 		}
 		if got := m.StandAlone(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
 			t.Errorf("%s: in sync are %v", c.name, got.Config.ISR)
