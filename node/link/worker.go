@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net"
 	"os"
@@ -124,14 +125,18 @@ func (s *Server) Serve(ctx context.Context) {
 		s.mu.conns[conn] = obeyed{}
 		s.mu.Unlock()
 		s.wg.Go(func() {
-			defer func() {
-				_ = conn.Close()
-				s.mu.Lock()
-				delete(s.mu.conns, conn)
-				s.mu.Unlock()
-			}()
-			if err := s.serve(conn); ctx.Err() == nil {
-				s.log.Info("control connection ended", zap.Error(err))
+			err := s.serve(conn)
+			_ = conn.Close()
+			s.mu.Lock()
+			control := s.mu.conns[conn].incarnation
+			delete(s.mu.conns, conn)
+			s.mu.Unlock()
+			switch {
+			case ctx.Err() != nil:
+			case control != 0:
+				s.log.Info("control connection ended", zap.String("worker", string(s.hello.Kind)), zap.Uint64("control", control), zap.Error(err))
+			case !errors.Is(err, io.EOF): // who only asked for a report has it, and hangs up
+				s.log.Info("connection ended", zap.Error(err))
 			}
 		})
 	}

@@ -360,10 +360,11 @@ func TestReservationDecidedOnce(t *testing.T) {
 		t.Errorf("%v", res.Err())
 	}
 	// Without control no request is ever GOOD; writes go on (SAFETY §2).
-	seen := strings.Count(n3.Logs(), "control connection ended")
+	const ended = "control connection ended\t" + `{"worker": "storage"`
+	seen := strings.Count(n3.Logs(), ended)
 	n3.KillControl()
 	// Before the worker knows, it cannot tell what became of a request.
-	c.Wait("the worker notices", 10*time.Second, func() (bool, string) { return strings.Count(n3.Logs(), "control connection ended") > seen, "" })
+	c.Wait("the worker notices", 10*time.Second, func() (bool, string) { return strings.Count(n3.Logs(), ended) > seen, "" })
 	last := <-send()
 	var se *scsi.Sense
 	if last.err != nil || !errors.As(last.res.Err(), &se) || se.Code != scsi.ASCTransition {
