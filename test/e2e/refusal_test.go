@@ -86,7 +86,6 @@ func TestRefusals(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			c.For(t)
-			before := len(n1.Logs())
 			for port, try := range map[string]func(*testing.T) string{"raft": x.raft, "api": x.api} {
 				said := try(t)
 				if !strings.Contains(said, x.answers) {
@@ -94,9 +93,10 @@ func TestRefusals(t *testing.T) {
 				}
 			}
 			for _, line := range []string{"cluster stream refused", "refused an API request"} {
-				// It may be written behind the answer.
+				// It may be written behind the answer, or long before: a line comes once a minute, and a
+				// request that n2 had under way when it was admitted anew is refused in the same words.
 				c.Wait(fmt.Sprintf("the log has %q with %v", line, x.inLogs), 10*time.Second, func() (bool, string) {
-					log := n1.Logs()[before:]
+					log := n1.Logs()
 					for l := range strings.Lines(log) {
 						if strings.Contains(l, line) && slices.ContainsFunc(x.inLogs, func(want string) bool { return strings.Contains(l, want) }) {
 							return true, ""
