@@ -81,11 +81,12 @@ func TestLimits(t *testing.T) {
 		t.Errorf("block 5 has write %d, not the last one", res.data[0])
 	}
 
+	// A reset that waited for these would take hours.
+	b.limit(crawl)
 	ps = ps[:0]
 	for i := range 60 {
 		ps = append(ps, c.command(0, scsi.Read(uint64(i), 1), nil, 512))
 	}
-	began = time.Now()
 	c.batch(ps, nil)
 	c.tmf(iscsi.FuncLUReset, 0, iscsi.ReservedTag, 0)
 	for {
@@ -96,9 +97,6 @@ func TestLimits(t *testing.T) {
 		if h.Opcode() == iscsi.OpTaskMgmtResp {
 			break
 		}
-	}
-	if took := time.Since(began); took > 500*time.Millisecond {
-		t.Errorf("a reset waited %v for commands that wait", took)
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
+	"github.com/blockhouse-san/blockhouse/internal/testout"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
@@ -130,15 +131,18 @@ func (f *fake) run(t *testing.T, argv ...string) (code int, out, errs string) {
 	return runOn(t.Context(), f.socket, argv...)
 }
 
-func runOn(ctx context.Context, socket string, argv ...string) (int, string, string) {
-	var out, errs bytes.Buffer
-	a := &App{Out: &out, Err: &errs, Now: func() time.Time { return now }, Zone: time.FixedZone("x", 3600), Poll: 5 * time.Millisecond, Env: func(k string) string {
+func appOn(socket string, out, errs io.Writer) *App {
+	return &App{Out: out, Err: errs, Now: func() time.Time { return now }, Zone: time.FixedZone("x", 3600), Poll: 5 * time.Millisecond, Env: func(k string) string {
 		if k == verbs.EnvSocket {
 			return socket
 		}
 		return ""
 	}}
-	code := a.Run(ctx, "/usr/sbin/"+argv[0], argv[1:])
+}
+
+func runOn(ctx context.Context, socket string, argv ...string) (int, string, string) {
+	var out, errs bytes.Buffer
+	code := appOn(socket, &out, &errs).Run(ctx, "/usr/sbin/"+argv[0], argv[1:])
 	return code, out.String(), errs.String()
 }
 
@@ -447,9 +451,10 @@ func TestLeave(t *testing.T) {
 func TestRefresh(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
-	ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
-	defer cancel()
-	if code, out, _ := runOn(ctx, f.socket, "clustat", "-i", "1"); code > 1 || !strings.HasPrefix(out, "\x1b[H\x1b[2JCluster Status") {
+	const page = "\x1b[H\x1b[2JCluster Status"
+	ctx, out := testout.Until(t, "\n"+page) // the second one
+	code := appOn(f.socket, out, io.Discard).Run(ctx, "clustat", []string{"-i", "1"})
+	if code > 1 || !strings.HasPrefix(out.String(), page) || strings.Count(out.String(), page) < 2 {
 		t.Errorf("exit %d, %q", code, out)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testout"
 )
 
 // terminal opens a pseudo-terminal: what a person types goes into master, what
@@ -253,11 +254,9 @@ func TestFenceManualInterrupted(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	_, s := terminal(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	var out bytes.Buffer
-	code := Run(ctx, "clusteradm", []string{"fence_manual", "n1", "--socket", f.socket}, IO{In: s, Out: &out, Err: &out})
-	if code != 130 || len(acks(f)) != 0 {
+	ctx, out := testout.Until(t, "absolutely")
+	code := Run(ctx, "clusteradm", []string{"fence_manual", "n1", "--socket", f.socket}, IO{In: s, Out: out, Err: out})
+	if code != 130 || len(acks(f)) != 0 || !strings.Contains(out.String(), "absolutely") {
 		t.Errorf("exit %d: %s", code, out.String())
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testout"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -554,11 +555,10 @@ func TestStatusWatch(t *testing.T) {
 func TestEventsFollow(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	got := runWith(ctx, f.socket, strings.NewReader(""), nil, "events", "-f", "-o", "json")
-	if got.code != 0 || strings.Count(got.out, "\n") != 1 || !strings.Contains(got.out, `"kind":"node.lost"`) {
-		t.Errorf("%+v", got)
+	ctx, out := testout.Until(t, "\n")
+	code := Run(ctx, "clusteradm", []string{"events", "-f", "-o", "json", "--socket", f.socket}, IO{Out: out, Err: out})
+	if code != 0 || strings.Count(out.String(), "\n") != 1 || !strings.Contains(out.String(), `"kind":"node.lost"`) {
+		t.Errorf("exit %d: %s", code, out)
 	}
 	f = newFake(t, map[string]any{"GET /v1/events": events(false, sampleEvent)})
 	if got := f.run(t, "", "events", "-f"); got.code != 8 {
