@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -130,10 +131,12 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 		if err == nil {
 			break
 		}
-		if !uncontrolled(err) || time.Now().After(end) || ctx.Err() != nil {
+		// While GFS2 waits for the other hosts, any signal ends the mount and it is not restarted:
+		// also those that Go's runtime sends to its own threads. One that means us ends ctx.
+		again := errors.Is(err, unix.EINTR) || uncontrolled(err) && time.Now().Before(end)
+		if !again || (env.Real{}).Sleep(ctx, 100*time.Millisecond) != nil {
 			return mountError(dev, dir, err)
 		}
-		time.Sleep(100 * time.Millisecond)
 	}
 	mounted = true
 	return nil

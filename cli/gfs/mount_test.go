@@ -97,6 +97,33 @@ func TestMountRefusals(t *testing.T) {
 	}
 }
 
+// A signal that ends the kernel's wait for the other hosts fails a mount only if it was meant to.
+func TestMountInterrupted(t *testing.T) {
+	t.Parallel()
+	dev := loop(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
+	for _, c := range []struct {
+		meant     bool
+		rc, tries int
+	}{{false, 0, 3}, {true, mountFail, 1}} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		var e bytes.Buffer
+		tries := 0
+		a := &App{Out: &e, Err: &e, Now: time.Now, RunDir: t.TempDir(), Mount: func(_, _, _ string, _ uintptr, _ string) error {
+			if tries++; tries == 3 {
+				return nil
+			}
+			if c.meant {
+				interrupt()
+			}
+			return unix.EINTR
+		}}
+		if rc := a.Run(ctx, "mount.gfs2", []string{dev, "/mnt"}); rc != c.rc || tries != c.tries {
+			t.Errorf("%+v: exit %d after %d tries: %s", c, rc, tries, &e)
+		}
+		interrupt()
+	}
+}
+
 // TestMargs: arguments are for the next mount that succeeds, and for it only.
 func TestMargs(t *testing.T) {
 	t.Parallel()
