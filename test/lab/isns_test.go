@@ -157,7 +157,9 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 		return err != nil
 	})
 	array.adm("--op delete --mode target --tid 2", "--op show --mode target")
-	if got := s.adm("clusteradm isns clients"); strings.Contains(got, disk) || !strings.Contains(got, tape) {
-		t.Errorf("tgtd has deleted a target:\n%s", got)
-	}
+	// tgtd tells the name server after it has answered tgtadm.
+	s.c.Wait("the target that tgtd has deleted is out, and no other", 30*time.Second, func() (bool, string) {
+		got := s.adm("clusteradm isns clients")
+		return !strings.Contains(got, disk) && strings.Contains(got, tape), got
+	})
 }
