@@ -556,9 +556,10 @@ func TestEventsFollow(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	ctx, out := testout.Until(t, "\n")
-	code := Run(ctx, "clusteradm", []string{"events", "-f", "-o", "json", "--socket", f.socket}, IO{Out: out, Err: out})
+	var errs strings.Builder
+	code := Run(ctx, "clusteradm", []string{"events", "-f", "-o", "json", "--socket", f.socket}, IO{Out: out, Err: &errs})
 	if code != 0 || strings.Count(out.String(), "\n") != 1 || !strings.Contains(out.String(), `"kind":"node.lost"`) {
-		t.Errorf("exit %d: %s", code, out)
+		t.Errorf("exit %d: %q, %q", code, out, &errs)
 	}
 	f = newFake(t, map[string]any{"GET /v1/events": events(false, sampleEvent)})
 	if got := f.run(t, "", "events", "-f"); got.code != 8 {
