@@ -77,16 +77,6 @@ func Find(name string) (string, error) {
 	return "", fmt.Errorf("program %s is not installed; run make deps", name)
 }
 
-// Need skips the test with one line when one of the programs is missing, and fails it where CI=true.
-func Need(t testing.TB, programs ...string) {
-	t.Helper()
-	for _, p := range programs {
-		if _, err := Find(p); err != nil {
-			SkipOrFail(t, fmt.Sprintf("%s is not installed (make deps)", p))
-		}
-	}
-}
-
 // SkipOrFail skips the test with "skip: why", and fails it where CI=true: a proof must not vanish there unseen.
 func SkipOrFail(t testing.TB, why string) {
 	t.Helper()
