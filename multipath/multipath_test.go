@@ -230,6 +230,8 @@ type relay struct {
 		conns []net.Conn
 	}
 	held atomic.Int64 // bytes
+	// closedByTarget counts the connections whose target side has closed.
+	closedByTarget atomic.Int64
 }
 
 func newRelay(t *testing.T, to string) *relay {
@@ -296,6 +298,9 @@ func (r *relay) pump(dst, src net.Conn, toTarget bool) {
 			q <- b[:n]
 		}
 		if err != nil {
+			if !toTarget {
+				r.closedByTarget.Add(1)
+			}
 			close(q)
 			return
 		}
@@ -330,76 +335,6 @@ func (r *relay) cut() {
 func (r *relay) addr() string { return r.l.Addr().String() }
 
 func same(b byte) []byte { return bytes.Repeat([]byte{b}, 4096) }
-
-// A write that the network kept while its path was given up arrives after the younger
-// one that took another path, and must not land.
-func TestGhostWrite(t *testing.T) {
-	t.Parallel()
-	for _, fences := range []bool{true, false} {
-		t.Run(fmt.Sprintf("fences=%t", fences), func(t *testing.T) {
-			t.Parallel()
-			ghosts := ghostWrites(t, fences)
-			// Without a fence they need not land: the target may see the connection's end first.
-			for try := 1; !fences && ghosts == 0 && try < 10; try++ {
-				ghosts = ghostWrites(t, fences)
-			}
-			if fences && ghosts > 0 {
-				t.Errorf("%d blocks hold an older write than the one that was acknowledged", ghosts)
-			}
-			if !fences && ghosts == 0 {
-				t.Error("no older write landed though nothing was fenced: the test sees nothing")
-			}
-		})
-	}
-}
-
-// ghostWrites has the network keep writes, and counts the blocks that hold one of them in the end.
-func ghostWrites(t *testing.T, fences bool) int {
-	dev := disk(t, 1<<20)
-	a := newArray(t, dev, scsi.AccessOptimized)
-	defer a.end()
-	r := newRelay(t, a.nodes[0].at[0])
-	o := options(r.addr(), a.nodes[0].at[1])
-	o.Selector = multipath.RoundRobin
-	if !fences {
-		multipath.Careless(&o)
-		o.Session.NopInterval = 300 * time.Millisecond
-		o.Session.NopTimeout = 300 * time.Millisecond
-	}
-	d := open(t, o)
-	defer d.Close()
-	eventually(t, "two paths", func() bool { return usable(d) == 2 })
-	r.set(false)
-	// Several, so that some take the path that is shut.
-	var wg sync.WaitGroup
-	for k := range int64(8) {
-		wg.Go(func() {
-			for _, v := range []byte{1, 2} {
-				if err := d.WriteAt(t.Context(), same(v), k*4096, 0); err != nil {
-					t.Errorf("write: %v", err)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	if r.held.Load() == 0 {
-		t.Fatal("the network holds nothing")
-	}
-	r.set(true)
-	eventually(t, "the old bytes have arrived", func() bool { return r.held.Load() == 0 })
-	time.Sleep(100 * time.Millisecond)
-	ghosts := 0
-	for k := range int64(8) {
-		got := make([]byte, 4096)
-		if err := dev.ReadAt(t.Context(), got, k*4096); err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(got, same(2)) {
-			ghosts++
-		}
-	}
-	return ghosts
-}
 
 // Paths are broken again and again under load: no call fails, and every block holds what
 // was acknowledged last.
