@@ -8,7 +8,7 @@ import (
 
 const devel = "devel"
 
-// Version is the release, or "devel".
+// Version is the output of packaging/version, or "devel" in a build without make.
 var Version = devel
 
 func init() {
