@@ -3,7 +3,7 @@
 .DELETE_ON_ERROR:
 
 GO       ?= go
-VERSION  ?= 0.1.0
+VERSION  ?= $(shell packaging/version)
 PKG      ?= ./...
 RUN      ?= .
 FUZZTIME ?= 10s
