@@ -12,17 +12,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// The copies of a volume are on nodes with the old and with the new program, and each of them
-// is away for a while: as long as one is the primary's, and the other way round. Whoever is in
-// sync in the end has everything.
+// TestCopiesDuringAnUpgrade replicates a volume between nodes that run a release and nodes that
+// run the current version. Replicas of each version miss writes and resynchronize from a primary
+// of the other version. In the end, every replica must contain every write.
 func TestCopiesDuringAnUpgrade(t *testing.T) {
-	old := os.Getenv("BLOCKHOUSE_OLD")
-	if old == "" {
-		t.Skip("skip: BLOCKHOUSE_OLD names no folder with the programs of an older release")
-	}
 	t.Parallel()
+	release.Each(t, copiesDuringAnUpgrade)
+}
+
+func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
+	old := from.Bin(t)
+	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {
 		n.Programs = old

@@ -1,31 +1,39 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// Nodes get the new program one after the other, and either works beside the other.
-// BLOCKHOUSE_OLD is a folder with the programs of a release that knows format 1 only.
+// TestRollingUpgrade upgrades a cluster from each release to the current version, one node at a
+// time, and checks that the two versions work together. If the release has an older cluster
+// format, the new format must wait for the last node, and must then lock the release out.
 func TestRollingUpgrade(t *testing.T) {
-	old := os.Getenv("BLOCKHOUSE_OLD")
-	if old == "" {
-		t.Skip("skip: BLOCKHOUSE_OLD names no folder with the programs of an older release")
-	}
 	t.Parallel()
+	release.Each(t, rollingUpgrade)
+}
+
+func rollingUpgrade(t *testing.T, from release.Release) {
+	old := from.Bin(t)
+	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)
 	for _, n := range c.Nodes {
 		n.Programs = old
 	}
 	c.Up()
+	newFormat := from.Format < machines.Format
 	lun(t, c, "n3", 16<<20)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
@@ -75,15 +83,21 @@ func TestRollingUpgrade(t *testing.T) {
 		if i == 2 {
 			break
 		}
-		if err := run(n); api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "n1 (") {
+		if from.Format >= 2 { // releases with format 1 have no lock manager of their own
+			locksExclude(ctx, t, c, n, c.Nodes[0])
+			locksExclude(ctx, t, c, c.Nodes[0], n)
+		}
+		err = run(n)
+		if newFormat && (err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "n1 (")) ||
+			!newFormat && err != nil {
 			t.Errorf("upgrade run with %d of 3 nodes upgraded: %v", i+1, err)
 		}
 	}
 
 	last := c.Nodes[0]
-	c.Wait("a newer format is possible", 30*time.Second, func() (bool, string) {
+	c.Wait("the current format is possible", 30*time.Second, func() (bool, string) {
 		s, err := last.Status()
-		return err == nil && s.Format == api.Format{InForce: 1, Possible: 2, Known: 2}, fmt.Sprint(err, s.Format)
+		return err == nil && s.Format == api.Format{InForce: from.Format, Possible: machines.Format, Known: machines.Format}, fmt.Sprint(err, s.Format)
 	})
 	if err := run(last); err != nil {
 		t.Fatal(err)
@@ -91,8 +105,8 @@ func TestRollingUpgrade(t *testing.T) {
 	for _, n := range c.Nodes {
 		c.Wait(n.Name+" has the new format", 30*time.Second, func() (bool, string) {
 			u, err := api.Get[api.Upgrade](ctx, n.API(), api.PathUpgrade)
-			return err == nil && u.Format.InForce == 2 && len(u.Missing) == 0 &&
-					!slices.ContainsFunc(u.Nodes, func(x api.UpgradeNode) bool { return x.Version == "" || x.Format != 2 }),
+			return err == nil && u.Format.InForce == machines.Format && len(u.Missing) == 0 &&
+					!slices.ContainsFunc(u.Nodes, func(x api.UpgradeNode) bool { return x.Version == "" || x.Format != machines.Format }),
 				fmt.Sprint(err, cluster.JSON(u))
 		})
 		change(n)
@@ -116,24 +130,55 @@ func TestRollingUpgrade(t *testing.T) {
 	late.Programs = old
 	late.WriteConfig("")
 	late.Start()
+	if !newFormat {
+		late.Join(last)
+		allOnline(c, last)
+		return
+	}
 	tok, err := api.Post[api.Token](ctx, last.API(), api.PathTokens, api.TokenCreate{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = api.Post[api.Done](ctx, late.API(), api.PathJoin, api.Join{Token: tok.Secret, Address: last.IP + ":7420"})
-	if api.AsError(err).Code != api.CodeRefused ||
-		!strings.Contains(err.Error(), "knows cluster formats up to 1, the cluster runs 2") {
+	want := fmt.Sprintf("knows cluster formats up to %d, the cluster runs %d", from.Format, machines.Format)
+	if err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), want) {
 		t.Errorf("a node with an old program joins: %v", err)
 	}
 }
 
-// While the first format is in force, nodes of either release join through either.
-func TestJoinsDuringAnUpgrade(t *testing.T) {
-	old := os.Getenv("BLOCKHOUSE_OLD")
-	if old == "" {
-		t.Skip("skip: BLOCKHOUSE_OLD names no folder with the programs of an older release")
+// locksExclude checks that a lock held on one node is refused on the other node. Each node uses
+// the clusteradm of its own version.
+func locksExclude(ctx context.Context, t *testing.T, c *cluster.Cluster, holder, other *cluster.Node) {
+	t.Helper()
+	lock := func(n *cluster.Node, name, wait string) []string {
+		return []string{filepath.Join(cmp.Or(n.Programs, cluster.Bin(t)), "clusteradm"),
+			"--socket", filepath.Join(n.Run, "clusterd.sock"), "lock", "run", name, "--wait", wait, "--"}
 	}
+	// The other node first takes a free lock, which proves that its lock manager works.
+	args := slices.Concat(lock(holder, "held", "1m"), lock(other, "free", "1m"), lock(other, "held", "0"), []string{"echo", "granted twice"})
+	c.Wait(other.Name+" is refused the lock that "+holder.Name+" holds", 90*time.Second, func() (bool, string) {
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+		out, err := cmd.CombinedOutput()
+		if err == nil {
+			t.Fatalf("%s and %s hold the same lock: %s", holder.Name, other.Name, out)
+		}
+		return cmd.ProcessState.ExitCode() == lockBusy, fmt.Sprintf("%v: %s", err, out)
+	})
+}
+
+// lockBusy is the exit status of "lock run" if another process holds the lock.
+const lockBusy = 124
+
+// TestJoinsDuringAnUpgrade checks that nodes of either version can join through nodes of either
+// version while the cluster format of the release is in force.
+func TestJoinsDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
+	release.Each(t, joinsDuringAnUpgrade)
+}
+
+func joinsDuringAnUpgrade(t *testing.T, from release.Release) {
+	old := from.Bin(t)
+	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 1)
 	first := c.Nodes[0]
 	first.Programs = old
@@ -154,7 +199,7 @@ func TestJoinsDuringAnUpgrade(t *testing.T) {
 	join("n3", old)
 	join("n4", "")
 	allOnline(c, first)
-	if s, err := first.Status(); err != nil || s.Format.InForce != 1 {
+	if s, err := first.Status(); err != nil || s.Format.InForce != from.Format {
 		t.Errorf("%v: format %+v", err, s.Format)
 	}
 }
