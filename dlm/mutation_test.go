@@ -3,7 +3,6 @@ package dlm_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -18,9 +17,7 @@ var mutations = []fault.Rule{fault.LockObeysLease, fault.LockLeavesTime}
 
 // TestMutations switches off one rule after the other: each must be missed.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, r := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(r)}
@@ -30,9 +27,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks whether the rule that is off is missed.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	if two := twoHolders(t); two != "" {
 		fmt.Println("MISSED -", two)
 	}
@@ -40,9 +35,7 @@ func TestOneMutation(t *testing.T) {
 
 // With the rules nobody has what another one may still be working under.
 func TestNobodyWorksUnderALockOfTheNext(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("a rule is off")
-	}
+	testproc.AllRulesOn(t)
 	if two := twoHolders(t); two != "" {
 		t.Error(two)
 	}

@@ -139,9 +139,7 @@ func TestKilledMkfs(t *testing.T) {
 func TestMkfsOnADisk(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "strace", "losetup", "mkfs.ext4", "e2fsck")
-	if os.Geteuid() != 0 {
-		t.Skip("skip: loop devices are for root")
-	}
+	testproc.NeedRoot(t, "to attach a loop device")
 	path := filepath.Join(t.TempDir(), "disk")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -151,7 +149,7 @@ func TestMkfsOnADisk(t *testing.T) {
 	}
 	out, err := exec.Command("losetup", "-f", "--show", path).Output()
 	if err != nil {
-		t.Skipf("skip: no loop device: %v", err)
+		t.Fatalf("no loop device: %v", err)
 	}
 	dev := string(bytes.TrimSpace(out))
 	t.Cleanup(func() { _ = exec.Command("losetup", "-d", dev).Run() })

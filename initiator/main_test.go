@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -32,14 +34,7 @@ type tgtd struct {
 
 func startTgtd(t *testing.T) *tgtd {
 	t.Helper()
-	for _, p := range []string{"tgtd", "tgtadm"} {
-		if _, err := exec.LookPath(p); err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatalf("%s is not installed", p)
-			}
-			t.Skipf("skip: %s is not installed (make deps)", p)
-		}
-	}
+	testproc.Need(t, "tgtd", "tgtadm")
 	// Unix socket paths are short; t.TempDir's may not be.
 	dir, err := os.MkdirTemp("", "tgtd")
 	if err != nil {

@@ -468,9 +468,7 @@ func TestAdversary(t *testing.T) {
 // TestAdversaryServer is the victim of TestAdversaryLeaksNothing in a process of
 // its own: at each line of its input it says what it holds.
 func TestAdversaryServer(t *testing.T) {
-	if os.Getenv("BLOCKHOUSE_VICTIM") == "" {
-		t.Skip("helper of TestAdversaryLeaksNothing")
-	}
+	testproc.OnlyIf(t, os.Getenv("BLOCKHOUSE_VICTIM") != "", "child process of TestAdversaryLeaksNothing")
 	l := lunOf(t, 0)
 	b := newBench(t, Options{LoginTimeout: 500 * time.Millisecond}, l)
 	fmt.Println("portal", b.addr())

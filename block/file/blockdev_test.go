@@ -22,9 +22,7 @@ import (
 // loop makes a block device of size bytes.
 func loop(t *testing.T, size int64) (dev, back string) {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("skip: a loop device needs root")
-	}
+	testproc.NeedRoot(t, "to attach a loop device")
 	testproc.Need(t, "losetup")
 	back = filepath.Join(t.TempDir(), "back")
 	if err := errors.Join(os.WriteFile(back, nil, 0o600), os.Truncate(back, size)); err != nil {
@@ -39,7 +37,7 @@ func loop(t *testing.T, size int64) (dev, back string) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	if err != nil {
-		testproc.SkipOrFail(t, "no loop device is to be had: "+string(out))
+		t.Fatal("no loop device is to be had: " + string(out))
 	}
 	dev = strings.TrimSpace(string(out))
 	t.Cleanup(func() {
@@ -92,7 +90,7 @@ func TestDiscard(t *testing.T) {
 	}
 	defer d.Close()
 	if c := d.Info().Caps; !c.Thin || c.Fences {
-		t.Skipf("skip: the loop device here does not discard: %+v", c)
+		t.Fatalf("the loop device here does not discard: %+v", c)
 	}
 	used := func() int64 {
 		var st unix.Stat_t
@@ -154,7 +152,7 @@ func TestDeviceInUse(t *testing.T) {
 	}
 	mnt := t.TempDir()
 	if err := unix.Mount(dev, mnt, "ext4", 0, ""); err != nil {
-		t.Skipf("skip: mounting a loop device is not possible here: %v", err)
+		t.Fatalf("mounting a loop device is not possible here: %v", err)
 	}
 	defer func() {
 		if err := unix.Unmount(mnt, 0); err != nil {

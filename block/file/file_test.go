@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) {
@@ -159,11 +160,12 @@ func TestLock(t *testing.T) {
 // TestThin: a hole gives the space back and reads as zeroes, WriteZeroes
 // without MayUnmap keeps it.
 func TestThin(t *testing.T) {
+	testproc.Tier(t, testproc.System) // not every filesystem can punch holes
 	ctx := context.Background()
 	d := fresh(t, t.TempDir(), Options{})
 	defer d.Close()
 	if !d.Info().Caps.Thin {
-		t.Skip("skip: the file system of the temporary directory does not punch holes")
+		t.Fatal("the file system of the temporary directory does not punch holes")
 	}
 	p := bytes.Repeat([]byte{1}, 256<<10)
 	if err := errors.Join(d.WriteAt(ctx, p, 0, 0), d.Flush(ctx)); err != nil {

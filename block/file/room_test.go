@@ -12,17 +12,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestRoom: stores fill their file system as far as they may, also several at once; who
 // needs the rest finds it, and what has its blocks is written on.
 func TestRoom(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("skip: a small file system needs root")
-	}
+	testproc.NeedRoot(t, "to mount a tmpfs")
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=32m"); err != nil {
-		t.Skipf("skip: no tmpfs can be mounted here: %v", err)
+		t.Fatalf("no tmpfs can be mounted here: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, 0); err != nil {

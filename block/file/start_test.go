@@ -15,18 +15,20 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // direct opens a store of size bytes, in a folder that allows direct I/O.
 func direct(t *testing.T, size int64) *File {
 	t.Helper()
+	testproc.Tier(t, testproc.System) // not every filesystem supports direct I/O
 	d, err := Create(filepath.Join(t.TempDir(), "store"), size, Options{BlockSize: 4096})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !d.Direct() {
 		_ = d.Close()
-		t.Skip("skip: no direct I/O here")
+		t.Fatal("no direct I/O here")
 	}
 	return d
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestStarted: the suite, where every other read and write is started.
@@ -27,6 +28,7 @@ func TestStarted(t *testing.T) {
 // onDisk is a file that does direct I/O, with checksums.
 func onDisk(tb testing.TB, size int64) *Device {
 	tb.Helper()
+	testproc.Tier(tb, testproc.System) // not every filesystem supports asynchronous direct I/O
 	dir := tb.TempDir()
 	f, err := file.Create(filepath.Join(dir, "data"), size, file.Options{BlockSize: 4096})
 	if err != nil {
@@ -34,7 +36,7 @@ func onDisk(tb testing.TB, size int64) *Device {
 	}
 	if !f.StartsReads() {
 		_ = f.Close()
-		tb.Skip("skip: the kernel does no asynchronous direct I/O here")
+		tb.Fatal("the kernel does no asynchronous direct I/O here")
 	}
 	s, err := file.Create(filepath.Join(dir, "sums"), SideSize(size), file.Options{Cache: file.Buffered})
 	if err == nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // What gfs2_edit 3.5.0 prints and we print otherwise, or not. Everything else
@@ -38,7 +39,7 @@ var (
 // TestLikeGfs2Edit: who knows gfs2_edit -p finds the same in ours.
 func TestLikeGfs2Edit(t *testing.T) {
 	t.Parallel()
-	need(t, "gfs2_edit")
+	testproc.Need(t, "gfs2_edit")
 	norm := func(s string, rules []struct{ re, why, with string }) string {
 		for _, r := range rules {
 			s = regexp.MustCompile(r.re).ReplaceAllString(s, r.with)

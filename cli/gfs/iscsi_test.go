@@ -2,32 +2,28 @@ package gfs
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestISCSI: mkfs on a LUN of tgtd through our initiator; fsck.gfs2 reads the
 // backing file.
 func TestISCSI(t *testing.T) {
 	t.Parallel()
-	need(t, "tgtd", "tgtadm", "fsck.gfs2")
+	testproc.Need(t, "tgtd", "tgtadm", "fsck.gfs2")
 	dir, err := os.MkdirTemp("", "gfs") // Unix socket paths are short
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	portal := l.Addr().String()
-	ctl := fmt.Sprint(l.Addr().(*net.TCPAddr).Port % 32768)
-	_ = l.Close()
+	port := testproc.FreePort(t)
+	portal, ctl := fmt.Sprintf("127.0.0.1:%d", port), fmt.Sprint(port)
 	env := append(os.Environ(), "TGT_IPC_SOCKET="+filepath.Join(dir, "s"))
 	tgtd := exec.Command("tgtd", "-f", "-C", ctl, "--iscsi", "portal="+portal)
 	tgtd.Env = env
@@ -49,7 +45,7 @@ func TestISCSI(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if strings.TrimSpace(up) != "Portal: "+portal+",1" {
-		t.Skipf("skip: tgtd did not get its port: %s", up) // another process took it: tgtd falls back to 3260
+		t.Fatalf("tgtd did not get its port: %s", up) // another process took it: tgtd falls back to 3260
 	}
 	img := filepath.Join(dir, "lun")
 	if err := os.WriteFile(img, nil, 0o600); err != nil {

@@ -18,19 +18,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
-
-func need(t testing.TB, progs ...string) {
-	t.Helper()
-	for _, p := range progs {
-		if _, err := exec.LookPath(p); err != nil {
-			if os.Getenv("CI") == "true" {
-				t.Fatalf("%s is not installed (make deps)", p)
-			}
-			t.Skipf("skip: %s is not installed (make deps)", p)
-		}
-	}
-}
 
 // result is what a command did.
 type result struct {
@@ -75,7 +64,7 @@ func image(t testing.TB, size int64) string {
 // lines that say what to type.
 func TestRefused(t *testing.T) {
 	t.Parallel()
-	need(t, "mkfs.gfs2")
+	testproc.Need(t, "mkfs.gfs2")
 	nolock := "-O -p lock_nolock "
 	long := strings.Repeat("x", 33)
 	for _, c := range []string{
@@ -153,7 +142,7 @@ var uuidRE = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}
 // of answer.
 func TestOutput(t *testing.T) {
 	t.Parallel()
-	need(t, "mkfs.gfs2")
+	testproc.Need(t, "mkfs.gfs2")
 	for _, c := range []struct{ stdin, args string }{
 		{"", "-O -p lock_dlm -t cl:fs -j 2 -J 8"},
 		{"y\n", "-p lock_nolock"}, {"n\n", "-p lock_nolock"}, {"", "-p lock_nolock"}, {"\nYes\n", "-p lock_nolock"}, {"maybe\n", "-p lock_nolock"},
@@ -254,7 +243,7 @@ func TestProbe(t *testing.T) {
 	}
 	run := func(prog string, args ...string) func(t *testing.T, p string) {
 		return func(t *testing.T, p string) {
-			need(t, prog)
+			testproc.Need(t, prog)
 			if out, err := exec.Command(prog, append(args, p)...).CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
@@ -292,7 +281,7 @@ func TestProbe(t *testing.T) {
 				t.Error("the device was written after a no")
 			}
 			if name == "dos" || strings.HasPrefix(name, "ext") || name == "swap" {
-				need(t, "mkfs.gfs2")
+				testproc.Need(t, "mkfs.gfs2")
 				if want := theirs(t, "n\n", "mkfs.gfs2", "-p", "lock_nolock", img); want.out != got.out {
 					t.Errorf("mkfs.gfs2 says %q, ours %q", want.out, got.out)
 				}
@@ -344,7 +333,7 @@ func (l *lun) Close() error { l.closed = true; return l.f.Close() }
 // reported and leaves no filesystem behind.
 func TestLUN(t *testing.T) {
 	t.Parallel()
-	need(t, "fsck.gfs2")
+	testproc.Need(t, "fsck.gfs2")
 	for _, failAt := range []int64{0, 9 << 20} {
 		img := image(t, 64<<20)
 		f, err := os.OpenFile(img, os.O_RDWR, 0)

@@ -16,17 +16,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/gfstest"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // loop makes a block device of an image.
 func loop(t *testing.T, img string) string {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("skip: a loop device needs root")
-	}
+	testproc.NeedRoot(t, "to attach a loop device")
 	out, err := exec.Command("losetup", "--find", "--show", img).CombinedOutput()
 	if err != nil {
-		t.Skipf("skip: no loop device here: %s", out)
+		t.Fatalf("no loop device here: %s", out)
 	}
 	dev := strings.TrimSpace(string(out))
 	t.Cleanup(func() {

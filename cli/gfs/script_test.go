@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestMain(m *testing.M) {
@@ -21,8 +23,6 @@ func TestMain(m *testing.M) {
 
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	testscript.Run(t, testscript.Params{Dir: "testdata", RequireExplicitExec: true, Setup: func(e *testscript.Env) error {
-		need(t, "fsck.gfs2", "mkfs.gfs2")
-		return nil
-	}})
+	testproc.Need(t, "fsck.gfs2", "mkfs.gfs2")
+	testscript.Run(t, testscript.Params{Dir: "testdata", RequireExplicitExec: true})
 }

@@ -1,7 +1,6 @@
 package gfs
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -11,13 +10,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestTunegfs2: the same script on the same filesystem gives the same answers
 // and the same superblock as the real tool.
 func TestTunegfs2(t *testing.T) {
 	t.Parallel()
-	need(t, "tunegfs2", "fsck.gfs2")
+	testproc.Need(t, "tunegfs2", "fsck.gfs2")
 	img := [2]string{}
 	for i := range img {
 		img[i] = gfstest.Make(t, 64<<20, mkfs.Config{Format: 1801, UUID: [16]byte{7, 7}})
@@ -124,7 +124,7 @@ func TestGfsTool(t *testing.T) {
 			t.Errorf("gfs_tool %s: %+v", c.args, r)
 		}
 	}
-	if _, err := exec.LookPath("fsck.gfs2"); err == nil {
+	if testproc.Selected(t, testproc.System) {
 		gfstest.FsckClean(t, img)
 	}
 	k := gfstest.Load(t, gfstest.Clean4096)

@@ -23,9 +23,7 @@ import (
 func TestBesideTgtAdmin(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgt-admin", "perl")
-	if os.Getuid() != 0 {
-		testproc.SkipOrFail(t, "tgt-admin wants to be root")
-	}
+	testproc.NeedRoot(t, "because tgt-admin refuses other users")
 	tool, err := testproc.Find("tgt-admin")
 	if err != nil {
 		t.Fatal(err)

@@ -41,9 +41,7 @@ func TestFilesOfRoot(t *testing.T) {
 		os.Exit(Run(context.Background(), "clusteradm", strings.Split(line, "\n"), IO{Out: io.Discard, Err: os.Stderr}))
 	}
 	t.Parallel()
-	if os.Getuid() != 0 {
-		testproc.SkipOrFail(t, "another user's files are for root to make")
-	}
+	testproc.NeedRoot(t, "to create the files of another user")
 	dir, err := os.MkdirTemp("", "denied")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // While the look at one group does not end, that at another one is made again and again.
@@ -47,13 +48,14 @@ func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
 // hang makes a file that nobody can open until the test ends, or fs.lease-break-time is over.
 func hang(t *testing.T, path string) {
 	t.Helper()
+	testproc.Tier(t, testproc.System) // not every filesystem supports leases
 	f, err := os.OpenFile(path, os.O_RDONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
 	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
-		t.Skipf("no leases here: %v", err)
+		t.Fatalf("no leases here: %v", err)
 	}
 }
 

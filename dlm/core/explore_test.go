@@ -3,7 +3,6 @@ package core
 import (
 	"fmt"
 	"hash/maphash"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -222,9 +221,7 @@ func begin(nodes, resources int) *position {
 
 // TestExplore does everything in every order, with a death or another change at each step.
 func TestExplore(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("a rule is off")
-	}
+	testproc.AllRulesOn(t)
 	for _, c := range []struct {
 		name             string
 		nodes, resources int

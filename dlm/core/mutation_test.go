@@ -2,7 +2,6 @@ package core
 
 import (
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/fault"
@@ -19,9 +18,7 @@ var mutations = []fault.Rule{
 
 // TestMutations switches off one rule after the other: each must be missed.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, r := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(r)}
@@ -31,9 +28,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks for the first seed that misses the rule which is off.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	for _, node := range []int{2, 3} { // the seeds come to that once in some 100,000 runs
 		if c := crossing(node); c.broken != "" {
 			fmt.Println("MISSED -", c.broken)

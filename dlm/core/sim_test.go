@@ -2,7 +2,6 @@ package core
 
 import (
 	"math/rand/v2"
-	"os"
 	"strings"
 	"testing"
 
@@ -139,9 +138,7 @@ func (c *cluster) fault(rnd *rand.Rand, n *node) {
 // Clients on several nodes do what they like, while nodes die, are cut off, come back, and
 // changes interrupt each other.
 func TestSimulation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("a rule is off")
-	}
+	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 500)
 	seen := map[string]int{}
 	seeds := []int{

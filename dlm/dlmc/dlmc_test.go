@@ -33,9 +33,10 @@ func (f fake) FenceAck(node string)     { f.acked <- node }
 
 // Debian's dlm_tool, unchanged, understands all that it asks for.
 func TestStockTool(t *testing.T) {
+	testproc.Need(t, "dlm_tool")
 	tool, err := testproc.Find("dlm_tool")
 	if err != nil {
-		testproc.SkipOrFail(t, "dlm_tool is not installed (make deps)")
+		t.Fatal(err)
 	}
 	f := fake{acked: make(chan string, 1)}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -284,9 +284,7 @@ func TestReadOnly(t *testing.T) {
 // TestAlone: nobody but its owner opens the file.
 func TestAlone(t *testing.T) {
 	t.Parallel()
-	if os.Getuid() != 0 {
-		t.Skip("skip: only root can be somebody else")
-	}
+	testproc.NeedRoot(t, "to switch to another user")
 	testproc.NeedFUSE(t)
 	dir, err := os.MkdirTemp("", "alone")
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 const keeperEnv = "BLOCKHOUSE_AGENT_DIR"
@@ -43,9 +45,7 @@ func TestAnAgentEndsInTimeByItself(t *testing.T) {
 // TestRunsAnAgent is the control process of TestAnAgentEndsInTimeByItself.
 func TestRunsAnAgent(t *testing.T) {
 	dir := os.Getenv(keeperEnv)
-	if dir == "" {
-		t.Skip("helper of TestAnAgentEndsInTimeByItself")
-	}
+	testproc.OnlyIf(t, dir != "", "child process of TestAnAgentEndsInTimeByItself")
 	r := script(t, "fence_fake", plainParams, plainActions,
 		`trap '' TERM HUP; sh -c 'trap "" TERM HUP; echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+`/pid; exec sleep 1000'; sleep 1000`)
 	run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: 2 * time.Second})

@@ -411,9 +411,7 @@ func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 // TestEveryOrder looks at every order of events with two crashes or cut links beside lost
 // messages; with BLOCKHOUSE_PROVE also with messages that come late.
 func TestEveryOrder(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of TestMutation")
-	}
+	testproc.AllRulesOn(t)
 	worlds, wins, v := explore(2, testproc.Count(t, 1) > 1)
 	if v != "" {
 		t.Fatal(v)

@@ -1,7 +1,6 @@
 package sbd
 
 import (
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -19,13 +18,11 @@ import (
 func loop(t *testing.T, sector string) string {
 	t.Helper()
 	testproc.Need(t, "sbd", "losetup")
-	if os.Getuid() != 0 {
-		testproc.SkipOrFail(t, "a loop device needs root")
-	}
+	testproc.NeedRoot(t, "to attach a loop device")
 	out, err := exec.Command("losetup", "--find", "--show", "--sector-size", sector, image(t, 4<<20)).CombinedOutput()
 	dev := strings.TrimSpace(string(out))
 	if err != nil {
-		testproc.SkipOrFail(t, "no loop device: "+dev)
+		t.Fatal("no loop device: " + dev)
 	}
 	t.Cleanup(func() {
 		if out, err := exec.Command("losetup", "--detach", dev).CombinedOutput(); err != nil {

@@ -9,9 +9,7 @@ import (
 // TestBigSparse: a 10 TiB sparse file, geometry against mkfs.gfs2. It writes
 // 2 x 3.8 GiB, so only when asked (BLOCKHOUSE_PROVE).
 func TestBigSparse(t *testing.T) {
-	if testproc.Count(t, 0) == 0 {
-		t.Skip("skip: writes 8 GiB; set BLOCKHOUSE_PROVE=1")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mkfs.gfs2", "gfs2_edit", "fsck.gfs2")
 	compare(t, combo{size: 10 << 40, j: 5, align: -1})
 }

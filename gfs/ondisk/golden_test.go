@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // TestRealImage reads an image of the real mkfs.gfs2 block by block: every
@@ -14,12 +16,7 @@ import (
 // every structure survives decode and encode unchanged.
 func TestRealImage(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("mkfs.gfs2"); err != nil {
-		if os.Getenv("CI") == "true" {
-			t.Fatal("mkfs.gfs2 is not installed (make deps)")
-		}
-		t.Skip("skip: mkfs.gfs2 is not installed (make deps)")
-	}
+	testproc.Need(t, "mkfs.gfs2")
 	for _, bs := range []int{512, 1024, 4096} {
 		t.Run(strconv.Itoa(bs), func(t *testing.T) {
 			t.Parallel()

@@ -10,12 +10,12 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func TestRaiseAndUndo(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("skip: raising priority needs root")
-	}
+	testproc.NeedRoot(t, "to raise its priority")
 	if err := Nice(-5); err != nil {
 		t.Fatal(err)
 	}
@@ -66,8 +66,9 @@ func TestTheOwnSessionIsRaised(t *testing.T) {
 		t.Log(string(b), err)
 		return
 	}
-	if b, _ := os.ReadFile(autogroup); len(b) == 0 || os.Geteuid() != 0 {
-		t.Skip("skip: needs root, and a kernel that groups processes by their session")
+	testproc.NeedRoot(t, "to raise its priority")
+	if b, _ := os.ReadFile(autogroup); len(b) == 0 {
+		t.Fatal("this test needs a kernel with CONFIG_SCHED_AUTOGROUP")
 	}
 	for _, leads := range []bool{true, false} {
 		c := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")

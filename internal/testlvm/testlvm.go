@@ -51,9 +51,7 @@ backup { backup=0 archive=0 }
 func Disk(t testing.TB, size int64) string {
 	t.Helper()
 	testproc.Need(t, "lvm", "losetup", "unshare")
-	if os.Getuid() != 0 {
-		testproc.SkipOrFail(t, "loop devices are for root")
-	}
+	testproc.NeedRoot(t, "to attach a loop device")
 	f := filepath.Join(t.TempDir(), "disk")
 	if err := errors.Join(os.WriteFile(f, nil, 0o600), os.Truncate(f, size)); err != nil {
 		t.Fatal(err)
@@ -66,7 +64,7 @@ func Loop(t testing.TB, file string) string {
 	t.Helper()
 	out, err := exec.Command("losetup", "--find", "--show", file).CombinedOutput()
 	if err != nil {
-		testproc.SkipOrFail(t, fmt.Sprintf("there are no loop devices: %v %s", err, out))
+		t.Fatalf("there are no loop devices: %v %s", err, out)
 	}
 	dev := strings.TrimSpace(string(out))
 	t.Cleanup(func() {

@@ -47,8 +47,8 @@ type Net struct {
 	}
 }
 
-// New makes the hub namespace with its loopback up. Where the machine allows neither way the test is skipped with a line
-// that says why, and fails where CI=true.
+// New makes the hub namespace with its loopback up. It assigns the test to the system tier, and fails it if the
+// machine allows neither kind of namespace.
 func New(t testing.TB, opts ...Option) *Net {
 	t.Helper()
 	testproc.Need(t, "ip", "nft", "nsenter", "unshare")
@@ -57,7 +57,7 @@ func New(t testing.TB, opts ...Option) *Net {
 	if why != nil || len(opts) > 0 && opts[0] == UserNamespace {
 		n.user = true
 		if err := probe("-Urn"); err != nil {
-			testproc.SkipOrFail(t, fmt.Sprintf("no network namespace: unshare -n: %v; unshare -Urn: %v", why, err))
+			t.Fatalf("no network namespace: unshare -n: %v; unshare -Urn: %v", why, err)
 		}
 	}
 	n.hub = n.newNode("hub")
@@ -189,7 +189,7 @@ func (b *Bridge) Tap() *Port {
 	t.Helper()
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
-		testproc.SkipOrFail(t, fmt.Sprintf("no tap device: %v", err))
+		t.Fatalf("no tap device: %v", err)
 	}
 	f.Close()
 	p := b.newPort(netip.Prefix{}, nil)

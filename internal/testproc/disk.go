@@ -17,9 +17,10 @@ type Disk struct {
 }
 
 // FailingFS puts a file system at dir, for the time of the test, that has the files of the folder below.
-// Where none can be mounted the test is skipped.
+// It assigns the test to the system tier.
 func FailingFS(t testing.TB, dir, below string) *Disk {
 	t.Helper()
+	NeedFUSE(t)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +33,7 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 	// whoever looks at the disk hangs when the test was killed.
 	s, err := fuse.NewServer(&failing{fs.NewNodeFS(root, &fs.Options{}), d}, dir, &fuse.MountOptions{FsName: "failing"})
 	if err != nil {
-		t.Skipf("skip: a file system that fails cannot be mounted at %s: %v", dir, err)
+		t.Fatalf("a file system that fails cannot be mounted at %s: %v", dir, err)
 	}
 	go s.Serve()
 	if err := s.WaitMount(); err != nil {

@@ -77,15 +77,6 @@ func Find(name string) (string, error) {
 	return "", fmt.Errorf("program %s is not installed; run make deps", name)
 }
 
-// SkipOrFail skips the test with "skip: why", and fails it where CI=true: a proof must not vanish there unseen.
-func SkipOrFail(t testing.TB, why string) {
-	t.Helper()
-	if os.Getenv("CI") == "true" {
-		t.Fatalf("%s, and CI=true forbids to skip", why)
-	}
-	t.Skipf("skip: %s", why)
-}
-
 // FreePort returns a TCP port of 127.0.0.1 that was free a moment ago, from below those that the kernel gives to outgoing
 // connections. Prefer to let the program bind port 0 and say which it got; somebody else may take this one first.
 func FreePort(t testing.TB) int {

@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// NeedFUSE skips where the machine, or the container that the tests run in, has no FUSE.
+// NeedFUSE assigns the test to the system tier, and fails it if FUSE is not available.
 func NeedFUSE(t testing.TB) {
 	t.Helper()
 	Need(t, "fusermount3")
 	f, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		t.Skipf("skip: no FUSE here: %v", err)
+		t.Fatalf("FUSE is not available: %v", err)
 	}
 	_ = f.Close()
 }

@@ -16,11 +16,24 @@ import (
 // (internal/fault).
 const MutationEnv = "BLOCKHOUSE_MUTATION"
 
+// AllRulesOn skips the test in a child process of Mutated, where safety rules are off.
+func AllRulesOn(t testing.TB) {
+	t.Helper()
+	OnlyIf(t, os.Getenv(MutationEnv) == "", "a safety rule is switched off")
+}
+
+// MutationChild skips the test unless it runs in a child process of Mutated.
+func MutationChild(t testing.TB) {
+	t.Helper()
+	OnlyIf(t, os.Getenv(MutationEnv) != "", "child process of TestMutations")
+}
+
 // Mutated builds the tests of the package under test once more, so that rules can be
 // switched off in them. The function it gives runs the tests that match run, with the
-// rules off.
+// rules off. Mutated assigns the test to the integration tier.
 func Mutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error) {
 	t.Helper()
+	Tier(t, Integration)
 	bin := filepath.Join(t.TempDir(), "mutated")
 	if out, err := exec.Command("go", "test", "-c", "-tags", "mutations,invariants", "-o", bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

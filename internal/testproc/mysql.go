@@ -2,20 +2,25 @@ package testproc
 
 import (
 	"os"
-	"os/exec"
 	"testing"
 )
 
-// MySQL is the folder of MySQL's mysqld, for a path of programs. It skips the test with one line where that is
-// missing, and fails it where CI=true; not without micromamba, for Debian has neither.
+// NoMySQLEnv, if it is not empty, excludes the tests that run MySQL. Debian has no MySQL
+// package, so `make deps` installs it with micromamba, and the Makefile sets this variable
+// on a machine that has neither.
+const NoMySQLEnv = "BLOCKHOUSE_NO_MYSQL"
+
+// MySQL returns the directory that contains MySQL's mysqld. It assigns the test to the system
+// tier, and fails it if MySQL is not installed.
 func MySQL(t testing.TB) string {
 	t.Helper()
+	Tier(t, System)
+	if os.Getenv(NoMySQLEnv) != "" {
+		exclude(t, "MySQL ("+NoMySQLEnv+" is set; install micromamba and run: sudo make deps)")
+	}
 	const dir = "/usr/local/lib/blockhouse-lab/mysql"
 	if _, err := os.Stat(dir + "/done"); err != nil {
-		if _, err := exec.LookPath("micromamba"); err != nil {
-			t.Skip("MySQL is not installed, nor micromamba, which make deps gets it with")
-		}
-		SkipOrFail(t, "MySQL is not installed (make deps, with micromamba)")
+		t.Fatal("MySQL is not installed; install micromamba and run: sudo make deps")
 	}
 	return dir + "/sbin"
 }

@@ -166,9 +166,7 @@ func TestStopIsGentle(t *testing.T) {
 // TestVictim is no test: it is run in a binary of its own, which its parent kills.
 func TestVictim(t *testing.T) {
 	how := os.Getenv("TESTPROC_VICTIM")
-	if how == "" {
-		t.Skip("helper of TestChildrenDieWithTheTestBinary")
-	}
+	OnlyIf(t, how != "", "child process of TestChildrenDieWithTheTestBinary")
 	p := sh(t, "trap '' TERM; sleep 600 & echo child $!; wait; sleep 600")
 	m := p.MustWaitFor(t, `^child (\d+)$`, long)
 	fmt.Printf("pids %d %s\n", p.PID(), m[1])

@@ -2,21 +2,21 @@ package testproc
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"syscall"
 	"testing"
 )
 
-// SmallFS puts a file system of size (as "64m") at dir for the time of the test. Where none
-// can be mounted the test is skipped.
+// SmallFS puts a file system of size (as "64m") at dir for the time of the test. It assigns the
+// test to the system tier.
 func SmallFS(t testing.TB, dir, size string) {
 	t.Helper()
+	NeedRoot(t, "to mount a tmpfs")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("small", dir, "tmpfs", 0, "size="+size); err != nil {
-		SkipOrFail(t, fmt.Sprintf("a file system of its own for %s cannot be mounted: %v", dir, err))
+		t.Fatalf("a file system of its own for %s cannot be mounted: %v", dir, err)
 	}
 	t.Cleanup(func() {
 		// Processes that end later than this still hold it.

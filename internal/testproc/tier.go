@@ -84,9 +84,10 @@ func OnlyIf(t testing.TB, requested bool, what string) {
 	}
 }
 
+// exclude is the only function of the project that may skip a test.
 func exclude(t testing.TB, why string) {
 	t.Helper()
-	t.Skip(ExcludedPrefix + why) //nolint:forbidigo // this is the only place that may skip a test
+	t.Skip(ExcludedPrefix + why)
 }
 
 // Need assigns the test to the system tier, and fails it if one of the programs is missing.

@@ -8,16 +8,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/node/admin"
 )
 
 // TestLargestFile: the limit that was found is one, and nothing is left of the search.
 func TestLargestFile(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.System) // not every filesystem supports O_TMPFILE
 	dir := t.TempDir()
 	n := largestFile(dir)
 	if n == 0 {
-		t.Skip("skip: the file system of the temporary directory has no files without a name")
+		t.Fatal("the file system of the temporary directory has no files without a name")
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)

@@ -24,6 +24,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/link"
@@ -358,14 +359,13 @@ func TestAStartThatFails(t *testing.T) {
 // What is mounted where a service wants its filesystem is another one's, and outlives the attempt.
 func TestAStartLeavesTheMountsOfOthers(t *testing.T) {
 	t.Parallel()
+	testproc.NeedRoot(t, "to mount a tmpfs")
 	r := newRig(t)
 	dir := filepath.Join(r.dir, "data")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Mount("none", dir, "tmpfs", 0, "size=1m"); errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
-		t.Skip("skip: mounts are for root")
-	} else if err != nil {
+	if err := unix.Mount("none", dir, "tmpfs", 0, "size=1m"); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -408,9 +407,7 @@ func BenchmarkConflicts(b *testing.B) {
 
 // TestRulesAreMissed: with a rule of SAFETY §4 switched off, the test of it fails.
 func TestRulesAreMissed(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	run := testproc.Mutated(t)
 	for rule, test := range map[fault.Rule]string{
 		fault.ReserveAppliedFirst: "^TestAnsweredWhenThePrimaryAppliedIt$",

@@ -11,11 +11,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // unit makes a cgroup as systemd does for a unit with Delegate=yes.
 func unit(t *testing.T) (dir string, fd int) {
 	t.Helper()
+	testproc.NeedRoot(t, "to create a cgroup")
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		t.Fatal(err)
@@ -25,11 +28,11 @@ func unit(t *testing.T) (dir string, fd int) {
 			dir = f[4]
 		}
 	}
-	if dir == "" || os.Geteuid() != 0 {
-		t.Skip("skip: no cgroup of version 2 that this user could change")
+	if dir == "" {
+		t.Fatal("no cgroup v2 hierarchy is mounted")
 	}
 	if dir, err = os.MkdirTemp(dir, "hold-test-"); err != nil {
-		t.Skipf("skip: this container may not make cgroups: %v", err)
+		t.Fatalf("this container may not make cgroups: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Rmdir(dir); err != nil {
@@ -37,7 +40,7 @@ func unit(t *testing.T) (dir string, fd int) {
 		}
 	})
 	if err := unix.Setxattr(dir, "trusted.delegate", []byte("1"), 0); err != nil {
-		t.Skipf("skip: cgroups have no attributes here: %v", err)
+		t.Fatalf("cgroups have no attributes here: %v", err)
 	}
 	f, err := os.Open(dir)
 	if err != nil {

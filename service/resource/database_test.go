@@ -21,9 +21,7 @@ import (
 func TestDatabases(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mariadbd", "mariadb", "mariadb-install-db", "setpriv")
-	if os.Geteuid() != 0 {
-		t.Skip("skip: the server gives up root")
-	}
+	testproc.NeedRoot(t, "because the server switches to its own user")
 	t.Run("mariadb", func(t *testing.T) { t.Parallel(); serves(t, mariadb, path) })
 	t.Run("mysql", func(t *testing.T) { t.Parallel(); serves(t, mysql, testproc.MySQL(t)+":"+path) })
 }
@@ -126,9 +124,7 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 // A server that dies while it starts is not waited for, and its own words say why.
 func TestAServerThatDoesNotStart(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("skip: its log is in /var/log")
-	}
+	testproc.NeedRoot(t, "because the server's log is in /var/log")
 	r := newRig(t)
 	s := fake(t, r, `echo "$@" >$D/args; echo "1 [ERROR] Bind on TCP/IP port: Address already in use"; echo "1 [ERROR] Aborting"; exit 1`)
 	f := r.Start(t.Context(), r, s)

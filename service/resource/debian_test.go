@@ -76,16 +76,14 @@ setpriv --reuid postgres --regid postgres --clear-groups @PG/initdb -N -D @W/dat
 // Agents of Debian run unchanged, and as they run under Pacemaker.
 func TestDebiansAgents(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("skip: these agents are for root")
-	}
+	testproc.NeedRoot(t, "to run the resource agents")
 	testproc.Need(t, "unshare", "mariadbd", "apache2", "nginx", "exportfs", "iptables")
 	const ocf = "/usr/lib/ocf"
 	if _, err := os.Stat(ocf + "/resource.d/heartbeat/Dummy"); err != nil {
-		testproc.SkipOrFail(t, "resource-agents is not installed (make deps)")
+		t.Fatal("resource-agents is not installed (make deps)")
 	}
 	if out, err := exec.Command("unshare", "-mn", "true").CombinedOutput(); err != nil {
-		t.Skipf("skip: this container may not make namespaces: %s", out)
+		t.Fatalf("this container may not make namespaces: %s", out)
 	}
 	r := newRig(t, "unshare", "-mn", "--propagation", "private", "sh", "-ec", apart)
 	r.OCF = ocf
@@ -94,7 +92,7 @@ func TestDebiansAgents(t *testing.T) {
 	}
 	pg, err := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if err != nil || len(pg) == 0 {
-		testproc.SkipOrFail(t, "postgresql is not installed (make deps)")
+		t.Fatal("postgresql is not installed (make deps)")
 	}
 	for _, c := range debian {
 		t.Run(c.agent, func(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
@@ -286,17 +287,12 @@ func TestWhatAnotherServiceHas(t *testing.T) {
 
 func TestAFilesystemIsMountedAndGone(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("skip: mounting needs root")
-	}
+	testproc.NeedRoot(t, "to mount a filesystem")
 	r := newRig(t)
 	dir := filepath.Join(r.dir, "srv db")
 	f := service.Resource{Type: "fs", Name: "data", Params: map[string]string{"device": "none", "fstype": "tmpfs", "directory": dir, "options": "size=1m"}}
 	s := spec(f)
 	if f := r.Start(t.Context(), r, s); f != nil {
-		if strings.Contains(f.Why, "permission denied") {
-			t.Skip("skip: this container may not mount")
-		}
 		t.Fatal(f.Text())
 	}
 	if f := r.Start(t.Context(), r, s); f == nil || !strings.Contains(f.Why, "mounted on "+dir+" already") {
@@ -333,9 +329,7 @@ func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
 		t.Errorf("the address is left: %+v", f)
 	}
 
-	if os.Geteuid() != 0 {
-		t.Skip("skip: mounting needs root")
-	}
+	testproc.NeedRoot(t, "to mount a filesystem")
 	dir := t.TempDir()
 	link := filepath.Join(t.TempDir(), "link") // as people have /srv
 	if err := os.Symlink(dir, link); err != nil {
@@ -345,9 +339,7 @@ func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
 		{Type: "ocf:heartbeat:Filesystem", Name: "data", Params: map[string]string{"directory": dir}},
 		{Type: "fs", Name: "data", Params: map[string]string{"directory": link}},
 	} {
-		if err := unix.Mount("none", dir, "tmpfs", 0, "size=1m"); errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
-			t.Skip("skip: this container may not mount")
-		} else if err != nil {
+		if err := unix.Mount("none", dir, "tmpfs", 0, "size=1m"); err != nil {
 			t.Fatal(err)
 		}
 		if f := m.Clear(t.Context(), spec(r), false); f != nil {

@@ -20,43 +20,42 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// bin is where the programs of this run lie.
+// bin is the directory of the binaries under test. runScripts sets it.
 var bin string
 
-func TestMain(m *testing.M) { os.Exit(run(m)) }
-
-func run(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "blockhouse-cli")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	bin = filepath.Join(dir, "bin")
-	// Without -race: these are the programs that users run, and three of them
-	// start nine processes at once.
-	out, err := exec.Command("go", "build", "-o", bin+"/", "../../cmd/clusteradm", "../../cmd/clusterd", "../../cmd/mkfs-gfs").CombinedOutput()
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "build the programs: %v\n%s", err, out)
-		return 1
-	}
-	code := m.Run()
-	if err := goleak.Find(); err != nil && code == 0 {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	return code
+func TestMain(m *testing.M) {
+	cluster.Tags = "" // the scripts test the binaries that users run
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		cluster.Clean()
+		os.Exit(code)
+	}))
 }
 
 // place gives each daemon a loopback address of its own, so that scripts run
 // beside each other.
 var place atomic.Int32
 
+// TestScripts runs the scripts that need nothing but Blockhouse.
 func TestScripts(t *testing.T) {
+	runScripts(t, "testdata/script")
+}
+
+// TestSystemScripts runs the scripts that need external tools.
+func TestSystemScripts(t *testing.T) {
+	testproc.Need(t, "fence_apc", "iscsiadm", "multipathd")
+	runScripts(t, "testdata/system")
+}
+
+func runScripts(t *testing.T, dir string) {
+	t.Helper()
+	bin = cluster.Bin(t)
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata/script",
+		Dir:                 dir,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup: func(e *testscript.Env) error {

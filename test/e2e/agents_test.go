@@ -156,7 +156,7 @@ func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk")
 	if err := unix.Mknod(disk, unix.S_IFBLK|0o600, int(unix.Mkdev(7, 250))); err != nil { // nobody opens it
-		testproc.SkipOrFail(t, "a device node needs root")
+		t.Fatalf("create a device node: %v", err)
 	}
 	tool := filepath.Join(dir, "sg_persist")
 	text := fmt.Sprintf("#!/bin/sh\necho; echo '  1 registered reservation key follows:'; echo '    %#x'\n", reservation.Key("demo", "n3"))

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -19,9 +20,7 @@ import (
 // clusterd is down. The node starts, is a member again and says what is full; a volume that is
 // deleted makes room.
 func TestFullDataDir(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("skip: only root may mount")
-	}
+	testproc.NeedRoot(t, "to mount a filesystem")
 	c := cluster.New(t, 3, cluster.Profile("fast"))
 	n := c.Node("n2")
 	data := filepath.Join(n.Dir, "data")
@@ -29,7 +28,7 @@ func TestFullDataDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := unix.Mount("none", data, "tmpfs", 0, "size=256m"); err != nil {
-		t.Skipf("skip: mounts are not allowed: %v", err)
+		t.Fatalf("mounts are not allowed: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(data, unix.MNT_DETACH); err != nil {

@@ -60,7 +60,7 @@ func unwritten(t *testing.T, file string) uint64 {
 	defer f.Close()
 	var s unix.Cachestat_t
 	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &s, 0); err != nil {
-		t.Skipf("skip: this kernel does not tell what it has not written yet: %v", err)
+		t.Fatalf("this kernel does not tell what it has not written yet: %v", err)
 	}
 	return s.Dirty + s.Writeback
 }

@@ -374,11 +374,9 @@ func TestStores(t *testing.T) {
 
 	t.Run("disk full", func(t *testing.T) {
 		mnt := t.TempDir()
-		if os.Getuid() != 0 {
-			t.Skip("skip: a file system of 2 MiB needs root")
-		}
+		testproc.NeedRoot(t, "to mount a tmpfs")
 		if err := unix.Mount("tmpfs", mnt, "tmpfs", 0, "size=2m"); err != nil {
-			t.Skipf("skip: no tmpfs can be mounted here: %v", err)
+			t.Fatalf("no tmpfs can be mounted here: %v", err)
 		}
 		defer func() {
 			if err := unix.Unmount(mnt, unix.MNT_DETACH); err != nil { // the worker has the store open

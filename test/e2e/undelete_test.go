@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -155,9 +156,7 @@ func TestUndelete(t *testing.T) {
 // The oldest of them goes in time, and the other one can still be taken back.
 func TestDeletedVolumesMakeRoom(t *testing.T) {
 	t.Parallel()
-	if os.Getuid() != 0 {
-		t.Skip("skip: only root may mount")
-	}
+	testproc.NeedRoot(t, "to mount a filesystem")
 	const mib = 1 << 20
 	c := cluster.New(t, 1, cluster.Profile("fast"))
 	n, ctx := c.Nodes[0], t.Context()
@@ -166,7 +165,7 @@ func TestDeletedVolumesMakeRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := unix.Mount("none", dir, "tmpfs", 0, "size=256m"); err != nil {
-		t.Skipf("skip: mounts are not allowed: %v", err)
+		t.Fatalf("mounts are not allowed: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {

@@ -82,7 +82,7 @@ func (r *rig) handover(to string) {
 // there are enough faults to speak of them.
 func TestFailover(t *testing.T) {
 	runs := testproc.Count(t, len(kinds))
-	if os.Getenv(testproc.ProveEnv) == "" && os.Getenv("CI") == "true" {
+	if os.Getenv(testproc.ProveEnv) == "" {
 		runs = 20
 	}
 	r := newRig(t, 3, 3)

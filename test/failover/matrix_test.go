@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -296,9 +297,7 @@ func (r *rig) of(t *testing.T) {
 // TestStaleCopy: of two copies the one that was away for writes comes back alone, after the
 // other died. It must not serve; when the other is back nothing is missing (F15, F16).
 func TestStaleCopy(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 2)
 	for range testproc.Count(t, 1) {
 		v := r.whole(60 * time.Second)
@@ -329,9 +328,7 @@ func TestStaleCopy(t *testing.T) {
 
 // TestResizeWhileItFails: a volume grows while its primary dies (F29).
 func TestResizeWhileItFails(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 3)
 	size := int64(volumeSize)
 	for range testproc.Count(t, 1) {
@@ -362,9 +359,10 @@ func TestResizeWhileItFails(t *testing.T) {
 // TestTorture does two faults of the matrix at a time, chosen by a seed, for as long as it
 // is told: make torture MINUTES=n.
 func TestTorture(t *testing.T) {
-	minutes, _ := strconv.ParseFloat(os.Getenv("TORTURE_MINUTES"), 64)
-	if minutes <= 0 {
-		t.Skip("skip: make torture MINUTES=n runs it")
+	testproc.Tier(t, testproc.Soak)
+	minutes, err := strconv.ParseFloat(cmp.Or(os.Getenv("TORTURE_MINUTES"), "10"), 64)
+	if err != nil || minutes <= 0 {
+		t.Fatalf("invalid TORTURE_MINUTES %q: must be a positive number", os.Getenv("TORTURE_MINUTES"))
 	}
 	seed, err := strconv.ParseUint(os.Getenv("TORTURE_SEED"), 10, 64)
 	if err != nil {

@@ -72,9 +72,7 @@ func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
 	t.Helper()
 	testproc.Need(t, "mariadbd", "mariadb", "mkfs.ext4", "losetup", "flock")
 	testproc.NeedFUSE(t)
-	if os.Geteuid() != 0 {
-		t.Skip("skip: mounting needs root")
-	}
+	testproc.NeedRoot(t, "to mount a filesystem")
 	mysql := ""
 	if kind == "mysql" {
 		mysql = testproc.MySQL(t)
@@ -189,9 +187,7 @@ func TestMariaDB(t *testing.T) { survives(t, "mariadb", testproc.Count(t, 2)) }
 
 // TestMySQL: so does a MySQL server.
 func TestMySQL(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: TestMariaDB loses machines, too; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	survives(t, "mysql", testproc.Count(t, 2))
 }
 
@@ -239,9 +235,7 @@ func survives(t *testing.T, kind string, losses int) {
 // TestMariaDBUnfenced is the proof of the proof: without fences a machine that stood still goes on beside the
 // next owner, and TestMariaDB would see it.
 func TestMariaDBUnfenced(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: it takes minutes; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	d := newDatabase(t, "mariadb", fault.TargetsCut, fault.ServiceEndsWithLease)
 	t.Cleanup(func() { // nothing ends by itself here
 		d.heal()

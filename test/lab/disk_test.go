@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -145,9 +144,7 @@ func TestDiskAttach(t *testing.T) {
 
 // A filesystem is made also where another mkfs was killed, and never over data.
 func TestDiskMkfs(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: minutes long; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid")
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")
@@ -169,9 +166,7 @@ func TestDiskMkfs(t *testing.T) {
 
 // A node has its disk again after it lost its power, and leaves nothing behind when it gives it back.
 func TestDiskAfterReboot(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: two boots of a node; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid")
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")

@@ -25,9 +25,7 @@ var debianScript []byte
 func debianImage(t *testing.T) string {
 	t.Helper()
 	testproc.Need(t, "mmdebstrap", "mke2fs", "qemu-system-x86_64", "qemu-img")
-	if os.Geteuid() != 0 {
-		t.Skip("skip: the packages of a whole Debian are installed by root")
-	}
+	testproc.NeedRoot(t, "to install a Debian system")
 	dir := fmt.Sprintf("/var/tmp/blockhouse-debian-%x", sha256.Sum256(debianScript))[:40]
 	if _, err := os.Stat(dir); err == nil {
 		return dir
@@ -119,9 +117,7 @@ systemctl list-units --all --plain --no-legend 'blockhouse*' 'srv-*' || true`
 // TestDebianHost: a bare Debian gets its disk in one command, over three paths and two networks. It has it again after
 // a reboot and after a power cut, sees no error when the node that serves it is killed, and keeps nothing of it.
 func TestDebianHost(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: a machine is emulated for minutes; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	begin := time.Now()
 	step := func(what string) { t.Logf("%5.1f s  %s", time.Since(begin).Seconds(), what) }
 	l := New(t)

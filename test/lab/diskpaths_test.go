@@ -2,7 +2,6 @@ package lab
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,9 +14,8 @@ import (
 // A host has a volume over the nodes with its three copies. The one that serves it dies under a
 // program that checks what it wrote. Then everything else that happens to a disk in its life.
 func TestDiskPaths(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: minutes long; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
+	testproc.Need(t, "mkfs.xfs")
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid", "fio")
 	begin := time.Now()
 	step := func(what string) { t.Logf("%5.1f s  %s", time.Since(begin).Seconds(), what) }
@@ -136,15 +134,13 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	h.rid(before)
 	step("shared, and detached")
 
-	if _, err := testproc.Find("mkfs.xfs"); err == nil {
-		node("clusteradm volume create logs --size 320M")
-		out := h.MustRun(`a="clusteradm disk attach logs --mount /srv/logs"; d="clusteradm disk detach logs"
+	node("clusteradm volume create logs --size 320M")
+	xfs := h.MustRun(`a="clusteradm disk attach logs --mount /srv/logs"; d="clusteradm disk detach logs"
 $a --mkfs xfs; cp /bin/bash /srv/logs/; $d; $a --mkfs xfs; cmp /bin/bash /srv/logs/bash; $d`)
-		if strings.Count(out, "xfs (new)") != 1 || strings.Count(out, "mounted on /srv/logs") != 2 {
-			t.Errorf("xfs:\n%s", out)
-		}
-		step("xfs")
+	if strings.Count(xfs, "xfs (new)") != 1 || strings.Count(xfs, "mounted on /srv/logs") != 2 {
+		t.Errorf("xfs:\n%s", xfs)
 	}
+	step("xfs")
 
 	h.MustRun("clusteradm disk attach db --mount /srv/db; echo new >/srv/db/new")
 	for _, n := range c.Nodes {

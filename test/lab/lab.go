@@ -54,16 +54,13 @@ type Lab struct {
 	starter string
 }
 
-// New makes an empty lab. It skips the test with one line where user-mode-linux is missing and fails it where CI=true.
+// New makes an empty lab. It assigns the test to the system tier.
 func New(t testing.TB, opts ...testnet.Option) *Lab {
 	t.Helper()
-	if _, err := testproc.Find("linux.uml"); err != nil {
-		testproc.SkipOrFail(t, "user-mode-linux is not installed (make deps)")
-	}
+	testproc.Need(t, "linux.uml", "busybox", "bash", "go")
 	if _, err := os.Stat(modules); err != nil {
-		testproc.SkipOrFail(t, "the modules of user-mode-linux are not installed (make deps)")
+		t.Fatal("the modules of user-mode-linux are not installed (make deps)")
 	}
-	testproc.Need(t, "busybox", "bash", "go")
 	l := &Lab{t: t, Share: t.TempDir(), Artefacts: testproc.ArtefactDir(t)}
 	var err error
 	tmp := os.TempDir()

@@ -31,9 +31,10 @@ storage = false
 // One host with a newer kernel, in an emulated machine: signals to who waits for a POSIX lock,
 // restarts of clusterd under a mount and beside one, and a filesystem that withdraws.
 func TestNewerKernel(t *testing.T) {
+	testproc.Tier(t, testproc.System)
 	images, err := filepath.Glob(filepath.Join(newerKernel, "boot/vmlinuz-*"))
 	if err != nil || len(images) == 0 {
-		testproc.SkipOrFail(t, "a newer kernel is not installed (make deps)")
+		t.Fatal("a newer kernel is not installed (make deps)")
 	}
 	testproc.Need(t, "qemu-system-x86_64", "busybox", "xz")
 	restarts := testproc.Count(t, 3)

@@ -18,9 +18,7 @@ import (
 // same gfs2, under Debian's corosync and dlm_controld with their default times, and without a
 // fence. `make prove N=n` n hosts lost and a hundred times as many locks.
 func TestScenario7Peers(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: measures others; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "corosync", "dlm_controld")
 	f := newSharedFS(t, "10.99.0.1/24")
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP())).Up() // has the disk

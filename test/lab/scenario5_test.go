@@ -22,9 +22,7 @@ import (
 // reaches a program, and a persistent reservation is there all the time. In `make prove
 // N=n` there are n kills.
 func TestScenario5Multipath(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: a minute long; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	kills := testproc.Count(t, 2)
 	const copies = 3
 	begin := time.Now()

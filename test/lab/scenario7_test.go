@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -40,9 +39,7 @@ func TestScenario7KernelGFS2(t *testing.T) {
 // One of three kernels after the other loses its power: `make prove N=n` n of them. Leases are
 // those of the normal profile.
 func TestScenario7Losses(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: TestScenario7KernelGFS2 loses one; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	f := newSharedFS(t, "10.99.0.1/24")
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("1s")).Up()
 	losses := testproc.Count(t, 0)
@@ -56,9 +53,7 @@ func TestScenario7Losses(t *testing.T) {
 
 // Three kernels take POSIX locks on a few bytes: `make prove N=n` n of them.
 func TestScenario7Locks(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: TestScenario7KernelGFS2 takes some; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	f := newSharedFS(t, "10.99.0.1/24")
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("10s")).Up()
 	f.launch(3, Config{Lifetime: time.Hour}, api.LUNCreate{Replicas: 1})
@@ -68,9 +63,7 @@ func TestScenario7Locks(t *testing.T) {
 
 // Three kernels on a volume with two copies, behind dm-multipath, with everything else that can go wrong.
 func TestScenario7Breaks(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: ten minutes long; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm")
 	f := newSharedFS(t, "10.99.0.254/24")
 	f.c = cluster.New(t, 3, f.l.apart(f.br, 3), slow("10s")).Up()

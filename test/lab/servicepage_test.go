@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -138,9 +137,7 @@ func (b *bare) find(g *Guest) error {
 // TestMariaDBPage: docs/manual/mariadb.md as it stands, on three machines with kernels of their own. Then somebody
 // pulls the plug of the one that runs the database, and an application goes on.
 func TestMariaDBPage(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: three machines make a database, which takes minutes; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid",
 		"mariadbd", "mariadb", "make")
 	blocks, err := docrun.Read("../../docs/manual/mariadb.md")

@@ -11,9 +11,7 @@ import (
 // A systemd unit that a service runs through our agent ends with the service, also when everything that
 // clusterd held of that was killed, and whatever the unit says of signals and restarts.
 func TestSystemdUnit(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: a minute long; make prove runs it")
-	}
+	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
 	testproc.Need(t, "systemd-run", "nsenter")
 	l := New(t)

@@ -16,9 +16,7 @@ import (
 func TestASecondOwnerLosesRows(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mariadbd", "mariadb", "mariadb-install-db")
-	if os.Geteuid() != 0 {
-		t.Skip("skip: the server gives up root")
-	}
+	testproc.NeedRoot(t, "because the server switches to its own user")
 	dir, err := os.MkdirTemp("", "rows") // not t.TempDir: the server's user has to come here
 	if err != nil {
 		t.Fatal(err)

@@ -67,9 +67,7 @@ func (m *mutation) rules() string {
 // rules can be switched off only in a build with the tag mutations, so the test
 // builds itself anew.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, m := range mutations {
 		ms[i] = testproc.Mutation{Rules: m.rules(), Env: []string{fmt.Sprint("SIM_ROW=", i)}}
@@ -79,9 +77,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks for the first seed that misses the rules which are off.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	i, err := strconv.Atoi(os.Getenv("SIM_ROW"))
 	if err != nil {
 		t.Fatal(err)

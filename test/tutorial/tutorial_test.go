@@ -51,9 +51,10 @@ func TestPage(t *testing.T) {
 		inside(t)
 		return
 	}
+	testproc.Tier(t, testproc.System)
 	for _, d := range []string{"/etc/tgt", "/etc/lvm"} { // an ordinary user cannot make it
 		if _, err := os.Stat(d); err != nil {
-			testproc.SkipOrFail(t, fmt.Sprintf("%v (make deps)", err))
+			t.Fatalf("%v (make deps)", err)
 		}
 	}
 	attr := &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
@@ -73,7 +74,7 @@ func TestPage(t *testing.T) {
 	case errors.As(err, &ee):
 		t.Errorf("%v\n%s", err, out)
 	case err != nil:
-		testproc.SkipOrFail(t, fmt.Sprintf("no mount namespace: %v", err))
+		t.Fatalf("no mount namespace: %v", err)
 	default:
 		t.Logf("%s", out)
 	}

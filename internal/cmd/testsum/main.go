@@ -11,8 +11,8 @@
 //
 // Tests and subtests count alike. A package that does not build, or that fails
 // outside every test (TestMain, a leaked goroutine, os.Exit), counts as one
-// failure. With CI=true a test that was skipped because a peer is not installed
-// counts as failed: a machine that lacks it proves nothing.
+// failure. A skipped test also counts as a failure, unless package testproc
+// skipped it because its tier is not selected.
 //
 // Exit status: 0 when nothing failed and at least one test ran, 1 otherwise,
 // 2 for bad usage. It is a tool of the Makefile; nothing imports it.
@@ -30,11 +30,11 @@ import (
 )
 
 func main() {
-	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr, os.Getenv("CI") == "true"))
+	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
 // run is main without the process: it returns the exit status.
-func run(args []string, stdout, stderr io.Writer, ci bool) int {
+func run(args []string, stdout, stderr io.Writer) int {
 	fs := flag.NewFlagSet("testsum", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	slowest := fs.Int("slowest", 20, "how many of the slowest tests to list")
@@ -65,7 +65,7 @@ func run(args []string, stdout, stderr io.Writer, ci bool) int {
 	signal.Notify(sig, syscall.SIGINT)
 	defer signal.Stop(sig)
 
-	s := newSummary(stdout, ci)
+	s := newSummary(stdout)
 	for _, argv := range cmds {
 		if err := stream(argv, s, raw, stderr); err != nil {
 			s.commandFailed(argv, err)

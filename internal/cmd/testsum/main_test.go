@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // runGo runs testsum over a real `go test -json` of a module with the given
 // files and returns what it printed and its exit status.
-func runGo(t *testing.T, ci bool, files map[string]string, extra ...string) (string, int) {
+func runGo(t *testing.T, files map[string]string, extra ...string) (string, int) {
 	t.Helper()
 	dir := t.TempDir()
 	files["go.mod"] = "module example.test/m\n\ngo 1.26\n"
@@ -26,7 +28,7 @@ func runGo(t *testing.T, ci bool, files map[string]string, extra ...string) (str
 	args := append([]string{"-slowest", "2", "--", "go", "-C", dir, "test", "-vet=off", "-json"}, extra...)
 	args = append(args, "./...")
 	var out, errs bytes.Buffer
-	status := run(args, &out, &errs, ci)
+	status := run(args, &out, &errs)
 	if errs.Len() > 0 {
 		t.Logf("stderr: %s", errs.String())
 	}
@@ -66,30 +68,36 @@ const skipFile = `package a
 import "testing"
 func TestOne(t *testing.T) { t.Log("noise") }
 func TestTwo(t *testing.T) { t.Run("sub", func(t *testing.T) {}) }
-func TestTgt(t *testing.T) { t.Skip("skip: tgt is not installed (make deps)") }
-func TestTgtToo(t *testing.T) { t.Log("before"); t.Skip("skip: tgt is not installed (make deps)") }
+func TestTgt(t *testing.T) { t.Skip("` + testproc.ExcludedPrefix + `system tier") }
+func TestTgtToo(t *testing.T) { t.Log("before"); t.Skip("` + testproc.ExcludedPrefix + `system tier") }
 `
 
 func TestPassAndSkip(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, false, map[string]string{"a/a_test.go": skipFile, "b/b.go": "package b\n"})
+	out, status := runGo(t, map[string]string{"a/a_test.go": skipFile, "b/b.go": "package b\n"})
 	check(t, out, status, 0, "3 passed, 0 failed, 2 skipped",
-		[]string{"skip: tgt is not installed (make deps) [example.test/m/a.TestTgt and 1 more]\n", "The 2 slowest tests:"},
+		[]string{"not selected: system tier [example.test/m/a.TestTgt and 1 more]\n", "The 2 slowest tests:"},
 		[]string{"noise", "Failed:", "example.test/m/b"})
-	if n := strings.Count(out, "not installed"); n != 1 {
+	if n := strings.Count(out, "system tier"); n != 1 {
 		t.Errorf("the reason for skipping is printed %d times, want once", n)
 	}
 }
 
-func TestMissingPeerFailsInCI(t *testing.T) {
+func TestOtherSkipsFail(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, true, map[string]string{"a/a_test.go": skipFile})
-	check(t, out, status, 1, "3 passed, 2 failed, 0 skipped", []string{"a.TestTgt (tgt is not installed (make deps))"}, nil)
+	out, status := runGo(t, map[string]string{"a/a_test.go": `package a
+import "testing"
+func TestOne(t *testing.T) {}
+func TestTgt(t *testing.T) { t.Skip("tgt is not installed") }
+func TestSilent(t *testing.T) { t.SkipNow() }
+`})
+	check(t, out, status, 1, "1 passed, 2 failed, 0 skipped",
+		[]string{"a.TestTgt (skipped: tgt is not installed)", "a.TestSilent (skipped: no reason given)"}, nil)
 }
 
 func TestFailurePrintsWholeOutput(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+	out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import ("testing"; "fmt")
 func TestQuiet(t *testing.T) { fmt.Println("of the passing test") }
 func TestBad(t *testing.T) {
@@ -105,7 +113,7 @@ func TestBad(t *testing.T) {
 
 func TestProofsOfPassingTestsAreShown(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+	out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import "testing"
 func TestA(t *testing.T) { t.Log("PROOF 3 of 3"); t.Log("noise") }
 `})
@@ -114,7 +122,7 @@ func TestA(t *testing.T) { t.Log("PROOF 3 of 3"); t.Log("noise") }
 
 func TestBuildFailure(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, false, map[string]string{
+	out, status := runGo(t, map[string]string{
 		"a/a.go":      "package a\nfunc f() int { return \"x\" }\n",
 		"a/a_test.go": "package a\nimport \"testing\"\nfunc TestA(t *testing.T) {}\n",
 		"b/b_test.go": "package b\nimport \"testing\"\nfunc TestB(t *testing.T) {}\n",
@@ -125,7 +133,7 @@ func TestBuildFailure(t *testing.T) {
 
 func TestFailureOutsideAnyTest(t *testing.T) {
 	t.Parallel()
-	out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+	out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import ("testing"; "os"; "fmt")
 func TestMain(m *testing.M) { m.Run(); fmt.Println("found a leaked goroutine"); os.Exit(1) }
 func TestA(t *testing.T) {}
@@ -138,7 +146,7 @@ func TestPanicExitAndTimeout(t *testing.T) {
 	t.Parallel()
 	t.Run("panic", func(t *testing.T) {
 		t.Parallel()
-		out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+		out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import "testing"
 func TestA(t *testing.T) { panic("boo") }
 `})
@@ -146,7 +154,7 @@ func TestA(t *testing.T) { panic("boo") }
 	})
 	t.Run("exit", func(t *testing.T) {
 		t.Parallel()
-		out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+		out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import ("testing"; "os")
 func TestA(t *testing.T) { os.Exit(3) }
 `})
@@ -154,7 +162,7 @@ func TestA(t *testing.T) { os.Exit(3) }
 	})
 	t.Run("timeout", func(t *testing.T) {
 		t.Parallel()
-		out, status := runGo(t, false, map[string]string{"a/a_test.go": `package a
+		out, status := runGo(t, map[string]string{"a/a_test.go": `package a
 import "testing"
 func TestA(t *testing.T) { t.Parallel(); select {} }
 func TestB(t *testing.T) { t.Parallel(); select {} }
@@ -166,7 +174,7 @@ func TestB(t *testing.T) { t.Parallel(); select {} }
 func TestCommandThatCannotRun(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
-	status := run([]string{"--", "/nonexistent/go"}, &out, &errs, false)
+	status := run([]string{"--", "/nonexistent/go"}, &out, &errs)
 	check(t, out.String(), status, 1, "0 passed, 1 failed, 0 skipped", []string{"/nonexistent/go"}, nil)
 }
 
@@ -175,14 +183,14 @@ func TestCommandThatCannotRun(t *testing.T) {
 func TestCommandFailsWithoutEvents(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
-	status := run([]string{"--", "printf", `{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n`, "--", "false"}, &out, &errs, false)
+	status := run([]string{"--", "printf", `{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n`, "--", "false"}, &out, &errs)
 	check(t, out.String(), status, 1, "1 passed, 1 failed, 0 skipped", []string{"exit status 1"}, nil)
 }
 
 func TestNoTestsIsAnError(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
-	status := run([]string{"--", "true"}, &out, &errs, false)
+	status := run([]string{"--", "true"}, &out, &errs)
 	check(t, out.String(), status, 1, "0 passed, 0 failed, 0 skipped", []string{"no test ran"}, nil)
 }
 
@@ -191,7 +199,7 @@ func TestKeepsRawEventsAndForeignLines(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "events")
 	var out, errs bytes.Buffer
 	const text = `go: downloading nothing\n{"Action":"pass","Package":"p","Test":"T","Elapsed":1.5}\n{"Action":"pass","Package":"p"}\n`
-	status := run([]string{"-events", file, "--", "printf", text}, &out, &errs, false)
+	status := run([]string{"-events", file, "--", "printf", text}, &out, &errs)
 	check(t, out.String(), status, 0, "1 passed, 0 failed, 0 skipped", []string{"go: downloading nothing\n", "1.50s  p.T"}, nil)
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -206,7 +214,7 @@ func TestUsage(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{nil, {"--"}, {"-no-such-flag"}, {"-events", "/nonexistent/dir/file", "--", "true"}} {
 		var out, errs bytes.Buffer
-		if status := run(args, &out, &errs, false); status != 2 || errs.Len() == 0 {
+		if status := run(args, &out, &errs); status != 2 || errs.Len() == 0 {
 			t.Errorf("run(%q) = %d with stderr %q, want 2 and a reason", args, status, errs.String())
 		}
 	}

@@ -52,8 +52,7 @@ type skip struct {
 
 // summary collects the events of all commands. It is used by one goroutine.
 type summary struct {
-	w  io.Writer
-	ci bool
+	w io.Writer
 
 	pkgs   map[string]*pkg
 	builds map[string][]string // output of builds, by ImportPath
@@ -68,10 +67,9 @@ type summary struct {
 	cmdFailures             int // failures that this command has shown as events
 }
 
-func newSummary(w io.Writer, ci bool) *summary {
+func newSummary(w io.Writer) *summary {
 	return &summary{
 		w:      w,
-		ci:     ci,
 		start:  time.Now(),
 		pkgs:   make(map[string]*pkg),
 		builds: make(map[string][]string),
@@ -163,11 +161,11 @@ func (s *summary) add(ev event) {
 		s.fail(name + lastWords(p.out, ev.Test))
 	case "skip":
 		delete(p.running, ev.Test)
-		reason := skipReason(p.out, ev.Test)
-		if s.ci && notInstalled.MatchString(reason) {
+		reason, excluded := strings.CutPrefix(skipReason(p.out, ev.Test), excludedPrefix)
+		if !excluded {
 			p.failed[ev.Test] = true
-			p.out = append(p.out, line{ev.Test, "CI=true and a peer is missing: add it to tools/deps\n"})
-			s.fail(name + " (" + reason + ")")
+			p.out = append(p.out, line{ev.Test, "a selected test must not be skipped; assign it to a tier with testproc.Tier\n"})
+			s.fail(name + " (skipped: " + reason + ")")
 			return
 		}
 		s.skipped++
@@ -277,28 +275,24 @@ func (s *summary) commandFailed(argv []string, err error) {
 	s.fail(strings.Join(argv, " "))
 }
 
-var (
-	notInstalled = regexp.MustCompile(`\bnot installed\b`)
-	// location is the "    file.go:12: " that package testing puts before a log line.
-	location = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
-)
+// excludedPrefix is testproc.ExcludedPrefix, which only tests may import.
+const excludedPrefix = "not selected: "
 
-// skipReason finds in what a test wrote the line that it was skipped with.
+// location is the "    file.go:12: " that package testing puts before a log line.
+var location = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
+
+// skipReason returns the message of the test's skip: the line that testproc wrote if there
+// is one, because cleanup functions may log after it, and otherwise the last line.
 func skipReason(out []line, test string) string {
-	reason := ""
+	reason := "no reason given"
 	for _, l := range out {
 		if l.test != test || !location.MatchString(l.text) {
 			continue
 		}
-		t := strings.TrimSpace(location.ReplaceAllString(l.text, ""))
-		// The last line is the one of t.Skip, unless an earlier one says so itself.
-		if !strings.HasPrefix(reason, "skip:") || strings.HasPrefix(t, "skip:") {
-			reason = t
+		reason = strings.TrimSpace(location.ReplaceAllString(l.text, ""))
+		if strings.HasPrefix(reason, excludedPrefix) {
+			break
 		}
-	}
-	reason = strings.TrimSpace(strings.TrimPrefix(reason, "skip:"))
-	if reason == "" {
-		return "no reason given"
 	}
 	return reason
 }
@@ -320,7 +314,7 @@ func (s *summary) finish(slowest int) int {
 		if n := len(k.tests); n > 1 {
 			more = fmt.Sprintf(" and %d more", n-1)
 		}
-		s.printf("skip: %s [%s%s]\n", k.reason, k.tests[0], more)
+		s.printf("%s%s [%s%s]\n", excludedPrefix, k.reason, k.tests[0], more)
 	}
 
 	slices.SortStableFunc(s.timings, func(a, b timing) int { return cmp.Compare(b.took, a.took) })

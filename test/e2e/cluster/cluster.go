@@ -32,55 +32,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-var build struct {
-	sync.Once
-	dir string
-	err error
-}
-
-// Tags of the binaries that Bin builds: with mutations BLOCKHOUSE_MUTATION can switch a
-// rule off; without the variable every rule is on. Measurements set it to "".
-var Tags = "mutations,invariants"
-
-// Bin builds the binaries once for the test process and returns their folder.
-func Bin(t testing.TB) string {
-	t.Helper()
-	build.Do(func() {
-		build.dir, build.err = os.MkdirTemp("", "blockhouse-bin-")
-		if build.err != nil {
-			return
-		}
-		cmd := exec.Command("go", "build", "-tags", Tags, "-o", build.dir+"/", "./cmd/clusterd", "./cmd/clusteradm", "./cmd/mkfs-gfs")
-		cmd.Dir = root()
-		if out, err := cmd.CombinedOutput(); err != nil {
-			build.err = fmt.Errorf("build binaries: %w\n%s", err, out)
-		}
-	})
-	if build.err != nil {
-		t.Fatal(build.err)
-	}
-	return build.dir
-}
-
-// Clean removes what Bin made. TestMain calls it at the end.
-func Clean() {
-	if build.dir != "" {
-		_ = os.RemoveAll(build.dir)
-	}
-}
-
-// root is the folder of go.mod.
-func root() string {
-	dir, err := os.Getwd()
-	for err == nil && dir != "/" {
-		if _, e := os.Stat(filepath.Join(dir, "go.mod")); e == nil {
-			return dir
-		}
-		dir = filepath.Dir(dir)
-	}
-	return "."
-}
-
 // Cluster is a set of nodes that may form one.
 type Cluster struct {
 	t       testing.TB // fails; For changes it
@@ -127,8 +78,15 @@ func Apart(ports ...*testnet.Port) Option {
 // At runs the nodes at these addresses of the loopback network.
 func At(ips ...string) Option { return func(c *Cluster) { c.ips = ips } }
 
-// New prepares n nodes n1… without starting them.
+// New prepares n nodes n1… without starting them. It assigns the test to the integration tier.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
+	t.Helper()
+	testproc.Tier(t, testproc.Integration)
+	return NewInAnyTier(t, n, opts...)
+}
+
+// NewInAnyTier is New for the one cluster that the unit tier starts (test/smoke).
+func NewInAnyTier(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	dir, err := os.MkdirTemp(testproc.ArtefactDir(t), "cluster-")
 	if err != nil {
@@ -328,7 +286,7 @@ func (n *Node) launch() {
 	n.c.t.Helper()
 	bin := n.Programs
 	if bin == "" {
-		bin = Bin(n.c.t)
+		bin = binaries(n.c.t)
 	}
 	n.proc = n.c.start(n.Index-1, testproc.Spec{Name: "clusterd-" + n.Name, LogDir: n.Dir, Env: append(slices.Clone(n.Env), "BLOCKHOUSE_BOOT_ID="+n.boot), Grace: time.Millisecond,
 		Args: []string{filepath.Join(bin, "clusterd"), "--config", n.ConfigPath}})

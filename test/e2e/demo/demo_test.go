@@ -20,30 +20,15 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-var bin string
-
-func TestMain(m *testing.M) { os.Exit(run(m)) }
-
-func run(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "bhdemo")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	if err := os.Chmod(dir, 0o755); err != nil { // another user runs the programs
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	bin = filepath.Join(dir, "bin")
-	out, err := exec.Command("go", "build", "-o", bin+"/", "../../../cmd/clusteradm", "../../../cmd/clusterd", "../../../cmd/mkfs-gfs").CombinedOutput()
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "build the programs: %v\n%s", err, out)
-		return 1
-	}
-	return m.Run()
+func TestMain(m *testing.M) {
+	cluster.Tags = "" // the demo runs the binaries that users run
+	code := m.Run()
+	cluster.Clean()
+	os.Exit(code)
 }
 
 // user is an account that may do nothing; the tests themselves often run as
@@ -53,10 +38,12 @@ const nobody = 65534
 type demo struct {
 	t   *testing.T
 	dir string
+	bin string // directory of the binaries
 }
 
 func newDemo(t *testing.T) *demo {
 	t.Helper()
+	bin := cluster.Bin(t)
 	home, err := os.MkdirTemp("", "bh") // short, for the sockets' names
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +53,7 @@ func newDemo(t *testing.T) *demo {
 			t.Fatal(err)
 		}
 	}
-	d := &demo{t, filepath.Join(home, "demo")}
+	d := &demo{t: t, dir: filepath.Join(home, "demo"), bin: bin}
 	t.Cleanup(func() {
 		d.tidy()
 		if err := os.RemoveAll(home); err != nil {
@@ -107,8 +94,8 @@ func (d *demo) run(prog string, args ...string) result {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), 3*time.Minute)
 	defer cancel()
-	c := exec.CommandContext(ctx, filepath.Join(bin, prog), args...)
-	c.Env = []string{"PATH=" + bin + ":/usr/bin:/bin", "XDG_DATA_HOME=/nonexistent", "HOME=/nonexistent"}
+	c := exec.CommandContext(ctx, filepath.Join(d.bin, prog), args...)
+	c.Env = []string{"PATH=" + d.bin + ":/usr/bin:/bin", "XDG_DATA_HOME=/nonexistent", "HOME=/nonexistent"}
 	c.Dir = "/"
 	if os.Geteuid() == 0 {
 		c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
@@ -146,7 +133,7 @@ func (d *demo) until(what string, ok func(api.Status) bool) api.Status {
 	var st api.Status
 	for begin := time.Now(); time.Since(begin) < time.Minute; time.Sleep(200 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(d.t.Context(), 20*time.Second)
-		c := exec.CommandContext(ctx, filepath.Join(bin, "clusteradm"), "demo", "--dir", d.dir, "status", "-o", "json")
+		c := exec.CommandContext(ctx, filepath.Join(d.bin, "clusteradm"), "demo", "--dir", d.dir, "status", "-o", "json")
 		if os.Geteuid() == 0 {
 			c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 		}
@@ -207,6 +194,7 @@ func problem(st api.Status, re string) *api.Problem {
 
 // The demo from up to down, as README tells it.
 func TestDemo(t *testing.T) {
+	testproc.Need(t, "iscsi-readcapacity16")
 	d := newDemo(t)
 	up := d.must("up")
 	for _, want := range []string{
@@ -329,11 +317,7 @@ func (d *demo) runsOn(node string) {
 func (d *demo) filesystem(said string) {
 	d.t.Helper()
 	url := regexp.MustCompile(`iscsi://\S+`).FindString(said)
-	tool, err := exec.LookPath("iscsi-readcapacity16")
-	if err != nil {
-		d.t.Log("skip: libiscsi-bin is not installed (make deps)")
-		return
-	}
+	const tool = "iscsi-readcapacity16"
 	// It knows one portal: the first one serves the disk.
 	url = regexp.MustCompile(`,[^/]*`).ReplaceAllString(url, "")
 	out, err := exec.Command(tool, url).CombinedOutput()
@@ -344,9 +328,6 @@ func (d *demo) filesystem(said string) {
 
 // Two demos stand beside each other: the second finds other addresses.
 func TestTwoDemos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("skip: -short")
-	}
 	a, b := newDemo(t), newDemo(t)
 	a.must("up")
 	b.must("up")
@@ -373,7 +354,7 @@ func TestTwoDemos(t *testing.T) {
 // ^C in the middle of up leaves nothing.
 func TestUpInterrupted(t *testing.T) {
 	d := newDemo(t)
-	c := exec.Command(filepath.Join(bin, "clusteradm"), "demo", "--dir", d.dir, "up")
+	c := exec.Command(filepath.Join(d.bin, "clusteradm"), "demo", "--dir", d.dir, "up")
 	if os.Geteuid() == 0 {
 		c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	}

@@ -21,9 +21,9 @@ import (
 )
 
 // as makes a command that the ordinary user runs.
-func as(prog string, args ...string) *exec.Cmd {
+func (d *demo) as(prog string, args ...string) *exec.Cmd {
 	c := exec.Command(prog, args...)
-	c.Env, c.Dir = []string{"PATH=" + bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "HOME=/nonexistent"}, "/"
+	c.Env, c.Dir = []string{"PATH=" + d.bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "HOME=/nonexistent"}, "/"
 	if os.Geteuid() == 0 {
 		c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	}
@@ -40,7 +40,7 @@ func TestServedDisk(t *testing.T) {
 	sock, file := filepath.Join(filepath.Dir(d.dir), "nbd"), filepath.Join(filepath.Dir(d.dir), "disk")
 	tool := func(prog string, args ...string) {
 		t.Helper()
-		if out, err := as(prog, args...).CombinedOutput(); err != nil {
+		if out, err := d.as(prog, args...).CombinedOutput(); err != nil {
 			t.Errorf("%s %s: %v\n%s", prog, strings.Join(args, " "), err, out)
 		}
 	}
@@ -63,9 +63,9 @@ func TestServedDisk(t *testing.T) {
 	}
 
 	tool("qemu-img", "info", "-f", "raw", disk.NBD)
-	tool(filepath.Join(bin, "mkfs-gfs"), "-O", "-p", "lock_nolock", "-j", "1", file)
+	tool(filepath.Join(d.bin, "mkfs-gfs"), "-O", "-p", "lock_nolock", "-j", "1", file)
 	fsck := filepath.Join(filepath.Dir(d.dir), "fsck-gfs")
-	if err := os.Symlink(filepath.Join(bin, "mkfs-gfs"), fsck); err != nil {
+	if err := os.Symlink(filepath.Join(d.bin, "mkfs-gfs"), fsck); err != nil {
 		t.Fatal(err)
 	}
 	tool(fsck, "-n", file)
@@ -127,7 +127,7 @@ type served struct {
 func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 	t := d.t
 	t.Helper()
-	c := as(filepath.Join(bin, "clusteradm"), append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock", "disk", "serve", volume, "-o", "json"},
+	c := d.as(filepath.Join(d.bin, "clusteradm"), append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock", "disk", "serve", volume, "-o", "json"},
 		args...)...)
 	said, err := c.StdoutPipe()
 	if err != nil {

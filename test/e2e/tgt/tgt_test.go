@@ -23,8 +23,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	defer cluster.Clean()
-	goleak.VerifyTestMain(m)
+	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
+		cluster.Clean()
+		os.Exit(code)
+	}))
 }
 
 // side is one of the two stacks.

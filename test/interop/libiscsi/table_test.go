@@ -93,9 +93,7 @@ func checkTable(t *testing.T, all []string, best []Result) {
 // did: one LUN of 1 GiB, thin, no variants. `make prove PKG=./test/interop/libiscsi`
 // runs it.
 func TestTgtd(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skipf("skip: runs with %s (make prove)", testproc.ProveEnv)
-	}
+	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, Program, "tgtd", "tgtadm")
 	dir := t.TempDir()
 	env := []string{"TGT_IPC_SOCKET=" + filepath.Join(dir, "s")}

@@ -2,7 +2,6 @@ package lockspace
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,9 +13,7 @@ import (
 // SAFETY §5: no two nodes grant locks under different members, nobody starts before the
 // dead are fenced, no death passes for a leave, and in the end everybody goes on.
 func TestLockspaces(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("a rule is off")
-	}
+	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 300)
 	var changes uint64
 	var deaths, kills int
@@ -41,9 +38,7 @@ var mutations = []fault.Rule{
 
 // TestMutations switches off one rule after the other: each must be missed.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	var ms []testproc.Mutation
 	for _, r := range mutations {
 		ms = append(ms, testproc.Mutation{Rules: string(r)})
@@ -53,9 +48,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks for the first seed that misses the rule which is off.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	for s := range 2000 {
 		if r := Run(uint64(s)); r.Broken != "" {
 			fmt.Println("MISSED " + strconv.Itoa(s) + " " + r.Broken)

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"testing"
 
@@ -50,9 +49,7 @@ var mutations = []struct {
 // can be switched off only in a build with the tag mutations, so the test builds itself
 // anew.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
 	for i, m := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(m.off), Env: []string{fmt.Sprint("SIM_FROM=", m.from)}}
@@ -65,9 +62,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks for the first seed that misses the rule which is off.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	from := testproc.Number(t, "SIM_FROM", 0)
 	for s := from; s < from+testproc.Number(t, "SIM_TRIES", 400); s++ {
 		if r := Run(Shape(uint64(s))); r.Broken != "" {

@@ -13,9 +13,7 @@ import (
 
 // TestTrace prints the run of SIM_TRACE, with each write to the block SIM_WATCH.
 func TestTrace(t *testing.T) {
-	if os.Getenv("SIM_TRACE") == "" {
-		t.Skip("SIM_TRACE=seed prints that run")
-	}
+	testproc.OnlyIf(t, os.Getenv("SIM_TRACE") != "", "debugging aid: SIM_TRACE=seed prints that run")
 	o := Shape(uint64(testproc.Number(t, "SIM_TRACE", 0)))
 	o.Loud, o.Watch = true, int64(testproc.Number(t, "SIM_WATCH", 1<<40))
 	r := Run(o)
@@ -28,9 +26,7 @@ func TestTrace(t *testing.T) {
 // TestSurvey prints what breaks in each of SIM_SEEDS runs, where TestReplica stops at the
 // first.
 func TestSurvey(t *testing.T) {
-	if os.Getenv("SIM_SURVEY") == "" {
-		t.Skip("SIM_SURVEY=1 prints every seed that breaks")
-	}
+	testproc.OnlyIf(t, os.Getenv("SIM_SURVEY") != "", "debugging aid: SIM_SURVEY=1 prints every seed that breaks")
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 200)
 	var next atomic.Int64
 	var wg sync.WaitGroup

@@ -2,7 +2,6 @@ package service
 
 import (
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,9 +12,7 @@ import (
 
 // SAFETY §8: no service ever runs on two nodes, and when the trouble is over all of them run.
 func TestServices(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("a rule is off")
-	}
+	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	var sum Outcome
 	for s := from; s < from+n; s++ {
@@ -39,9 +36,7 @@ var mutations = []fault.Rule{
 
 // TestMutations switches off one rule after the other: each must be missed.
 func TestMutations(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) != "" {
-		t.Skip("helper of itself")
-	}
+	testproc.AllRulesOn(t)
 	var ms []testproc.Mutation
 	for _, r := range mutations {
 		ms = append(ms, testproc.Mutation{Rules: string(r)})
@@ -51,9 +46,7 @@ func TestMutations(t *testing.T) {
 
 // TestOneMutation looks for the first seed that misses the rule which is off.
 func TestOneMutation(t *testing.T) {
-	if os.Getenv(testproc.MutationEnv) == "" {
-		t.Skip("helper of TestMutations")
-	}
+	testproc.MutationChild(t)
 	for s := range 2000 {
 		if r := Run(uint64(s)); r.Broken != "" {
 			fmt.Println("MISSED " + strconv.Itoa(s) + " " + r.Broken)
