@@ -7,9 +7,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -23,8 +25,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestRefusals: who does not belong is refused on the Raft port and on the API
-// port, and the log of the refusing node says which of the reasons it was.
+// TestRefusals checks that the Raft port and the API port refuse callers that are not current
+// members, and that the node logs the reason for each of the test's own requests.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -63,54 +65,6 @@ func TestRefusals(t *testing.T) {
 		return s.Nodes[1].State == api.NodeOnline && now >= 2, cluster.JSON(s.Nodes[1])
 	})
 
-	for _, x := range []struct {
-		name    string
-		raft    func(t *testing.T) string // what the refused one was told
-		api     func(t *testing.T) string
-		inLogs  []string
-		answers string
-	}{
-		{"a node of a second cluster",
-			// Its own check of our certificate would end the dial before ours of its.
-			func(t *testing.T) string { return dialBare(t, &theirs.Cert, n1) },
-			func(t *testing.T) string { return getAPI(t, &theirs.Cert, "1", n1) },
-			[]string{"other-cluster"}, "cluster"},
-		{"an old incarnation",
-			func(t *testing.T) string { return dialRaft(t, ours, 1, n1) },
-			func(t *testing.T) string { return getAPI(t, &ours.Cert, "1", n1) },
-			[]string{"old-incarnation"}, "incarnation"},
-		{"no certificate",
-			func(t *testing.T) string { return dialBare(t, nil, n1) },
-			func(t *testing.T) string { return getAPI(t, nil, "1", n1) },
-			[]string{"no-certificate"}, "certificate"},
-	} {
-		t.Run(x.name, func(t *testing.T) {
-			c.For(t)
-			for port, try := range map[string]func(*testing.T) string{"raft": x.raft, "api": x.api} {
-				said := try(t)
-				if !strings.Contains(said, x.answers) {
-					t.Errorf("%s: was told %q, which does not name the %s", port, said, x.answers)
-				}
-			}
-			for _, line := range []string{"cluster stream refused", "refused an API request"} {
-				// It may be written behind the answer, or long before: a line comes once a minute, and a
-				// request that n2 had under way when it was admitted anew is refused in the same words.
-				c.Wait(fmt.Sprintf("the log has %q with %v", line, x.inLogs), 10*time.Second, func() (bool, string) {
-					log := n1.Logs()
-					for l := range strings.Lines(log) {
-						if strings.Contains(l, line) && slices.ContainsFunc(x.inLogs, func(want string) bool { return strings.Contains(l, want) }) {
-							return true, ""
-						}
-					}
-					return false, tail(log, 2000)
-				})
-			}
-			if !t.Failed() {
-				t.Logf("PROOF refused on the Raft and the API port; the log says %v", x.inLogs)
-			}
-		})
-	}
-
 	// HTTP/2 is not spoken to anybody: it would begin before a certificate is judged.
 	h2 := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"}}
 	if conn, err := tls.Dial("tcp", n1.IP+":7420", h2); err == nil {
@@ -120,13 +74,63 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("a client of HTTP/2 alone: %v", err)
 	}
 
-	// The same node in its present incarnation is heard.
-	if said := getAPI(t, &ours.Cert, fmt.Sprint(now), n1); !strings.Contains(said, `"cluster": "demo"`) {
-		t.Errorf("n2 in incarnation %d was answered %s", now, tail(said, 300))
+	// The node accepts the same certificate with the current incarnation.
+	from := c.Spare()
+	if got := getAPIFrom(t, from, &ours.Cert, fmt.Sprint(now), n1); !strings.Contains(got.response, `"cluster": "demo"`) {
+		t.Errorf("n2 in incarnation %d was answered %s", now, tail(got.response, 300))
 	}
-	if said := dialRaft(t, ours, now, n1); said != "" {
-		t.Errorf("n2 in incarnation %d was told %q", now, said)
+	if got := dialRaft(t, ours, now, n1); got.response != "" {
+		t.Errorf("n2 in incarnation %d was told %q", now, got.response)
 	}
+
+	// A node logs only the first API refusal for each caller and reason at once. It logs the last
+	// of the later ones after a minute, or when it stops. The real n2 may have caused the first,
+	// with a request that was in flight when n2 was readmitted. So n2 stops before the test's
+	// requests, which makes them the last ones, and n1 stops before the test reads its log.
+	getAPI(t, &ours.Cert, "1", n1) // such a request of n2, so that every run covers this case
+	n2.Stop()
+	cases := []struct {
+		name      string
+		raft, api attempt
+		reason    string // reason must be in the log.
+		word      string // word must be in the response.
+	}{
+		// dialRaft would reject n1's certificate before n1 could reject ours.
+		{"a node of a second cluster", dialBareFrom(t, from, &theirs.Cert, n1), getAPIFrom(t, from, &theirs.Cert, "1", n1), "other-cluster", "cluster"},
+		{"an old incarnation", dialRaft(t, ours, 1, n1), getAPIFrom(t, from, &ours.Cert, "1", n1), "old-incarnation", "incarnation"},
+		{"no certificate", dialBareFrom(t, from, nil, n1), getAPIFrom(t, from, nil, "1", n1), "no-certificate", "certificate"},
+	}
+	n1.Stop()
+	log := strings.Split(n1.Logs(), "\n")
+	for _, x := range cases {
+		t.Run(x.name, func(t *testing.T) {
+			for message, got := range map[string]attempt{"cluster stream refused": x.raft, "refused an API request": x.api} {
+				if !strings.Contains(got.response, x.word) {
+					t.Errorf("%s: the response %q does not name the %s", message, got.response, x.word)
+				}
+				if !slices.ContainsFunc(log, func(l string) bool {
+					return strings.Contains(l, message) && strings.Contains(l, x.reason) && strings.Contains(l, strconv.Quote(got.mark))
+				}) {
+					t.Errorf("no log line has %q, %q and %q; the log ends with:\n%s", message, x.reason, got.mark, tail(n1.Logs(), 4000))
+				}
+			}
+			if !t.Failed() {
+				t.Logf("PROOF refused on the Raft and the API port; the log gives the reason %s for both requests", x.reason)
+			}
+		})
+	}
+}
+
+// attempt is the outcome of one request to a node.
+type attempt struct {
+	response string
+	mark     string // mark is a value that the node logs for this request only.
+}
+
+// dialFrom connects from the given IP address, or from any address if from is empty.
+func dialFrom(t *testing.T, from, to string) (net.Conn, error) {
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}, Timeout: 10 * time.Second}
+	return d.DialContext(t.Context(), "tcp", to)
 }
 
 func tail(s string, n int) string {
@@ -137,14 +141,15 @@ func tail(s string, n int) string {
 }
 
 // dialRaft opens a Raft stream with real keys and says which incarnation it is.
-// It returns the refusal's text, "" if there was none.
-func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) string {
+// The response is the refusal's text, or "" if there was none. The mark is the boot ID.
+func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) attempt {
 	t.Helper()
+	bootID := fmt.Sprintf("test-boot-%d", inc)
 	empty, err := machines.New(zaptest.NewLogger(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	mux, err := raftlog.NewMux(raftlog.MuxConfig{Files: f, Cluster: empty, BootID: "boot", Incarnation: func() uint64 { return inc }, Log: zaptest.NewLogger(t)})
+	mux, err := raftlog.NewMux(raftlog.MuxConfig{Files: f, Cluster: empty, BootID: bootID, Incarnation: func() uint64 { return inc }, Log: zaptest.NewLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,42 +158,64 @@ func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) string {
 	defer cancel()
 	_, conn, err := mux.Dial(ctx, to.IP+":7421", raftlog.ALPNRaft, "")
 	if err != nil {
-		return err.Error()
+		return attempt{err.Error(), bootID}
 	}
 	_ = conn.Close()
-	return ""
+	return attempt{"", bootID}
 }
 
-// dialBare speaks TLS to the Raft port, with the certificate or none, and returns
-// what it is told.
+// dialBare returns the response of dialBareFrom for any source address.
 func dialBare(t *testing.T, cert *tls.Certificate, to *cluster.Node) string {
+	t.Helper()
+	return dialBareFrom(t, "", cert, to).response
+}
+
+// dialBareFrom speaks TLS to the Raft port, with the certificate or none. The mark is
+// the connection's source address.
+func dialBareFrom(t *testing.T, from string, cert *tls.Certificate, to *cluster.Node) attempt {
 	t.Helper()
 	cfg := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{raftlog.ALPNRaft}, MinVersion: tls.VersionTLS13}
 	if cert != nil {
 		cfg.Certificates = []tls.Certificate{*cert}
 	}
-	c, err := tls.Dial("tcp", to.IP+":7421", cfg)
+	conn, err := dialFrom(t, from, to.IP+":7421")
 	if err != nil {
-		return err.Error()
+		return attempt{response: err.Error()}
 	}
+	c := tls.Client(conn, cfg)
+	mark := c.LocalAddr().String()
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 	// Not even a hello: half a frame, as from a scanner.
 	_, _ = c.Write(bytes.Repeat([]byte{0}, 64))
 	b, err := io.ReadAll(c)
 	if len(b) == 0 && err != nil {
-		return err.Error()
+		return attempt{err.Error(), mark}
 	}
-	return string(b)
+	return attempt{string(b), mark}
 }
 
+// getAPI returns the response of getAPIFrom for any source address.
 func getAPI(t *testing.T, cert *tls.Certificate, inc string, to *cluster.Node) string {
+	t.Helper()
+	return getAPIFrom(t, "", cert, inc, to).response
+}
+
+// getAPIFrom requests the node's status. The mark is the connection's source address.
+func getAPIFrom(t *testing.T, from string, cert *tls.Certificate, inc string, to *cluster.Node) attempt {
 	t.Helper()
 	cfg := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
 	if cert != nil {
 		cfg.Certificates = []tls.Certificate{*cert}
 	}
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg}, Timeout: 10 * time.Second}
+	conn, err := dialFrom(t, from, to.IP+":7420")
+	if err != nil {
+		return attempt{response: err.Error()}
+	}
+	defer conn.Close()
+	mark := conn.LocalAddr().String()
+	dial := func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DialContext: dial}, Timeout: 10 * time.Second}
 	defer h.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+to.IP+":7420"+api.PathStatus, nil)
 	if err != nil {
@@ -197,7 +224,7 @@ func getAPI(t *testing.T, cert *tls.Certificate, inc string, to *cluster.Node) s
 	req.Header.Set("X-Blockhouse-Incarnation", inc)
 	resp, err := h.Do(req)
 	if err != nil {
-		return err.Error()
+		return attempt{err.Error(), mark}
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
@@ -210,5 +237,5 @@ func getAPI(t *testing.T, cert *tls.Certificate, inc string, to *cluster.Node) s
 			t.Errorf("refused with %s: %s", resp.Status, b)
 		}
 	}
-	return string(b)
+	return attempt{string(b), mark}
 }
