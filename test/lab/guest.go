@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -78,6 +79,13 @@ type Guest struct {
 	timer *time.Timer   // the watchdog over the whole life
 	fired sync.Once
 
+	console        consoleScanner
+	mayRestart     atomic.Bool // mayRestart is true while a dead kernel may be booted again (restart.go).
+	inSetup        atomic.Bool
+	firstCommand   sync.Once
+	missedPings    atomic.Int32
+	maxMissedPings int32
+
 	mu struct {
 		sync.Mutex
 		next       int
@@ -101,7 +109,9 @@ type Cmd struct {
 	}
 }
 
-// Boot boots guests side by side and returns when all of them answer, in the order of cfgs.
+// Boot boots guests side by side and returns when all of them answer, in the order of cfgs. If a guest's kernel dies during
+// boot or before the guest's first command, the harness boots it again, once, and logs that. Setup extends this to the commands
+// that prepare a test.
 func (l *Lab) Boot(cfgs ...Config) []*Guest {
 	l.t.Helper()
 	var gs []*Guest
@@ -113,7 +123,7 @@ func (l *Lab) Boot(cfgs ...Config) []*Guest {
 		gs = append(gs, g)
 	}
 	for _, g := range gs {
-		if err := g.awaitBoot(); err != nil {
+		if err := g.awaitFirstBoot(); err != nil {
 			l.t.Fatalf("boot %s: %v", g.cfg.Name, err)
 		}
 	}
@@ -154,24 +164,37 @@ func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 			c.Lifetime = min(c.Lifetime, max(time.Until(end)-20*time.Second, time.Second))
 		}
 	}
-	g := &Guest{lab: l, t: l.t, cfg: c, ports: ports, hello: make(chan struct{}), anew: make(chan struct{}, 1), done: make(chan struct{})}
+	g := &Guest{lab: l, t: l.t, cfg: c, ports: ports}
 	g.mu.cmds = make(map[int]*Cmd)
-	ours, theirs, err := serialLine()
-	if err != nil {
-		return nil, err
-	}
-	defer theirs.Close()
-	g.line = ours
-	// Of a crashed kernel of this name.
-	if err := os.RemoveAll(filepath.Join(l.umls, c.Name)); err != nil {
-		ours.Close()
-		return nil, err
-	}
+	var err error
 	g.mu.transcript, err = os.OpenFile(filepath.Join(l.Artefacts, c.Name+"-commands.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
-		ours.Close()
 		return nil, err
 	}
+	if err := g.powerOn(); err != nil {
+		g.mu.transcript.Close()
+		return nil, err
+	}
+	return g, nil
+}
+
+// powerOn starts a kernel for the guest. An earlier kernel must have been stopped with powerDown.
+func (g *Guest) powerOn() error {
+	l, c := g.lab, g.cfg
+	// A crashed kernel of this name leaves its directory behind.
+	if err := os.RemoveAll(filepath.Join(l.umls, c.Name)); err != nil {
+		return err
+	}
+	ours, theirs, err := serialLine()
+	if err != nil {
+		return err
+	}
+	defer theirs.Close()
+	g.line, g.fired, g.console, g.maxMissedPings = ours, sync.Once{}, consoleScanner{}, defaultMissedPings
+	g.hello, g.anew, g.done = make(chan struct{}), make(chan struct{}, 1), make(chan struct{})
+	g.mu.Lock()
+	g.mu.reason = nil
+	g.mu.Unlock()
 	args := []string{
 		l.starter, "linux.uml", fmt.Sprintf("mem=%dM", c.MemMB), "umid=" + c.Name, "uml_dir=" + l.umls,
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", "init=" + l.init,
@@ -201,8 +224,8 @@ func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 		g.fire(fmt.Errorf("watchdog of %s: lifetime of %v is over", c.Name, c.Lifetime))
 	})
 	go g.read()
-	l.t.Cleanup(g.close)
-	return g, nil
+	l.t.Cleanup(g.close) // after every Start, so that it runs before the cleanup of the process
+	return nil
 }
 
 // serialLine makes the two ends of a guest's serial port: one for the test, and a blocking descriptor for the kernel.
@@ -228,11 +251,12 @@ func (g *Guest) awaitBoot() error {
 	select {
 	case <-g.hello:
 	case <-g.done:
-		return fmt.Errorf("%w before its agent answered; console: %s", ErrGone, g.proc.LogPath())
+		return fmt.Errorf("the agent never responded: %w", g.Err())
 	case <-timer.C:
-		g.fire(fmt.Errorf("watchdog of %s: no answer %v after power on", g.cfg.Name, bootTimeout))
-		return fmt.Errorf("no answer within %v; console: %s", bootTimeout, g.proc.LogPath())
+		g.fire(g.kernelDied(fmt.Sprintf("the agent did not respond within %v after power-on", bootTimeout)))
+		return g.Err()
 	}
+	defer g.pingAgent()()
 	return g.configure()
 }
 
@@ -245,7 +269,7 @@ func (g *Guest) AwaitReset(limit time.Duration) error {
 	case <-g.anew:
 		return g.configure()
 	case <-g.done:
-		return fmt.Errorf("%w instead of being reset; console: %s", ErrGone, g.proc.LogPath())
+		return fmt.Errorf("%w instead of being reset: %w", ErrGone, g.Err())
 	case <-timer.C:
 		return fmt.Errorf("%s was not reset: %w (%v)", g.cfg.Name, ErrTimeout, limit)
 	}
@@ -263,7 +287,7 @@ func (g *Guest) configure() error {
 	if s.Len() == 0 {
 		return nil
 	}
-	out, err := g.Run(s.String())
+	out, err := g.await(g.startScript(s.String()), g.cfg.Timeout)
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
@@ -281,11 +305,17 @@ func (g *Guest) close() {
 			g.fire(over) // what its tasks wait for may say why
 		}
 	}
+	g.powerDown(over)
+	g.mu.transcript.Close()
+}
+
+// powerDown kills the kernel and waits until no goroutine of the harness uses it.
+func (g *Guest) powerDown(reason error) {
+	g.timer.Stop()
 	g.fired.Do(func() {}) // waits for a watchdog that is at work, and keeps it away from now on
-	g.end(over)
+	g.end(reason)
 	g.line.Close()
 	<-g.done
-	g.mu.transcript.Close()
 }
 
 // end records the first reason and kills.
@@ -295,14 +325,23 @@ func (g *Guest) end(reason error) {
 		g.mu.reason = reason
 	}
 	g.mu.Unlock()
-	if err := g.proc.Kill(); err != nil {
+	if err := g.killProcesses(); err != nil {
 		g.t.Errorf("kill guest %s: %v", g.cfg.Name, err)
 	}
+}
+
+// killProcesses kills the kernel and then its other host processes. A signal to the whole process group reaches the kernel
+// last. A busy kernel would notice the death of its children first, and print a failed ptrace call that looks like the cause
+// of the test's failure.
+func (g *Guest) killProcesses() error {
+	_ = g.proc.Signal(syscall.SIGKILL) // it fails if the kernel has exited already
+	return g.proc.Kill()
 }
 
 // read takes the agent's events until the line ends, which is when every process of the guest is gone.
 func (g *Guest) read() {
 	defer close(g.done)
+	stopWatching := g.watchKernel()
 	in := bufio.NewScanner(g.line)
 	in.Buffer(nil, 1<<20)
 	for in.Scan() {
@@ -313,6 +352,7 @@ func (g *Guest) read() {
 		}
 		g.event(e)
 	}
+	stopWatching()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.reason == nil {
@@ -325,6 +365,10 @@ func (g *Guest) read() {
 }
 
 func (g *Guest) event(e agent.Event) {
+	if e.Kind == agent.Pong {
+		g.missedPings.Store(0)
+		return
+	}
 	if e.Kind == agent.Hello {
 		select {
 		case <-g.hello:
@@ -400,11 +444,23 @@ func (g *Guest) send(rq agent.Request) error {
 func (g *Guest) Name() string { return g.cfg.Name }
 
 // Port is the host's end of the guest's link i, for faults.
-func (g *Guest) Port(i int) *testnet.Port { return g.ports[i] }
+func (g *Guest) Port(i int) *testnet.Port {
+	g.mayRestart.Store(false)
+	return g.ports[i]
+}
 
 // Start runs a bash script in the guest and does not wait. The script stops at its first failing command and at unset
 // variables (bash -eu -o pipefail). Programs of Lab.Build are in its PATH.
 func (g *Guest) Start(script string) *Cmd {
+	if err := g.beforeCommand(); err != nil {
+		c := &Cmd{g: g, done: make(chan struct{})}
+		c.finish(-1, err)
+		return c
+	}
+	return g.startScript(script)
+}
+
+func (g *Guest) startScript(script string) *Cmd {
 	return g.submit(func(id int) (agent.Request, error) {
 		g.note("%d: run\n%s", id, strings.TrimRight(script, "\n"))
 		name := filepath.Join("cmd", fmt.Sprintf("%s-%d.sh", g.cfg.Name, id))
@@ -452,7 +508,11 @@ func (g *Guest) Run(script string) (string, error) { return g.RunTimeout(g.cfg.T
 
 // RunTimeout is Run with another limit.
 func (g *Guest) RunTimeout(limit time.Duration, script string) (string, error) {
-	c := g.Start(script)
+	return g.await(g.Start(script), limit)
+}
+
+// await waits for a command, and fires the watchdog if the command exceeds the limit.
+func (g *Guest) await(c *Cmd, limit time.Duration) (string, error) {
 	out, err := c.Wait(limit)
 	if errors.Is(err, ErrTimeout) {
 		g.fire(fmt.Errorf("watchdog of %s: command %d: %w", g.cfg.Name, c.id, err))
@@ -529,7 +589,10 @@ func (c *Cmd) finish(code int, err error) {
 }
 
 // Freeze stops the guest's kernel as a paused virtual machine would be: no timer, no network. Thaw lets it go on.
-func (g *Guest) Freeze() error { return g.proc.Freeze() }
+func (g *Guest) Freeze() error {
+	g.mayRestart.Store(false)
+	return g.proc.Freeze()
+}
 
 // Thaw ends Freeze.
 func (g *Guest) Thaw() error { return g.proc.Thaw() }
@@ -537,6 +600,7 @@ func (g *Guest) Thaw() error { return g.proc.Thaw() }
 // Kill ends the guest at once, all its host processes included. Data that the guest handed to a disk file before is on the
 // host: this is a crash of the machine, not a loss of the disk's power.
 func (g *Guest) Kill() error {
+	g.mayRestart.Store(false)
 	g.timer.Stop()
 	g.note("killed by the test")
 	g.mu.Lock()
@@ -544,7 +608,7 @@ func (g *Guest) Kill() error {
 		g.mu.reason = fmt.Errorf("%s: %w: killed by the test", g.cfg.Name, ErrGone)
 	}
 	g.mu.Unlock()
-	err := g.proc.Kill()
+	err := g.killProcesses()
 	if err == nil {
 		<-g.done
 	}
@@ -553,6 +617,7 @@ func (g *Guest) Kill() error {
 
 // Poweroff syncs the guest's file systems, powers it off and waits for the end.
 func (g *Guest) Poweroff() error {
+	g.mayRestart.Store(false)
 	g.timer.Stop()
 	if err := g.send(agent.Request{Op: agent.Poweroff}); err != nil {
 		return fmt.Errorf("power off %s: %w", g.cfg.Name, err)
@@ -565,7 +630,10 @@ func (g *Guest) Poweroff() error {
 }
 
 // Done is closed when the guest has ended.
-func (g *Guest) Done() <-chan struct{} { return g.done }
+func (g *Guest) Done() <-chan struct{} {
+	g.mayRestart.Store(false) // a restart would replace the channel
+	return g.done
+}
 
 // Console returns what the kernel and init wrote to the console so far.
 func (g *Guest) Console() string { return g.proc.Output() }

@@ -19,6 +19,11 @@ import (
 // kernel answers by itself: no process of the guest has to run. The key 't' is refused: in UML 6.1 it panics at the first idle
 // kworker, whose printing reads through a null pointer that UML does not catch. Use Tasks.
 func (g *Guest) Sysrq(key byte) (string, error) {
+	g.mayRestart.Store(false)
+	return g.sysrq(key)
+}
+
+func (g *Guest) sysrq(key byte) (string, error) {
 	if key == 't' {
 		return "", fmt.Errorf("sysrq t of %s would make this kernel panic; use Tasks", g.cfg.Name)
 	}
@@ -33,7 +38,7 @@ func (g *Guest) Sysrq(key byte) (string, error) {
 // the agent does not answer it returns the stacks as the kernel itself shows them, by number and without names. With an error
 // the text so far is returned too.
 func (g *Guest) Tasks() (string, error) {
-	dump, err := g.Sysrq('w')
+	dump, err := g.sysrq('w')
 	if err != nil {
 		return dump, err
 	}

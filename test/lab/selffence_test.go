@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,26 +52,18 @@ func TestSelfFence(t *testing.T) {
 	}
 
 	c := cluster.New(t, 2, cluster.Within(l.Net.Hub(), br.IP(), "10.99.0.2"), cluster.Config(fmt.Sprintf("[qdisk]\ndevice = %q", quorum)))
-	booted := make(chan *Guest, 1)
-	go func() { // beside the cluster's start; Boot fails the test only from its own goroutine
-		g, err := l.start(Config{Name: "n3", Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
-		if err == nil {
-			err = g.awaitBoot()
-		}
-		if err != nil {
-			t.Error(err)
-			g = nil
-		}
-		booted <- g
-	}()
+	// The guest boots while the cluster starts.
+	g, err := l.start(Config{Name: "n3", Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
 	n1, n2 := c.Node("n1"), c.Node("n2")
 	n1.Start()
 	n2.Start()
 	n1.Init()
 	n2.Join(n1)
-	g := <-booted
-	if g == nil {
-		t.FailNow()
+	if err := g.awaitFirstBoot(); err != nil {
+		t.Fatal(err)
 	}
 	ask := func(n *cluster.Node) api.Status {
 		s, err := n.Status()
@@ -108,14 +101,17 @@ device = "/dev/ubdb"
 	if err := os.WriteFile(filepath.Join(l.Share, "n3.toml"), []byte(conf), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	const loadWatchdog, runDaemon = "modprobe softdog nowayout=0", "exec clusterd --config /lab/n3.toml"
 	start := func() *Cmd {
-		g.MustRun("modprobe softdog nowayout=0")
-		return g.Start("exec clusterd --config /lab/n3.toml")
+		g.MustRun(loadWatchdog)
+		return g.Start(runDaemon)
 	}
-	daemon := start()
 	n3 := func(what string, by *cluster.Node, ok func(api.Node) bool) {
 		t.Helper()
 		c.Wait(what, 60*time.Second, func() (bool, string) {
+			if err := g.Err(); err != nil {
+				t.Fatalf("%s: %v", what, err)
+			}
 			s := ask(by)
 			for _, n := range s.Nodes {
 				if n.Name == "n3" {
@@ -125,23 +121,54 @@ device = "/dev/ubdb"
 			return false, "unknown"
 		})
 	}
+	const member = "n3 is a member, with watchdog, mailbox and quorum disk"
+	isMember := func(n api.Node) bool {
+		return n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") && n.SelfFence != nil && n.SelfFence.Watchdog == api.WatchdogArmed && n.SelfFence.SBD == api.SBDWatching &&
+			n.SelfFence.Error == "" && n.QuorumDisk != nil && n.QuorumDisk.State == api.QDiskAlive
+	}
 	online := func(by *cluster.Node) {
 		t.Helper()
-		n3("n3 is a member, with watchdog, mailbox and quorum disk", by, func(n api.Node) bool {
-			return n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") && n.SelfFence != nil && n.SelfFence.Watchdog == api.WatchdogArmed && n.SelfFence.SBD == api.SBDWatching &&
-				n.SelfFence.Error == "" && n.QuorumDisk != nil && n.QuorumDisk.State == api.QDiskAlive
-		})
+		n3(member, by, isMember)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	tok, err := api.Post[api.Token](ctx, n1.API(), api.PathTokens, api.TokenCreate{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.MustRun("for i in {1..300}; do test -S /run/bh/clusterd.sock && break; sleep 0.1; done\nclusteradm --socket /run/bh/clusterd.sock join " + tok.Secret + "@" + n1.IP + ":7420")
-	online(n1)
+
 	const who = "cat /proc/sys/kernel/random/boot_id"
-	boot := g.MustRun(who)
+	var daemon *Cmd
+	var boot string
+	g.Setup(func() error {
+		isN3 := func(n api.Node) bool { return n.Name == "n3" }
+		// If an earlier kernel died after the join, n3 must come back in a later incarnation.
+		var earlier uint64
+		nodes := ask(n1).Nodes
+		joined := slices.ContainsFunc(nodes, isN3)
+		if joined {
+			earlier = nodes[slices.IndexFunc(nodes, isN3)].Incarnation
+		}
+		if out, err := g.Run(loadWatchdog); err != nil {
+			return fmt.Errorf("load the watchdog driver: %w\n%s", err, out)
+		}
+		daemon = g.Start(runDaemon)
+		if !joined {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			tok, err := api.Post[api.Token](ctx, n1.API(), api.PathTokens, api.TokenCreate{})
+			if err != nil {
+				return fmt.Errorf("create a join token: %w", err)
+			}
+			if out, err := g.Run("until test -S /run/bh/clusterd.sock; do sleep 0.1; done\n" +
+				"clusteradm --socket /run/bh/clusterd.sock join " + tok.Secret + "@" + n1.IP + ":7420"); err != nil {
+				return fmt.Errorf("join: %w\n%s\nclusterd:\n%s", err, out, daemon.Output())
+			}
+		}
+		// If the guest is gone, the wait ends and the next command returns the reason.
+		c.Wait(member, 60*time.Second, func() (bool, string) {
+			nodes := ask(n1).Nodes
+			i := slices.IndexFunc(nodes, isN3)
+			return g.Err() != nil || i >= 0 && nodes[i].Incarnation > earlier && isMember(nodes[i]), cluster.JSON(nodes)
+		})
+		var err error
+		boot, err = g.Run(who)
+		return err
+	})
 
 	// The leader loses its power: the survivors are quorate, and live.
 	lead := c.Leader()

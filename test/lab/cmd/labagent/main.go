@@ -67,6 +67,10 @@ func serve(name string) error {
 				_ = unix.Kill(-g, syscall.Signal(rq.Value))
 			}
 			s.mu.Unlock()
+		case agent.Ping:
+			if err := s.send(agent.Event{Kind: agent.Pong}); err != nil {
+				return err
+			}
 		case agent.Poweroff:
 			unix.Sync()
 			return unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)

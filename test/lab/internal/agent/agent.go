@@ -14,6 +14,7 @@ const (
 	Signal   = "signal"   // send Value to the process group of command ID; not answered
 	Tasks    = "tasks"    // state and kernel stack of every thread; answered as Run is
 	Poweroff = "poweroff" // sync and power off at once; not answered
+	Ping     = "ping"     // check that the guest still runs; answered by Pong
 )
 
 // Request goes from the test to the guest.
@@ -30,6 +31,7 @@ const (
 	Out   = "out"   // Data is output of command ID; may also follow its Exit, from processes that it left behind
 	Exit  = "exit"  // command ID ended with exit code Value, or 128 + signal
 	Fail  = "fail"  // command ID could not be started; Data says why
+	Pong  = "pong"  // the response to Ping
 )
 
 // Event goes from the guest to the test.
