@@ -6,7 +6,7 @@
 //	make year EVENTS=50 YEAR_SEED=7          so many, and those of a seed that failed
 //	make year EVENTS=9 YEAR_ONLY=disk,clock  only those whose names have one of these words
 //
-// With BLOCKHOUSE_OLD, a folder with the programs of a release, the year begins with their upgrade.
+// The year begins with the upgrade from a release, which the seed selects.
 package year
 
 import (
@@ -20,6 +20,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
 func TestMain(m *testing.M) {
@@ -37,6 +38,8 @@ const clusters = 3
 
 // TestEachEvent has every event once, on a few clusters side by side.
 func TestEachEvent(t *testing.T) {
+	testproc.Tier(t, testproc.System)
+	t.Parallel()
 	cluster.Bin(t)
 	for k := range clusters {
 		var some []event
@@ -53,20 +56,18 @@ func TestEachEvent(t *testing.T) {
 	}
 }
 
-// TestUpgrade begins with the programs of a release, and the person upgrades them.
+// TestUpgrade starts a cluster with the binaries of each release, and the person upgrades it.
 func TestUpgrade(t *testing.T) {
-	old := os.Getenv("BLOCKHOUSE_OLD")
-	if old == "" {
-		t.Skip("skip: BLOCKHOUSE_OLD names no folder with the programs of an older release")
-	}
-	newYear(t, 0, old, false).play(upgrade)
+	testproc.Tier(t, testproc.System)
+	t.Parallel()
+	release.Each(t, func(t *testing.T, from release.Release) {
+		newYear(t, 0, from.Bin(t), false).play(upgrade)
+	})
 }
 
 // TestYear is `make year`.
 func TestYear(t *testing.T) {
-	if os.Getenv(testproc.ProveEnv) == "" {
-		t.Skip("skip: make year has the whole year")
-	}
+	testproc.Tier(t, testproc.Soak)
 	seed := uint64(time.Now().UnixNano()) % 1e6
 	if s := os.Getenv("YEAR_SEED"); s != "" {
 		var err error
@@ -75,15 +76,15 @@ func TestYear(t *testing.T) {
 		}
 	}
 	only := strings.Split(os.Getenv("YEAR_ONLY"), ",") // parts of the names of events
-	n := testproc.Count(t, 0)
+	n := testproc.Count(t, 200)
 	t.Logf("%d events of YEAR_SEED=%d", n, seed)
 
-	old := os.Getenv("BLOCKHOUSE_OLD")
-	y := newYear(t, seed, old, true)
+	releases := release.All(t)
+	from := releases[seed%uint64(len(releases))]
+	t.Logf("the year begins with release %s", from.Version)
+	y := newYear(t, seed, from.Bin(t), true)
 	y.patience = 6 * time.Second
-	if old != "" {
-		y.play(upgrade)
-	}
+	y.play(upgrade)
 	all := slices.DeleteFunc(slices.Concat(events, worse), func(e event) bool { return !named(e, only) })
 	for i := range n {
 		e := all[y.rnd.IntN(len(all))]
