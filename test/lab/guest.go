@@ -33,6 +33,9 @@ type Config struct {
 	Disks    []string      // files of the host that become /dev/ubda, /dev/ubdb, ...; fsync on them is not durable
 	Timeout  time.Duration // of one Run; zero is DefaultTimeout
 	Lifetime time.Duration // after which the watchdog fires whatever the guest does; zero is DefaultLifetime
+	// Nice is the priority of the guest's host processes, if the host permits it. A guest that must renew a short lease needs
+	// it, because a priority inside the guest does not protect against other processes of the host.
+	Nice int
 }
 
 // Link puts a guest on a segment with the address CIDR.
@@ -202,6 +205,9 @@ func (g *Guest) powerOn() error {
 		"con=null", "con0=fd:0,fd:1", "ssl=null", "ssl0=fd:3,fd:3",
 		// The dump of sysrq-t is at level "info" and must reach the console's log whole.
 		"ignore_loglevel", "sysrq_always_enabled",
+		// These options save two seconds of each boot. The kernel would spin in benchmarks of RAID parity code, and start
+		// a hotplug helper for each of 512 BSD pseudo-terminals. As a result, guests cannot use RAID 6.
+		"initcall_blacklist=raid6_select_algo,calibrate_xor_blocks", "pty.legacy_count=0",
 	}
 	for i, link := range c.Links {
 		if i == len(g.ports) {
@@ -220,12 +226,25 @@ func (g *Guest) powerOn() error {
 		spec.Env = append(spec.Env, "TMPDIR=/dev/shm") // the guest's memory is a file; keep it off the disk
 	}
 	g.proc = l.Net.Hub().Start(spec)
+	if c.Nice != 0 {
+		g.renice(c.Nice)
+	}
 	g.timer = time.AfterFunc(c.Lifetime, func() {
 		g.fire(fmt.Errorf("watchdog of %s: lifetime of %v is over", c.Name, c.Lifetime))
 	})
 	go g.read()
 	l.t.Cleanup(g.close) // after every Start, so that it runs before the cleanup of the process
 	return nil
+}
+
+// renice sets the priority of the guest's host processes. Later processes and a reset inherit it.
+func (g *Guest) renice(nice int) {
+	if err := unix.Setpriority(unix.PRIO_PGRP, g.proc.PID(), nice); err != nil {
+		g.note("set nice value %d: %v", nice, err)
+		return
+	}
+	// A host with autogroups divides the CPU between sessions first. Other hosts do not have this file.
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", g.proc.PID()), fmt.Append(nil, nice), 0)
 }
 
 // serialLine makes the two ends of a guest's serial port: one for the test, and a blocking descriptor for the kernel.

@@ -52,8 +52,9 @@ func TestSelfFence(t *testing.T) {
 	}
 
 	c := cluster.New(t, 2, cluster.Within(l.Net.Hub(), br.IP(), "10.99.0.2"), cluster.Config(fmt.Sprintf("[qdisk]\ndevice = %q", quorum)))
-	// The guest boots while the cluster starts.
-	g, err := l.start(Config{Name: "n3", Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
+	// The guest boots while the cluster starts. It gets the priority that clusterd gives itself on the other nodes. Otherwise a
+	// busy host makes n3 miss its lease of two seconds, and n3 resets itself without any fault.
+	g, err := l.start(Config{Name: "n3", Nice: -15, Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
