@@ -14,7 +14,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"flag"
 	"fmt"
@@ -23,7 +22,6 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
-	"strings"
 	"sync"
 	"time"
 
@@ -58,16 +56,11 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 		pkgs = []string{"./..."}
 	}
 
-	list := exec.Command("go", append([]string{"test", "-tags", *tags, "-list", "^Fuzz"}, pkgs...)...)
-	list.Dir = dir
-	var out bytes.Buffer
-	list.Stdout, list.Stderr = &out, stderr
-	if err := list.Run(); err != nil {
-		_, _ = stdout.Write(out.Bytes())
+	targets, err := findTargets(dir, *tags, pkgs, re)
+	if err != nil {
 		_, _ = fmt.Fprintf(stderr, "fuzzall: list fuzz targets: %v\n", err)
 		return 1
 	}
-	targets := parseList(out.String(), re)
 	if len(targets) == 0 {
 		_, _ = fmt.Fprintln(stderr, "fuzzall: no fuzz target found")
 		return 1
@@ -82,7 +75,7 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 	for i, t := range targets {
 		group.Go(func() error {
 			start := time.Now()
-			args := []string{"test", "-tags", *tags, "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime", *fuzztime}
+			args := []string{"test", "-vet=off", "-tags", *tags, "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime", *fuzztime}
 			if *jobs > 1 {
 				args = append(args, "-parallel", "1")
 			}
@@ -137,27 +130,4 @@ func fuzz(dir string, live io.Writer, args []string) ([]byte, error) {
 // always named.
 func outOfTime(said []byte) bool {
 	return bytes.Contains(said, []byte("context deadline exceeded")) && !bytes.Contains(said, []byte("Failing input written to"))
-}
-
-// parseList reads what `go test -list` prints: the names of a package, one a
-// line, and then "ok  PACKAGE  TIME".
-func parseList(out string, pick *regexp.Regexp) []target {
-	var all, names []target
-	sc := bufio.NewScanner(strings.NewReader(out))
-	for sc.Scan() {
-		f := strings.Fields(sc.Text())
-		switch {
-		case len(f) == 1 && strings.HasPrefix(f[0], "Fuzz"):
-			if pick.MatchString(f[0]) {
-				names = append(names, target{name: f[0]})
-			}
-		case len(f) >= 2 && f[0] == "ok":
-			for _, n := range names {
-				n.pkg = f[1]
-				all = append(all, n)
-			}
-			names = nil
-		}
-	}
-	return all
 }

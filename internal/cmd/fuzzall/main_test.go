@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 func module(t *testing.T, files map[string]string) string {
 	t.Helper()
+	testproc.Tier(t, testproc.Integration) // the tests compile instrumented binaries
 	dir := t.TempDir()
 	files["go.mod"] = "module example.test/m\n\ngo 1.26\n"
 	for name, text := range files {
@@ -86,7 +89,8 @@ func TestNothingToDoIsAnError(t *testing.T) {
 	t.Parallel()
 	for name, files := range map[string]map[string]string{
 		"no target":      {"a/a_test.go": "package a\n"},
-		"does not build": {"a/a_test.go": "package a\nvar x int = \"\"\n"},
+		"does not parse": {"a/a_test.go": "package a\nfunc {\n"},
+		"does not build": {"a/a_test.go": clean + "var x int = \"\"\n"},
 	} {
 		var out, errs bytes.Buffer
 		if status := run(nil, module(t, files), &out, &errs); status != 1 {
