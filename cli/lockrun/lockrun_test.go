@@ -367,24 +367,28 @@ func TestWhatIsLeftKeepsTheLock(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
 	first := h.run(1, "a", "--", "sh", "-c", `(while ! test -e enough; do sleep 0.01; done; echo late) & exit 3`)
-	var out, errs bytes.Buffer
-	first.Stdout, first.Stderr = &out, &errs
+	errs, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer errs.Close()
+	var out bytes.Buffer
+	first.Stdout, first.Stderr = &out, errs
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
-	h.await("the lock is taken", func() bool {
-		_, _, status := h.ends(h.run(1, "a", "--wait", "0", "--", "true"))
-		return status == 124
+	h.await("lock run reports that it keeps the lock", func() bool {
+		printed, _ := os.ReadFile(errs.Name())
+		return bytes.Contains(printed, []byte("lock a stays until then (pid "))
 	})
-	time.Sleep(1500 * time.Millisecond) // it is told after a second
 	if _, _, status := h.ends(h.run(1, "a", "--wait", "0", "--", "true")); status != 124 {
 		t.Errorf("somebody else has the lock: status %d", status)
 	}
 	if err := os.WriteFile(filepath.Join(h.dir, "enough"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.Wait(); first.ProcessState.ExitCode() != 3 || out.String() != "late\n" || !strings.Contains(errs.String(), "lock a stays until then (pid ") {
-		t.Errorf("it ended with %v, %q, %q", err, &out, &errs)
+	if err := first.Wait(); first.ProcessState.ExitCode() != 3 || out.String() != "late\n" {
+		t.Errorf("lock run ended with %v and printed %q", err, &out)
 	}
 }
 

@@ -124,7 +124,9 @@ func TestNoProofNoGrant(t *testing.T) {
 	s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 	err := errors.New("deposed")
 	s.verifyErr.Store(&err)
-	time.Sleep(100 * time.Millisecond) // what was proven before may still arrive
+	// A grant that was verified before may still be on its way for a few rounds.
+	before := s.verified.Load()
+	s.wait(t, "five failed verifications", func() bool { return s.verified.Load() >= before+5 })
 	s.mu.Lock()
 	n := len(s.ends)
 	s.mu.Unlock()

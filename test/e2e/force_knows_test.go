@@ -55,7 +55,14 @@ func TestForceKnowsThatAListenerKnowsMore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(200 * time.Millisecond) // a listener hears a little later
+	committed, err := n1.Status()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("the non-voting node has applied the tokens", 30*time.Second, func() (bool, string) {
+		s, err := listener.Status()
+		return err == nil && s.Index >= committed.Index, fmt.Sprint(err, s.Index)
+	})
 	for _, n := range lost {
 		n.Kill()
 	}
