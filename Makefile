@@ -6,57 +6,99 @@ GO       ?= go
 VERSION  ?= $(shell packaging/version)
 PKG      ?= ./...
 RUN      ?= .
-FUZZTIME ?= 10s
+FUZZTIME ?= 3s
 N        ?= 20
+
+# With -trimpath, the build cache does not depend on the directory, so clones share it. The
+# variable also reaches the builds that tests start.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 
 TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum
 # Assertions that cost too much in production are on in every test.
 TAGS    := invariants
-RACE    := -race -tags $(TAGS) -count=1
+# `make vet` is a step of its own.
+GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: ## build the programs into bin/
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
 	ln -sf clusteradm bin/fsck-gfs
 
 .PHONY: demo
 demo: build ## three nodes on this machine, one LUN, a filesystem on it
 	bin/clusteradm demo up
 
-# Cheap verdicts come first. The last line is that of the test runner: "N passed, N failed, N skipped".
+# steps runs the targets one after the other, prints how long each took, and stops at the
+# first failure. It prints nothing after the last target, so the output ends with the test
+# runner's line "N passed, N failed, N skipped".
+define steps
+@for step in $(1); do \
+  [ -z "$$start" ] || echo "== $$(($$(date +%s) - start)) s: make $$last"; \
+  echo "== make $$step"; \
+  start=$$(date +%s) last=$$step; \
+  $(MAKE) --no-print-directory $$step </dev/null || { \
+    echo "== FAILED after $$(($$(date +%s) - start)) s: make $$step" >&2; exit 1; }; \
+done
+endef
+
 .PHONY: check
-check: ## all that a change must pass, on a fresh machine too: installs the peers (Debian, as root), lints and tests
+check: ## everything that a change must pass; installs the external tools (Debian, as root)
 	$(GO) version
-	@for step in build lint api vuln deps deb fuzz test; do \
-	  echo "== make $$step"; \
-	  t=$$(date +%s); \
-	  CI=true $(MAKE) --no-print-directory $$step </dev/null || { \
-	    echo "== FAILED after $$(($$(date +%s) - t)) s: make $$step" >&2; exit 1; }; \
-	  [ $$step = test ] || echo "== $$(($$(date +%s) - t)) s: make $$step"; \
-	done
+	$(call steps,deps build lint vet api vuln deb fuzz test test-system)
 
 .PHONY: deps
-deps: ## install the peers that the tests need (Debian, as root)
+deps: ## install the external tools that the system tier needs (Debian, as root)
 	tools/deps
 
-# Packages that start no goroutine are tested without the race detector: it finds
-# nothing there and makes them five to ten times slower.
-ALONE := ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta
+# Debian has no MySQL package. Without micromamba, `make deps` cannot install it, and the
+# summary of the tests lists the MySQL tests as not selected.
+ifeq ($(wildcard /usr/local/lib/blockhouse-lab/mysql/done)$(shell command -v micromamba),)
+export BLOCKHOUSE_NO_MYSQL := 1
+endif
 
-# The packages outside test/ run first and two at a time. Those under test/ boot
-# kernels and clusters: one at a time, so that none starves another.
+# BLOCKHOUSE_TIER selects the tests (internal/testproc/tier.go). A tier includes those below it.
 .PHONY: test
-test: testsum build vet ## everything that a change must pass; installs nothing
-	$(TESTSUM) \
-	  -- $(GO) test -json $(RACE) -timeout 10m $$($(GO) list ./... | grep -v '/blockhouse/test\(/\|$$\)' | grep -vxF "$$($(GO) list $(ALONE))") \
-	  -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 10m $(ALONE) \
-	  -- $(GO) test -json $(RACE) -timeout 40m -p 1 ./test/...
+test: testsum ## the unit tier; needs only Go
+	BLOCKHOUSE_TIER=unit $(TESTSUM) -- $(GOTEST) ./...
+
+# These packages start no goroutines. The race detector finds nothing in them and makes them
+# five to ten times slower.
+NORACE := ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta
+# These packages take longest and mostly wait. They start first, and the others run next to them.
+SLOW := ./test/lab ./test/failover ./test/e2e ./test/faults ./test/year
+# JOBS is the number of packages that are tested at the same time.
+JOBS ?= 4
+
+# TestBusy saturates every processor on purpose, so it runs alone at the end.
+.PHONY: test-integration test-system
+test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
+test-system: ## the unit, integration and system tiers; needs root and `make deps`
+test-integration test-system: test-%: testsum
+	@echo "BLOCKHOUSE_TIER=$* go test -race -p $(JOBS) ./..."
+	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
+	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '^TestBusy$$' \
+	     $(SLOW) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(SLOW) $(NORACE))") \
+	  -- $(GOTEST) -timeout 20m $(NORACE) \
+	  -- $(GOTEST) -race -timeout 20m -run '^TestBusy$$' ./test/faults
+
+.PHONY: soak
+soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root
+	$(call steps,prove failover year "sim SEEDS=2000" "sim-lockspace SEEDS=2000" "sim-replica SEEDS=5000" \
+	  "sim-dlm SEEDS=5000" "fuzz FUZZTIME=1m")
+
+# TIER is the tier of `make stress`. By default it is the highest that the user can run.
+TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
+
+.PHONY: stress
+stress: testsum ## repeat tests on a busy machine until one fails: make stress PKG=./target RUN=TestX [N=20] [TIER=unit]
+	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
+	  $(GOTEST) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG)
 
 # Built first, because `go run` would write its own word after the closing line.
 .PHONY: testsum
@@ -69,44 +111,44 @@ vet: ## go vet, with and without the assertions
 	$(GO) vet -tags $(TAGS) ./...
 
 .PHONY: prove
-prove: testsum ## full counts: make prove [N=20] [PKG=./fence/...] [RUN=TestX]
-	BLOCKHOUSE_PROVE=$(N) $(TESTSUM) -- $(GO) test -json $(RACE) -timeout 4h -p 1 -run '$(RUN)' $(PKG)
+prove: testsum ## all tiers, with N repetitions: make prove [N=20] [PKG=./fence/...] [RUN=TestX]
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(N) $(TESTSUM) -- $(GOTEST) -race -timeout 24h -p 1 -run '$(RUN)' $(PKG)
 
 RUNS ?= 200
 
 .PHONY: failover
 failover: testsum ## lose the node that serves a volume, RUNS times, in five ways by turns, under a client that checks: make failover [RUNS=200]
-	BLOCKHOUSE_PROVE=$(RUNS) $(TESTSUM) -- $(GO) test -json $(RACE) -timeout 8h -run 'TestFailover$$' -v ./test/failover
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(RUNS) $(TESTSUM) -- $(GOTEST) -race -timeout 8h -run 'TestFailover$$' -v ./test/failover
 
 MINUTES ?= 10
 
 .PHONY: torture
 torture: ## two faults at a time, at random, under a client that checks: make torture [MINUTES=60] [TORTURE_SEED=n]
-	TORTURE_MINUTES=$(MINUTES) $(GO) test $(RACE) -timeout 24h -run 'TestTorture$$' -v ./test/failover
+	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestTorture$$' -v ./test/failover
 
 EVENTS ?= 200
 
 .PHONY: year
 year: ## what an administrator meets in a year, at random, mended by what status says: make year [EVENTS=200] [YEAR_SEED=n]
-	BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test $(RACE) -timeout 24h -run 'TestYear$$' -v ./test/year
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestYear$$' -v ./test/year
 
 SEEDS ?= 200
 
 .PHONY: sim
 sim: testsum ## the simulated cluster and its services: make sim [SEEDS=2000]; each safety rule switched off; real Rafts under faults
-	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./test/sim ./test/sim/service
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim ./test/sim/service
 
 .PHONY: sim-lockspace
 sim-lockspace: testsum ## lockspaces over kernels that die: make sim-lockspace [SEEDS=2000]; each safety rule switched off
-	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./test/sim/lockspace
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/lockspace
 
 .PHONY: sim-replica
 sim-replica: testsum ## the members of a replicated volume: make sim-replica [SEEDS=5000]
-	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./test/sim/replica
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/replica
 
 .PHONY: sim-dlm
 sim-dlm: testsum ## our own lock manager on nodes that die: make sim-dlm [SEEDS=5000]; each safety rule switched off
-	SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GO) test -json -tags $(TAGS) -count=1 -timeout 4h ./dlm/core
+	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./dlm/core
 
 .PHONY: lint
 lint: ## golangci-lint: layers, pure cores, docs, errors, format
@@ -137,12 +179,12 @@ vuln-update: ## take the newest database of vulnerabilities
 	$(GO) get -modfile=tools/go.mod golang.org/x/vulndb@latest
 
 .PHONY: fuzz
-fuzz: ## every fuzz target for FUZZTIME (10s)
+fuzz: ## every fuzz target for FUZZTIME (3s)
 	$(GO) run ./internal/cmd/fuzzall -fuzztime $(FUZZTIME) -tags $(TAGS) $(PKG)
 
 .PHONY: lab
 lab: testsum build ## the tests with a real Linux kernel
-	$(TESTSUM) -- $(GO) test -json $(RACE) -timeout 20m -p 1 ./test/lab/...
+	BLOCKHOUSE_TIER=system $(TESTSUM) -- $(GOTEST) -race -timeout 30m -p 1 ./test/lab/...
 
 .PHONY: bench
 bench: bench-target ## Go benchmarks, and the target beside tgtd: make bench [PKG=./iscsi] [RUN=BenchmarkX]
@@ -177,20 +219,20 @@ bench-lvm: build ## commands of volume groups beside lvm2, as root: make bench-l
 .PHONY: bench-replica
 bench-replica: build ## what a second copy costs, beside DRBD and qemu's quorum: make bench-replica [BENCHARGS='-out bin/bench-replica.md']
 	$(GO) test -c -tags bench -o bin/tools/bench-replica ./test/bench/replica
-	BENCH_ROOT=$(CURDIR) bin/tools/bench-replica -test.run '$(or $(filter-out .,$(RUN)),TestBench)' -test.timeout 1h $(BENCHARGS)
+	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-replica -test.run '$(or $(filter-out .,$(RUN)),TestBench)' -test.timeout 1h $(BENCHARGS)
 
 # BENCHARGS: -reps 5, -time 3s, -locks 10000000, -out bin/bench-dlm.md, -json FILE; -etcd-dir /dev/shm spares etcd the disk.
 .PHONY: bench-dlm
 bench-dlm: build ## cluster locks beside those of etcd, three members each: make bench-dlm [BENCHARGS='-out bin/bench-dlm.md']
 	$(GO) build -modfile=test/bench/dlm/etcd.mod -o bin/tools/bench-etcd test/bench/dlm/etcd.go
 	$(GO) test -c -tags bench -o bin/tools/bench-dlm ./test/bench/dlm
-	BENCH_ROOT=$(CURDIR) bin/tools/bench-dlm -test.run TestBench -test.timeout 1h $(BENCHARGS)
+	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-dlm -test.run TestBench -test.timeout 1h $(BENCHARGS)
 
 # BENCHARGS: -reps 3, -many 50, -out bin/bench-services.md.
 .PHONY: bench-services
 bench-services: ## how long a service is away when its machine is lost, beside corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
 	$(GO) test -c -tags bench -o bin/tools/bench-services ./test/bench/services
-	bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
+	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
 
 .PHONY: deb
 deb: build ## the Debian package, in dist/; RELEASE=1 refuses a Go with known holes

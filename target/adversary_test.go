@@ -494,6 +494,7 @@ func TestAdversaryServer(t *testing.T) {
 // and its goroutines are those of before.
 func TestAdversaryLeaksNothing(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration) // it compiles the server
 	bin := filepath.Join(t.TempDir(), "victim")
 	if out, err := osexec.Command("go", "test", "-c", "-o", bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)

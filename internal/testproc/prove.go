@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// ProveEnv asks for the counts of a proof: `make prove N=…` sets it.
+// ProveEnv sets how often tests repeat their scenario. `make prove N=…` sets it.
 const ProveEnv = "BLOCKHOUSE_PROVE"
 
-// Count gives how often a test repeats: few in `make test`, N in `make prove`.
+// Count returns how often a test repeats: the value of ProveEnv if it is set, otherwise few.
 func Count(t testing.TB, few int) int {
 	t.Helper()
 	v := os.Getenv(ProveEnv)

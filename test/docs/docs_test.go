@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 const root = "../.."
@@ -165,6 +167,7 @@ func TestOptionsOfTheService(t *testing.T) {
 // Each program of ours that the manual names is there after `make`, and in the package with its manual page.
 func TestProgramsOfTheManual(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.Integration) // it runs make
 	if out, err := exec.Command("make", "-C", root, "build").CombinedOutput(); err != nil {
 		t.Fatalf("make: %v\n%s", err, out)
 	}

@@ -81,10 +81,7 @@ func (r *rig) handover(to string) {
 // client that writes and reads. Goals hold for the median and the 99th percentile where
 // there are enough faults to speak of them.
 func TestFailover(t *testing.T) {
-	runs := testproc.Count(t, len(kinds))
-	if os.Getenv(testproc.ProveEnv) == "" {
-		runs = 20
-	}
+	runs := testproc.Count(t, 4*len(kinds))
 	r := newRig(t, 3, 3)
 	gaps := map[string][]time.Duration{}
 	for i := range runs {

@@ -28,7 +28,7 @@ const (
 // reads and writes, and leaves nothing broken that heal does not mend.
 type fault struct {
 	name string
-	// always: also in `make test`. The others need `make prove`.
+	// always: also in `make check`. The others need `make prove`.
 	always bool
 	// stays: the primary must not change, since nothing happened that takes its right.
 	stays bool

@@ -37,13 +37,12 @@ func init() {
 // they get, a storage worker that has more to do than it can, and processes that
 // stand still for up to 0.8 s: nobody is evicted. memberlist in a busy process
 // declared 188 healthy nodes dead.
+//
+// The test starves everything else on the machine, so the Makefile runs it alone.
 func TestBusy(t *testing.T) {
-	long := 12 * time.Second
-	switch {
-	case os.Getenv(testproc.ProveEnv) != "":
+	long := time.Minute
+	if os.Getenv(testproc.ProveEnv) != "" {
 		long = 10 * time.Minute
-	case os.Getenv("CI") == "true":
-		long = time.Minute
 	}
 	const nodes = 16
 	made := time.Now()

@@ -44,7 +44,7 @@ func TestScenario7Peers(t *testing.T) {
 			}
 		}
 	}
-	losses := testproc.Count(t, 0)
+	losses := testproc.Count(t, 3)
 	f.launch(3, Config{Lifetime: DefaultLifetime + time.Duration(losses)*2*time.Minute}, api.LUNCreate{Replicas: 1})
 	p50, most := f.losses(losses, f.without)
 	f.silence()

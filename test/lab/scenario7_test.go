@@ -42,7 +42,7 @@ func TestScenario7Losses(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	f := newSharedFS(t, "10.99.0.1/24")
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("1s")).Up()
-	losses := testproc.Count(t, 0)
+	losses := testproc.Count(t, 3)
 	f.launch(3, Config{Lifetime: DefaultLifetime + time.Duration(losses)*2*time.Minute}, api.LUNCreate{Replicas: 1})
 	p50, most := f.losses(losses, f.lose)
 	f.end()
@@ -58,7 +58,7 @@ func TestScenario7Locks(t *testing.T) {
 	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP()), slow("10s")).Up()
 	f.launch(3, Config{Lifetime: time.Hour}, api.LUNCreate{Replicas: 1})
 	f.silence()
-	f.lock(testproc.Count(t, 0) / len(f.hosts))
+	f.lock(testproc.Count(t, 300) / len(f.hosts))
 }
 
 // Three kernels on a volume with two copies, behind dm-multipath, with everything else that can go wrong.

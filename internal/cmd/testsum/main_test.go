@@ -14,6 +14,7 @@ import (
 // files and returns what it printed and its exit status.
 func runGo(t *testing.T, files map[string]string, extra ...string) (string, int) {
 	t.Helper()
+	testproc.Tier(t, testproc.Integration) // the tests compile and link test binaries
 	dir := t.TempDir()
 	files["go.mod"] = "module example.test/m\n\ngo 1.26\n"
 	for name, text := range files {

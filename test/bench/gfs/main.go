@@ -346,17 +346,17 @@ func (b *bench) fsckFull(r *Row, size int64) error {
 // jadd lets a test of the lab measure: gfs2_jadd works on a mounted filesystem
 // only, so it needs a kernel that has gfs2.
 func (b *bench) jadd(r *Row) error {
+	if _, err := testproc.Find("linux.uml"); err != nil {
+		b.rep.Notes = append(b.rep.Notes, "the lab's kernel is not installed: jadd is not measured")
+		return nil
+	}
 	js := b.path("jadd.json")
 	cmd := exec.CommandContext(b.ctx, "go", "test", "-count=1", "-run", "^TestJaddBesideGFS2Utils$", "./test/lab")
-	cmd.Env = append(os.Environ(), "BLOCKHOUSE_BENCH_JADD="+js)
+	cmd.Env = append(os.Environ(), "BLOCKHOUSE_BENCH_JADD="+js, testproc.TierEnv+"="+testproc.System.String())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go test ./test/lab: %w: %s", err, out)
 	}
 	text, err := os.ReadFile(js)
-	if errors.Is(err, os.ErrNotExist) {
-		b.rep.Notes = append(b.rep.Notes, "the lab's kernel is not installed: jadd is not measured")
-		return nil
-	}
 	if err != nil {
 		return err
 	}
