@@ -9,9 +9,11 @@ RUN      ?= .
 FUZZTIME ?= 3s
 N        ?= 20
 
-# With -trimpath, the build cache does not depend on the directory, so clones share it. The
-# variable also reaches the builds that tests start.
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# With -trimpath, the build cache does not depend on the directory, so clones share it. Go's own
+# version stamp is off because VERSION names the commit, and because git refuses to read a clone
+# of another user. The variable also reaches the builds that tests start.
+BUILDFLAGS := -trimpath -buildvcs=false
+export GOFLAGS := $(filter-out $(BUILDFLAGS),$(shell $(GO) env GOFLAGS)) $(BUILDFLAGS)
 
 TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum

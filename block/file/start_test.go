@@ -124,6 +124,7 @@ func TestWithoutTheKernel(t *testing.T) {
 		return
 	}
 	t.Parallel()
+	testproc.Tier(t, testproc.System) // the child process needs direct I/O
 	c := exec.Command(os.Args[0], "-test.run=^TestWithoutTheKernel$", "-test.v")
 	c.Env = append(os.Environ(), forbidEnv+"=1")
 	c.WaitDelay = time.Minute

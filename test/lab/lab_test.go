@@ -228,8 +228,15 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 func TestLifetimeEndsAGuest(t *testing.T) {
 	t.Parallel()
 	l := New(t)
-	g := l.Boot(Config{Name: "short", MemMB: 256, Lifetime: 8 * time.Second})[0]
-	_, err := g.Start("sleep 600").Wait(DefaultTimeout)
+	g, err := l.start(Config{Name: "short", MemMB: 256, Lifetime: 8 * time.Second}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// On a busy machine the lifetime ends during the boot, and the command reports that too.
+	if err := g.awaitBoot(); err != nil {
+		t.Log(err)
+	}
+	_, err = g.Start("sleep 600").Wait(DefaultTimeout)
 	if err == nil || !strings.Contains(err.Error(), "lifetime") {
 		t.Errorf("after the lifetime: %v", err)
 	}

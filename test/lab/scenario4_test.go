@@ -128,8 +128,8 @@ sync=1
 		} else {
 			what = "the storage worker"
 			w, err := s.Worker(link.Storage)
-			if err != nil {
-				t.Fatal(err)
+			if err != nil || !w.Alive() {
+				t.Fatalf("the storage worker is not running: %v", err)
 			}
 			if err := syscall.Kill(w.PID, syscall.SIGKILL); err != nil {
 				t.Fatal(err)

@@ -77,8 +77,8 @@ func TestScenario5Multipath(t *testing.T) {
 		v := whole()
 		p := c.Node(v.Primary)
 		w, err := p.Worker(link.Storage)
-		if err != nil {
-			t.Fatal(err)
+		if err != nil || !w.Alive() {
+			t.Fatalf("the storage worker is not running: %v", err)
 		}
 		killed := time.Now()
 		if err := syscall.Kill(w.PID, syscall.SIGKILL); err != nil {
