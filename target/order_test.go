@@ -81,7 +81,7 @@ func TestTaskAttributes(t *testing.T) {
 	}
 	waitFor(t, func() bool { return running() == 4 })
 	time.Sleep(20 * time.Millisecond) // no task may complete while the write is held
-	if n := running(); n != 4 { // the write, the ORDERED one, and two behind it
+	if n := running(); n != 4 {       // the write, the ORDERED one, and two behind it
 		t.Errorf("%d tasks in progress, want 4", n)
 	}
 	close(hold)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// NoMySQLEnv, if it is not empty, excludes the tests that run MySQL. Debian has no MySQL
+// NoMySQLEnv excludes the tests that run MySQL if it is not empty. Debian has no MySQL
 // package, so `make deps` installs it with micromamba, and the Makefile sets this variable
 // on a machine that has neither.
 const NoMySQLEnv = "BLOCKHOUSE_NO_MYSQL"
