@@ -77,17 +77,17 @@ SLOW := ./test/lab ./test/failover ./test/e2e ./test/faults ./test/year
 # JOBS is the number of packages that are tested at the same time.
 JOBS ?= 4
 
-# TestBusy saturates every processor on purpose, so it runs alone at the end.
+# TestBusyNodesAreNotEvicted saturates every processor on purpose, so it runs alone at the end.
 .PHONY: test-integration test-system
 test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
 test-system: ## the unit, integration and system tiers; needs root and `make deps`
 test-integration test-system: test-%: testsum
 	@echo "BLOCKHOUSE_TIER=$* go test -race -p $(JOBS) ./..."
 	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
-	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '^TestBusy$$' \
+	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '^TestBusyNodesAreNotEvicted$$' \
 	     $(SLOW) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(SLOW) $(NORACE))") \
 	  -- $(GOTEST) -timeout 20m $(NORACE) \
-	  -- $(GOTEST) -race -timeout 20m -run '^TestBusy$$' ./test/faults
+	  -- $(GOTEST) -race -timeout 20m -run '^TestBusyNodesAreNotEvicted$$' ./test/faults
 
 .PHONY: soak
 soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root

@@ -33,13 +33,14 @@ func init() {
 	}
 }
 
-// TestBusy: sixteen nodes beside sixteen processes that take all the processor time
-// they get, a storage worker that has more to do than it can, and processes that
-// stand still for up to 0.8 s: nobody is evicted. memberlist in a busy process
+// TestBusyNodesAreNotEvicted: sixteen nodes beside sixteen processes that take all the
+// processor time they get, a storage worker that has more to do than it can, and processes
+// that stand still for up to 0.8 s: nobody is evicted. memberlist in a busy process
 // declared 188 healthy nodes dead.
 //
-// The test starves everything else on the machine, so the Makefile runs it alone.
-func TestBusy(t *testing.T) {
+// The test starves everything else on the machine, so the Makefile runs it alone. The
+// Makefile selects it by name, so no other package may have a test of this name.
+func TestBusyNodesAreNotEvicted(t *testing.T) {
 	long := time.Minute
 	if os.Getenv(testproc.ProveEnv) != "" {
 		long = 10 * time.Minute
