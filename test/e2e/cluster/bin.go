@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -38,7 +41,26 @@ func binaries(t testing.TB) string {
 	return build.dir
 }
 
+// dependOnSources opens every source directory. `go test` reuses a result until a file or directory
+// that the test process opened has changed, and it does not see what the compiler reads.
+func dependOnSources() error {
+	mod, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		return fmt.Errorf("find go.mod: %w", err)
+	}
+	root := filepath.Dir(strings.TrimSpace(string(mod)))
+	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && path != root && strings.HasPrefix(d.Name(), ".") {
+			return fs.SkipDir
+		}
+		return nil // an unreadable directory holds no source of the binaries
+	})
+}
+
 func compile() (err error) {
+	if err := dependOnSources(); err != nil {
+		return err
+	}
 	if build.dir, err = os.MkdirTemp("", "blockhouse-bin-"); err != nil {
 		return err
 	}
