@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -50,25 +48,11 @@ func (p *path) selects(page scsi.ModePage) {
 	}
 }
 
-// unwritten is how much of a file would be lost with the machine's power, in pages.
-func unwritten(t *testing.T, file string) uint64 {
-	t.Helper()
-	f, err := os.Open(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	var s unix.Cachestat_t
-	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &s, 0); err != nil {
-		t.Fatalf("this kernel does not tell what it has not written yet: %v", err)
-	}
-	return s.Dirty + s.Writeback
-}
-
 // TestModesFollowTheVolume: a host that has switched the write cache off does not flush any
 // more. So it stays off wherever the volume is served next, from the first command on.
 func TestModesFollowTheVolume(t *testing.T) {
 	t.Parallel()
+	testproc.Tier(t, testproc.System) // the temporary directory must be on a disk
 	c := cluster.New(t, 3, cluster.Config("[storage]\ncache = \"buffered\"\n[fence]\nhold_out = \"0s\"")).Up()
 	iqn := c.Leader().OpenTarget(t.Context(), "disks")
 	if _, err := again(t, func(ctx context.Context) (api.LUN, error) {
