@@ -35,6 +35,8 @@ var (
 	// it sometimes aborts there. Errors in that interval are not a death.
 	shutdownLine = regexp.MustCompile(`reboot: (System halted|Power down|Restarting system)`)
 	bootLine     = regexp.MustCompile(`Linux version \d`)
+	// selfFenceLine matches a reset that software in the guest caused.
+	selfFenceLine = regexp.MustCompile(`softdog: Initiating|sysrq: Resetting`)
 )
 
 // consoleScanner searches a growing console log for the death of the kernel.
@@ -148,7 +150,8 @@ func every(interval time.Duration, f func()) (stop func()) {
 // Setup runs the steps that prepare a guest for a test, and fails the test if they return an
 // error. If the guest's kernel dies or stops responding meanwhile, Setup boots the guest again
 // and repeats the steps. A guest is booted again at most once in its life, never after Freeze,
-// Sysrq or Port was called, and never because of an error that leaves the kernel alive.
+// Sysrq or Port was called, never after its watchdog fired, and never because of an error that
+// leaves the kernel alive.
 //
 // Setup must precede the guest's first command. The steps must contain no assertions and no
 // faults, and they must use Run, because MustRun fails the test. The second run finds an empty
@@ -213,6 +216,9 @@ func (g *Guest) restartIfDead() (bool, error) {
 	reason := g.Err()
 	if !errors.Is(reason, ErrKernelDied) || !g.mayRestart.Swap(false) {
 		return false, nil
+	}
+	if selfFenceLine.MatchString(g.Console()) {
+		return false, nil // the product may have caused this death, so the test must see it
 	}
 	g.powerDown(reason)
 	// The artefacts of a test that passes are removed, so the evidence goes into the test's log.

@@ -167,6 +167,19 @@ func tracedBy(t *testing.T, tracer int) (pids []int) {
 	return pids
 }
 
+// A guest that fences itself during Setup may show a fault of the product, so it stays dead.
+func TestNoRestartAfterSelfFence(t *testing.T) {
+	t.Parallel()
+	log := &restartCounter{TB: t}
+	g := New(log).Boot(Config{Name: "n1", MemMB: 128})[0]
+	err := g.setup(func() error {
+		_, err := g.Run("modprobe softdog soft_margin=1 soft_panic=1; exec 3>/dev/watchdog1; sleep 600")
+		return err
+	})
+	wantDeath(t, err, "Kernel panic")
+	log.want(0)
+}
+
 func TestConsoleScanner(t *testing.T) {
 	t.Parallel()
 	const ptrace = "userspace - ptrace set fp regs failed, errno = 3"
