@@ -125,7 +125,12 @@ func TestVersion(t *testing.T) {
 		check("a plain copy in "+dir, dir, "1.2.0+0")
 	}
 
-	if got := version(t, Root(t)); !regexp.MustCompile(`^\d+\.\d+\.\d+(\+[0-9a-g.]+)?$`).MatchString(got) {
+	if err := os.WriteFile(filepath.Join(r.dir, "packaging", "releases"), []byte("1.3.0 - 1\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	check("a release that is not committed yet", r.dir, "1.3.0~pre")
+
+	if got := version(t, Root(t)); !regexp.MustCompile(`^\d+\.\d+\.\d+(~pre|\+[0-9a-g.]+)?$`).MatchString(got) {
 		t.Errorf("this tree has version %q", got)
 	}
 }
