@@ -20,7 +20,7 @@ const (
 	// Unit tests need only Go and no root. A test that does not call Tier is a unit test.
 	Unit Level = iota
 	// Integration tests need only Go and a git clone, but they start clusters, compile
-	// binaries or take more than a few seconds.
+	// binaries or are slow.
 	Integration
 	// System tests need root, kernel features, or the external tools of `make deps`.
 	System

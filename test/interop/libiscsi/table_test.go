@@ -16,7 +16,7 @@ var rewrite = flag.Bool("rewrite", false, "write the table of README.md, and wit
 
 const (
 	page       = "README.md"
-	tableBegin = "<!-- table: go test ./test/interop/libiscsi -run TestList -rewrite -->\n"
+	tableBegin = "<!-- table: BLOCKHOUSE_TIER=system go test ./test/interop/libiscsi -run TestList -rewrite -->\n"
 	tableEnd   = "<!-- end of table -->\n"
 	theirs     = "testdata/tgtd.txt"
 )
