@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/gossip"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -38,10 +39,12 @@ const (
 )
 
 // portsOf are the ports at which others need a node now. Pure.
-func portsOf(v machines.View, r *members.Record) []lease.Port {
+func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	a := r.Addresses
 	out := []lease.Port{{Node: r.Name, What: "raft", Address: a.Raft}, {Node: r.Name, What: "api", Address: a.API}}
-	if r.Roles.Storage {
+	// Portals are closed until the first target exists. A failed probe from that time would
+	// look like a firewall as soon as they open.
+	if r.Roles.Storage && len(st.Targets) > 0 {
 		for _, at := range r.LoginAddresses() {
 			if a, err := netip.ParseAddrPort(at); err == nil && r.Takeover[a.Addr().String()] == members.TakeoverServe {
 				continue // it is on whichever node can serve
@@ -49,7 +52,7 @@ func portsOf(v machines.View, r *members.Record) []lease.Port {
 			out = append(out, lease.Port{Node: r.Name, What: "iscsi", Address: at})
 		}
 	}
-	for _, x := range v.Storage.Shared().Volumes {
+	for _, x := range st.Volumes {
 		if (x.Reaches() && r.Roles.Storage) || len(x.Config.Members()) > 1 && x.Shown(r.Name) { // its worker listens
 			out = append(out, lease.Port{Node: r.Name, What: "replica", Address: cmp.Or(a.Replica, config.ReplicaOf(a.Raft))})
 			break
@@ -67,7 +70,7 @@ func (re *Reach) TryPorts(ctx context.Context) {
 		re.Cluster().Read(func(v machines.View) {
 			for _, r := range v.Members.State().List() {
 				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name) {
-					ports = append(ports, portsOf(v, &r)...)
+					ports = append(ports, portsOf(v.Storage.Shared(), &r)...)
 				}
 			}
 			ports = append(ports, lockPorts(v, re.Self().Node)...)
