@@ -111,7 +111,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		t.Helper()
 		c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
 			v := volume()
-			return v.State == "ready" && len(v.ISR) == 3, cluster.JSON(v)
+			return v.State == "ready" && len(v.ISR) == 3 && v.Handover == "", cluster.JSON(v)
 		})
 	}
 	whole()
@@ -291,6 +291,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	// The process that serves dies. Its successor is quick, and may be the next primary;
 	// with every process of the node another node is.
 	whole()
+	epoch := volume().Epoch
 	w, err := p.node.Worker(link.Storage)
 	if err == nil {
 		err = syscall.Kill(w.PID, syscall.SIGKILL)
@@ -298,6 +299,12 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The cluster remembers the handover for a second, so the volume may fail over and then
+	// return to n3. A command that meets the second move loses its session.
+	c.Wait("the volume has stopped moving", 60*time.Second, func() (bool, string) {
+		v := volume()
+		return v.Epoch > epoch && v.Handover == "", cluster.JSON(v)
+	})
 	paths[p.node.Name] = newPath(t, c, p.node, "iqn.2026-11.test:a", iqn)
 	p = active("")
 	check(p, 1)
