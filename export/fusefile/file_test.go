@@ -410,6 +410,7 @@ func TestBusy(t *testing.T) {
 // TestKilled: a process that is killed leaves no dead mount, and nothing that is taken for the disk.
 func TestKilled(t *testing.T) {
 	t.Parallel()
+	testproc.NeedRoot(t, "because fusermount3 leaves the mount of a killed ordinary user in place")
 	testproc.NeedFUSE(t)
 	path := filepath.Join(t.TempDir(), "disk")
 	victim := testproc.Start(t, testproc.Spec{Name: "victim", Args: []string{os.Args[0]}, Env: []string{envVictim + "=" + path}})

@@ -6,6 +6,9 @@
 // so that nobody takes it for the disk. In the moment before the mount nobody but root can read it. What a
 // program wrote to it then is kept, and is an error.
 //
+// If a process that is not root is killed, fusermount3 3.14 leaves its mount in place, disconnected. The next
+// Mount of that path removes it.
+//
 //	mount.go  mounting, and its end
 //	file.go   what programs do with the file
 //
