@@ -33,7 +33,7 @@ build: ## build the programs into bin/
 	ln -sf clusteradm bin/fsck-gfs
 
 .PHONY: demo
-demo: build ## three nodes on this machine, one LUN, a filesystem on it
+demo: build ## start a three-node cluster with two volumes and a service on this machine
 	bin/clusteradm demo up
 
 # steps runs the targets one after the other, prints how long each took, and stops at the
@@ -98,7 +98,8 @@ soak: ## all tiers with long counts, the long simulations and fuzzing; takes man
 TIER ?= $(if $(filter 0,$(shell id -u)),system,integration)
 
 .PHONY: stress
-stress: testsum ## repeat tests on a busy machine until one fails: make stress PKG=./target RUN=TestX [N=20] [TIER=unit]
+stress: testsum ## repeat tests on a busy machine until one fails: make stress PKG=./target [RUN=TestX] [N=20] [TIER=name]
+	@[ '$(origin PKG)' != file ] || { echo 'make stress: PKG is not set; run: make stress PKG=./target RUN=TestX' >&2; exit 2; }
 	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
 	  $(GOTEST) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG)
 
@@ -119,45 +120,45 @@ prove: testsum ## all tiers, with N repetitions: make prove [N=20] [PKG=./fence/
 RUNS ?= 200
 
 .PHONY: failover
-failover: testsum ## lose the node that serves a volume, RUNS times, in five ways by turns, under a client that checks: make failover [RUNS=200]
+failover: testsum ## lose a volume's primary RUNS times under a verifying writer: make failover [RUNS=200]
 	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(RUNS) $(TESTSUM) -- $(GOTEST) -race -timeout 8h -run 'TestFailover$$' -v ./test/failover
 
 MINUTES ?= 10
 
 .PHONY: torture
-torture: ## two faults at a time, at random, under a client that checks: make torture [MINUTES=60] [TORTURE_SEED=n]
+torture: ## inject random pairs of faults under a verifying writer: make torture [MINUTES=10] [TORTURE_SEED=n]
 	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestTorture$$' -v ./test/failover
 
 EVENTS ?= 200
 
 .PHONY: year
-year: ## what an administrator meets in a year, at random, mended by what status says: make year [EVENTS=200] [YEAR_SEED=n]
+year: ## run random administration events and follow the advice of status: make year [EVENTS=200] [YEAR_SEED=n]
 	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestYear$$' -v ./test/year
 
 SEEDS ?= 200
 
 .PHONY: sim
-sim: testsum ## the simulated cluster and its services: make sim [SEEDS=2000]; each safety rule switched off; real Rafts under faults
+sim: testsum ## simulate the cluster and its services: make sim [SEEDS=200]
 	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim ./test/sim/service
 
 .PHONY: sim-lockspace
-sim-lockspace: testsum ## lockspaces over kernels that die: make sim-lockspace [SEEDS=2000]; each safety rule switched off
+sim-lockspace: testsum ## simulate kernel lockspaces on nodes that crash: make sim-lockspace [SEEDS=200]
 	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/lockspace
 
 .PHONY: sim-replica
-sim-replica: testsum ## the members of a replicated volume: make sim-replica [SEEDS=5000]
+sim-replica: testsum ## simulate the replicas of a volume: make sim-replica [SEEDS=200]
 	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./test/sim/replica
 
 .PHONY: sim-dlm
-sim-dlm: testsum ## our own lock manager on nodes that die: make sim-dlm [SEEDS=5000]; each safety rule switched off
+sim-dlm: testsum ## simulate the lock manager on nodes that crash: make sim-dlm [SEEDS=200]
 	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./dlm/core
 
 .PHONY: lint
-lint: ## golangci-lint: layers, pure cores, docs, errors, format
+lint: ## check import layers, doc comments, error handling and formatting
 	$(TOOL) golangci-lint run ./...
 
 .PHONY: api
-api: ## what the last release exported is still there
+api: ## check that the Go API of the last release still exists
 	tools/api/check
 
 # The database of vulnerabilities comes as a Go module: closed networks reach the
@@ -166,7 +167,7 @@ VULNMOD = $(shell $(GO) list -modfile=tools/go.mod -m -f '{{.Version}}' golang.o
 VULNDB  = $(CURDIR)/.cache/vulndb-$(VULNMOD)
 
 .PHONY: vuln
-vuln: ## govulncheck: findings in modules fail, those of this Go are listed
+vuln: ## check for known vulnerabilities; fails for modules and only lists those of Go itself
 	@if [ ! -e '$(VULNDB)/index' ]; then \
 	  $(GO) mod download -modfile=tools/go.mod golang.org/x/vulndb; \
 	  src=$$($(GO) list -modfile=tools/go.mod -m -f '{{.Dir}}' golang.org/x/vulndb); \
@@ -177,7 +178,7 @@ vuln: ## govulncheck: findings in modules fail, those of this Go are listed
 	$(GO) run ./internal/cmd/vulngate -release packaging/go-version -- $(TOOL) govulncheck -format json -db 'file://$(VULNDB)' -tags $(TAGS) ./...
 
 .PHONY: vuln-update
-vuln-update: ## take the newest database of vulnerabilities
+vuln-update: ## update the vulnerability database
 	$(GO) get -modfile=tools/go.mod golang.org/x/vulndb@latest
 
 .PHONY: fuzz
@@ -189,55 +190,55 @@ lab: testsum build ## the tests with a real Linux kernel
 	BLOCKHOUSE_TIER=system $(TESTSUM) -- $(GOTEST) -race -timeout 30m -p 1 ./test/lab/...
 
 .PHONY: bench
-bench: bench-target ## Go benchmarks, and the target beside tgtd: make bench [PKG=./iscsi] [RUN=BenchmarkX]
+bench: bench-target ## Go benchmarks, and the target compared with tgtd: make bench [PKG=./iscsi] [RUN=BenchmarkX]
 	$(GO) test -run '^$$' -bench '$(RUN)' -benchmem $(PKG)
 
 # What users get comes first. With BENCHARGS the target is measured alone, in the page cache:
 # -rows REGEXP, -time 2s, -reps 3, -out bin/bench-target.md, -json FILE; -help tells the rest.
 .PHONY: bench-target
-bench-target: $(if $(BENCHARGS),,bench-volumes) ## bench-volumes, then the bare target beside tgtd: make bench-target [BENCHARGS='-out bin/bench-target.md']
+bench-target: $(if $(BENCHARGS),,bench-volumes) ## bench-volumes, then the bare target compared with tgtd: make bench-target [BENCHARGS='-out bin/bench-target.md']
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench $(BENCHARGS)
 
 # BENCHARGS: -rows REGEXP, -time 1s, -reps 5, -size 512, -beside DIR with programs of an earlier release; -help tells the rest.
 .PHONY: bench-volumes
-bench-volumes: build ## volumes of a running cluster beside tgtd and fio: make bench-volumes [BENCHARGS='-rows qd32']
+bench-volumes: build ## volumes of a running cluster compared with tgtd and fio: make bench-volumes [BENCHARGS='-rows qd32']
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench volumes $(BENCHARGS)
 
 # BENCHARGS: -rows REGEXP, -reps 3, -files 1000000, -dir /dev/shm, -out bin/bench-gfs.md, -json FILE; -help tells the rest.
 .PHONY: bench-gfs
-bench-gfs: build ## mkfs-gfs and fsck-gfs beside gfs2-utils, about 5 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']
+bench-gfs: build ## mkfs-gfs and fsck-gfs compared with gfs2-utils, about 5 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']
 	$(GO) build -o bin/tools/bench-gfs ./test/bench/gfs
 	bin/tools/bench-gfs $(BENCHARGS)
 
 # BENCHARGS: -disks 100, -volumes 1000, -reps 15.
 .PHONY: bench-lvm
-bench-lvm: build ## commands of volume groups beside lvm2, as root: make bench-lvm
+bench-lvm: build ## commands of volume groups compared with lvm2, as root: make bench-lvm
 	$(GO) build -o bin/tools/bench-lvm ./test/bench/lvm
 	bin/tools/bench-lvm $(BENCHARGS)
 
 # BENCHARGS: -reps 3, -out bin/bench-replica.md, -json FILE.
 .PHONY: bench-replica
-bench-replica: build ## what a second copy costs, beside DRBD and qemu's quorum: make bench-replica [BENCHARGS='-out bin/bench-replica.md']
+bench-replica: build ## what a second copy costs, compared with DRBD and qemu's quorum: make bench-replica [BENCHARGS='-out bin/bench-replica.md']
 	$(GO) test -c -tags bench -o bin/tools/bench-replica ./test/bench/replica
 	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-replica -test.run '$(or $(filter-out .,$(RUN)),TestBench)' -test.timeout 1h $(BENCHARGS)
 
 # BENCHARGS: -reps 5, -time 3s, -locks 10000000, -out bin/bench-dlm.md, -json FILE; -etcd-dir /dev/shm spares etcd the disk.
 .PHONY: bench-dlm
-bench-dlm: build ## cluster locks beside those of etcd, three members each: make bench-dlm [BENCHARGS='-out bin/bench-dlm.md']
+bench-dlm: build ## cluster locks compared with those of etcd, three members each: make bench-dlm [BENCHARGS='-out bin/bench-dlm.md']
 	$(GO) build -modfile=test/bench/dlm/etcd.mod -o bin/tools/bench-etcd test/bench/dlm/etcd.go
 	$(GO) test -c -tags bench -o bin/tools/bench-dlm ./test/bench/dlm
 	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-dlm -test.run TestBench -test.timeout 1h $(BENCHARGS)
 
 # BENCHARGS: -reps 3, -many 50, -out bin/bench-services.md.
 .PHONY: bench-services
-bench-services: ## how long a service is away when its machine is lost, beside corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
+bench-services: ## how long a service is away when its machine is lost, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
 	$(GO) test -c -tags bench -o bin/tools/bench-services ./test/bench/services
 	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
 
 .PHONY: deb
-deb: build ## the Debian package, in dist/; RELEASE=1 refuses a Go with known holes
+deb: build ## build the Debian package in dist/; RELEASE=1 refuses a Go with known vulnerabilities
 	VERSION=$(VERSION) RELEASE=$(RELEASE) packaging/build-deb
 
 .PHONY: clean

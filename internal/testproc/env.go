@@ -59,6 +59,8 @@ func ArtefactDir(t testing.TB) string {
 	return dir
 }
 
+var sbinDirs = []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}
+
 // Find searches a program in $PATH and then in the folders of system programs, which are not in the path of an ordinary
 // user. A name with a slash is returned as it is.
 func Find(name string) (string, error) {
@@ -68,7 +70,7 @@ func Find(name string) (string, error) {
 	if p, err := exec.LookPath(name); err == nil {
 		return p, nil
 	}
-	for _, d := range []string{"/usr/local/sbin", "/usr/sbin", "/sbin"} {
+	for _, d := range sbinDirs {
 		p := filepath.Join(d, name)
 		if st, err := os.Stat(p); err == nil && st.Mode().IsRegular() && st.Mode()&0o111 != 0 {
 			return p, nil

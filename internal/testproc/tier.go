@@ -3,6 +3,7 @@ package testproc
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -88,6 +89,21 @@ func OnlyIf(t testing.TB, requested bool, what string) {
 func exclude(t testing.TB, why string) {
 	t.Helper()
 	t.Skip(ExcludedPrefix + why)
+}
+
+// An ordinary user's PATH lacks the directories of many external tools. Tests run those tools
+// by name, so the tiers that use them get the directories that Find searches.
+func init() {
+	if highest, err := SelectedTier(); err != nil || highest < System {
+		return
+	}
+	path := filepath.SplitList(os.Getenv("PATH"))
+	for _, dir := range sbinDirs {
+		if !slices.Contains(path, dir) {
+			path = append(path, dir)
+		}
+	}
+	_ = os.Setenv("PATH", strings.Join(path, string(os.PathListSeparator))) // the name and the value are valid
 }
 
 // Need assigns the test to the system tier, and fails it if one of the programs is missing.

@@ -336,7 +336,7 @@ func (s *summary) finish(slowest int) int {
 		status = 1
 	}
 	if s.passed+s.failed == 0 {
-		s.printf("\ntestsum: no test ran; is the package list empty?\n")
+		s.printf("\ntestsum: no test ran; check the packages, the -run pattern, the count and BLOCKHOUSE_TIER\n")
 		status = 1
 	}
 	s.printf("\n%d packages in %s\n", s.npkgs, time.Since(s.start).Round(time.Second))
