@@ -72,8 +72,9 @@ test: testsum ## the unit tier; needs only Go
 # These packages start no goroutines. The race detector finds nothing in them and makes them
 # five to ten times slower.
 NORACE := ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta
-# These packages take longest and mostly wait. They start first, and the others run next to them.
-SLOW := ./test/lab ./test/failover ./test/e2e ./test/faults ./test/year
+# These packages take longest, and most of them spend that time waiting. They start first, and
+# the others run next to them.
+SLOW := ./test/lab ./test/failover ./test/e2e ./test/faults ./test/year ./test/interop/libiscsi
 # JOBS is the number of packages that are tested at the same time.
 JOBS ?= 4
 

@@ -73,8 +73,8 @@ func TestTierSelection(t *testing.T) {
 func TestOnlyTiersSelectTests(t *testing.T) {
 	t.Parallel()
 	forbidden := map[string]*regexp.Regexp{
-		".go":    regexp.MustCompile(`(?m)^.*(\b(t|tb|rt)\.Skip(f|Now)?\(|testing\.Short\(|env\("CI"\)).*$`),
-		".txtar": regexp.MustCompile(`(?m)^((\[\S+\] +)*(skip|stop)( .*)?|.*\[!?(exec:\S+|short|root)\].*)$`),
+		".go":    regexp.MustCompile(`\b(t|tb|rt)\.Skip(f|Now)?\(|testing\.Short\(|env\("CI"\)`),
+		".txtar": regexp.MustCompile(`^(\[\S+\] +)*(skip|stop)\s|\[!?(exec:\S+|short|root)\]`),
 	}
 	const root = "../.."
 	exempt := map[string]bool{
@@ -96,8 +96,13 @@ func TestOnlyTiersSelectTests(t *testing.T) {
 		}
 		text, err := os.ReadFile(path)
 		searched++
-		for _, line := range re.FindAll(text, -1) {
-			t.Errorf("%s: use testproc.Tier instead of: %s", name, strings.TrimSpace(string(line)))
+		for line := range strings.Lines(string(text)) {
+			// The expressions are too slow for every line of Go under the race detector.
+			suspect := filepath.Ext(path) != ".go" ||
+				strings.Contains(line, ".Skip") || strings.Contains(line, ".Short") || strings.Contains(line, `"CI"`)
+			if suspect && re.MatchString(line) {
+				t.Errorf("%s: use testproc.Tier instead of: %s", name, strings.TrimSpace(line))
+			}
 		}
 		return err
 	})
