@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -76,16 +77,20 @@ func TestDirtyInMapping(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := f.Write(make([]byte, 16*os.Getpagesize())); err != nil {
-		t.Fatal(err)
-	}
-	if n := dirtyInMapping(t, f); n == 0 {
-		t.Error("no page is dirty after a buffered write")
+	// The kernel may write the pages back at any moment, so write until some are still dirty.
+	deadline := time.Now().Add(time.Minute)
+	for dirty := uint64(0); dirty == 0; dirty = dirtyInMapping(t, f) {
+		if time.Now().After(deadline) {
+			t.Fatal("no page is dirty after a buffered write")
+		}
+		if _, err := f.WriteAt(make([]byte, 16*os.Getpagesize()), 0); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := f.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	if n := dirtyInMapping(t, f); n != 0 {
-		t.Errorf("%d pages are dirty after fsync", n)
+		t.Errorf("%d pages are dirty after fsync; TMPDIR must be on a disk", n)
 	}
 }
