@@ -150,8 +150,8 @@ func every(interval time.Duration, f func()) (stop func()) {
 // Setup runs the steps that prepare a guest for a test, and fails the test if they return an
 // error. If the guest's kernel dies or stops responding meanwhile, Setup boots the guest again
 // and repeats the steps. A guest is booted again at most once in its life, never after Freeze,
-// Sysrq or Port was called, never after its watchdog fired, and never because of an error that
-// leaves the kernel alive.
+// Sysrq or Port was called, never after softdog or SysRq reset it, and never because of an error
+// that leaves the kernel alive.
 //
 // Setup must precede the guest's first command. The steps must contain no assertions and no
 // faults, and they must use Run, because MustRun fails the test. The second run finds an empty
