@@ -120,7 +120,11 @@ func running(t *testing.T, d *Demo) {
 		}
 	}
 	for _, n := range nodeNames {
-		waitFor(t, n+" to have two processes", func() bool { return len(nodeProcs(t, d, n)) == 2 })
+		// Between fork and exec, the worker still has the command line of the control process.
+		waitFor(t, n+" to have a control process and a worker", func() bool {
+			ps := nodeProcs(t, d, n)
+			return len(ps) == 2 && ps[0].control != ps[1].control
+		})
 	}
 }
 
