@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 const record = `# BEGIN RECORD 2.1.8
@@ -21,6 +22,7 @@ node.session.timeo.replacement_timeout = 120
 
 func TestNodeSecret(t *testing.T) {
 	t.Parallel()
+	testproc.NeedRoot(t, "to take the lock of open-iscsi in /run/lock")
 	sec := api.NodeSecret{APIVersion: api.Version, Node: "n2", Incarnation: 3, Initiator: "iqn.2026-11.x:node.n2", User: "iqn.2026-11.x:node.n2", Secret: "abcdefghijklmnop", Targets: []string{"iqn.2026-11.x:disks"}}
 	f := newFake(t, map[string]any{"GET /v1/node-secret": sec, "POST /v1/node-secrets": api.Done{Message: "ok"}})
 	dir := t.TempDir()
