@@ -135,7 +135,7 @@ func (p *programs) get(pkg string) (string, error) {
 }
 
 func (p *programs) build(pkg string) (string, error) {
-	root, err := moduleRoot()
+	root, err := testproc.ModuleRoot()
 	if err != nil {
 		return "", fmt.Errorf("build %s: %w", pkg, err)
 	}
@@ -161,23 +161,6 @@ func (p *programs) build(pkg string) (string, error) {
 func (p *programs) clean() {
 	if p.dir != "" {
 		_ = os.RemoveAll(p.dir)
-	}
-}
-
-func moduleRoot() (string, error) {
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return dir, nil
-		}
-		up := filepath.Dir(dir)
-		if up == dir {
-			return "", fmt.Errorf("no go.mod above the working directory")
-		}
-		dir = up
 	}
 }
 

@@ -44,11 +44,10 @@ func binaries(t testing.TB) string {
 // dependOnSources opens every source directory. `go test` reuses a result until a file or directory
 // that the test process opened has changed, and it does not see what the compiler reads.
 func dependOnSources() error {
-	mod, err := exec.Command("go", "env", "GOMOD").Output()
+	root, err := testproc.ModuleRoot()
 	if err != nil {
-		return fmt.Errorf("find go.mod: %w", err)
+		return err
 	}
-	root := filepath.Dir(strings.TrimSpace(string(mod)))
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && path != root && strings.HasPrefix(d.Name(), ".") {
 			return fs.SkipDir
@@ -69,7 +68,7 @@ func compile() (err error) {
 		return err
 	}
 	const cmd = "github.com/blockhouse-san/blockhouse/cmd/"
-	// Leaving out the debug information halves the time to link.
+	// Leaving out the debug information makes linking faster.
 	out, err := exec.Command("go", "build", "-tags", Tags, "-ldflags=-w", "-o", build.dir+"/",
 		cmd+"clusterd", cmd+"clusteradm", cmd+"mkfs-gfs").CombinedOutput()
 	if err != nil {

@@ -30,17 +30,11 @@ type Release struct {
 // Root returns the root directory of the source tree that the test runs in.
 func Root(t testing.TB) string {
 	t.Helper()
-	dir, err := os.Getwd()
+	dir, err := testproc.ModuleRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return dir
-		}
-	}
-	t.Fatal("find the source tree: no go.mod in or above the working directory")
-	return ""
+	return dir
 }
 
 // All returns the releases, oldest first. It does not need git. In a release commit, All
