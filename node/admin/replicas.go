@@ -168,7 +168,25 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		}
 		return nil, api.Errorf(api.CodeTimeout, show, "%s has not taken volume %s over from %s in time; it stays where it is served", q.To, v.Name, from)
 	}
-	return web.Done(res, nil, fmt.Sprintf("%s serves volume %s now, in place of %s, after %v", q.To, v.Name, from, m.Clock.Now().Sub(began).Round(time.Millisecond)))
+	took := m.Clock.Now().Sub(began).Round(time.Millisecond)
+	if !q.Stay {
+		m.forgetHandover(r.Context(), v.Config.UUID, q.To)
+	}
+	return web.Done(res, nil, fmt.Sprintf("%s serves volume %s now, in place of %s, after %v", q.To, v.Name, from, took))
+}
+
+// forgetHandover removes the request for a completed handover from the cluster state, so that
+// a failover right after it does not move the volume back. If this fails, the leader removes
+// the request a second later.
+func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
+	var v storage.Volume
+	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(uuid) })
+	if v.Config.Preferred != to || v.Stay { // a later request has replaced it
+		return
+	}
+	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}); err != nil {
+		m.Log.Warn("cannot remove the request for a completed handover", zap.String("volume", v.Name), zap.Error(err))
+	}
 }
 
 func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {

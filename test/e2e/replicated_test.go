@@ -299,11 +299,12 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The cluster remembers the handover for a second, so the volume may fail over and then
-	// return to n3. A command that meets the second move loses its session.
-	c.Wait("the volume has stopped moving", 60*time.Second, func() (bool, string) {
+	c.Wait("the volume has a new primary process", 60*time.Second, func() (bool, string) {
 		v := volume()
-		return v.Epoch > epoch && v.Handover == "", cluster.JSON(v)
+		if v.Handover != "" {
+			t.Fatalf("the failover revived the completed handover: %s", cluster.JSON(v))
+		}
+		return v.Epoch > epoch, cluster.JSON(v)
 	})
 	paths[p.node.Name] = newPath(t, c, p.node, "iqn.2026-11.test:a", iqn)
 	p = active("")
