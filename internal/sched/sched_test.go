@@ -67,8 +67,9 @@ func TestTheOwnSessionIsRaised(t *testing.T) {
 		return
 	}
 	testproc.NeedRoot(t, "to raise its priority")
-	if b, _ := os.ReadFile(autogroup); len(b) == 0 {
-		t.Fatal("this test needs a kernel with CONFIG_SCHED_AUTOGROUP")
+	// The file is empty for a process that is still in the session of init.
+	if _, err := os.Stat(autogroup); err != nil {
+		t.Fatalf("this test needs a kernel with CONFIG_SCHED_AUTOGROUP: %v", err)
 	}
 	for _, leads := range []bool{true, false} {
 		c := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")

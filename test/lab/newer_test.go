@@ -51,8 +51,8 @@ func TestNewerKernel(t *testing.T) {
 		"-nic", "none", "-monitor", "none", "-serial", "file:" + console,
 		"-kernel", images[0], "-initrd", initrd, "-append", "console=ttyS0 panic=1 quiet loglevel=4",
 	}})
-	if err := p.Wait(3*time.Minute + time.Duration(restarts)*30*time.Second); err != nil {
-		t.Errorf("the machine did not end: %v", err)
+	if err := awaitGuest(p, console); err != nil {
+		t.Errorf("the guest did not finish its checks: %v", err)
 	}
 
 	said, err := os.ReadFile(console)
@@ -70,6 +70,27 @@ func TestNewerKernel(t *testing.T) {
 		return
 	}
 	t.Logf("PROOF %s: %d restarts of clusterd under a mount, %d beside one", filepath.Base(images[0]), restarts, restarts)
+}
+
+// awaitGuest waits until the emulator exits. The duration of a run depends on the load of the
+// machine, so only a console that stays silent counts as a hang. The script in the guest limits
+// each of its own waits.
+func awaitGuest(p *testproc.Proc, console string) error {
+	const silence = 4 * time.Minute
+	for size := int64(0); ; {
+		err := p.Wait(silence)
+		if err == nil || p.ExitCode() >= 0 {
+			return err
+		}
+		info, statErr := os.Stat(console)
+		if statErr != nil {
+			return statErr
+		}
+		if info.Size() == size {
+			return fmt.Errorf("its console was silent for %v", silence)
+		}
+		size = info.Size()
+	}
 }
 
 // newerRoot makes the guest's whole world, an archive that the kernel unpacks.
