@@ -92,7 +92,12 @@ func nextOf(c *machines.Cluster, vol *storage.NewVolume, last bool, req string, 
 func genCommand(t *rapid.T, i int, c *machines.Cluster) fsm.Command {
 	// rapid draws small numbers far more often than large ones; one seed a
 	// command, spread over its fields, reaches every kind and still shrinks.
-	r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "command"), uint64(i)))
+	return commandOf(t, rapid.Uint64().Draw(t, "command"), i, c)
+}
+
+// commandOf returns the command that genCommand draws for a seed.
+func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Cluster) fsm.Command {
+	r := rand.New(rand.NewPCG(draw, uint64(i)))
 	now := epochStart.Add(time.Duration(i) * time.Minute)
 	node := fmt.Sprintf("n%d", 1+r.IntN(3))
 	inc := r.Uint64N(4)
@@ -385,7 +390,6 @@ func restore(t fataler, b []byte) *machines.Cluster {
 // one that restored a snapshot taken at any index on the way (SAFETY §2).
 func TestDeterministic(t *testing.T) {
 	t.Parallel()
-	applied := map[string]int{} // accepted, by command
 	rapid.Check(t, func(rt *rapid.T) {
 		n := rapid.IntRange(36, 66).Draw(rt, "n")
 		var (
@@ -429,9 +433,6 @@ func TestDeterministic(t *testing.T) {
 					rt.Fatalf("readers do not see what %T did", c)
 				}
 			})
-			if ra.Err == nil {
-				applied[fmt.Sprintf("%T", c)]++
-			}
 			results = append(results, sa)
 			snaps = append(snaps, snapshot(rt, a))
 		}
@@ -468,6 +469,29 @@ func TestDeterministic(t *testing.T) {
 		}
 		check(rt, a)
 	})
+}
+
+// The generator of TestDeterministic reaches most kinds of commands in as many runs as that test
+// makes. The seeds are fixed, because the count varies from one random sample to the next.
+func TestGeneratorReachesMostKinds(t *testing.T) {
+	t.Parallel()
+	applied := map[string]int{} // accepted, by command
+	for run := range uint64(100) {
+		c := empty(t)
+		for i := range 51 {
+			var cmd fsm.Command = members.Bootstrap{Cluster: "c1", UUID: clusterUUID, Node: newNode("n1", 3)}
+			if i > 0 {
+				cmd = commandOf(t, run, i, c)
+			}
+			e, err := fsm.Encode(cmd)
+			if err != nil {
+				t.Fatalf("encode %T: %v", cmd, err)
+			}
+			if c.ApplyEntry(uint64(i+1), e).Err == nil {
+				applied[fmt.Sprintf("%T", cmd)]++
+			}
+		}
+	}
 	total := 0
 	for _, kinds := range empty(t).Kinds() {
 		total += len(kinds)
