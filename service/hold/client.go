@@ -46,13 +46,23 @@ func (h Holder) Begin(ctx context.Context, cmd *exec.Cmd, addresses []netip.Addr
 		}
 		select {
 		case err := <-ended:
-			return fmt.Errorf("begin to hold a service: it ended at once: %w", errors.Join(err, ctx.Err()))
+			return fmt.Errorf("begin to hold a service: it ended at once: %w", errors.Join(err, ctx.Err(), h.removeSocket()))
 		case <-ctx.Done():
 			_ = cmd.Process.Kill() // it holds nothing yet
-			return fmt.Errorf("begin to hold a service: %w", errors.Join(err, ctx.Err()))
+			killed := <-ended
+			return fmt.Errorf("begin to hold a service: %w", errors.Join(err, ctx.Err(), killed, h.removeSocket()))
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
+}
+
+// removeSocket removes the socket of a holder that exited before it ran anything. End would take
+// that socket for the sign of a lost holder, and the service would be stuck until the node is fenced.
+func (h Holder) removeSocket() error {
+	if err := os.Remove(filepath.Join(h.Dir, socketName)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // Holds is nil if the holder answers. Without it nobody ends the service with the lease.
