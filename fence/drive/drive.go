@@ -10,6 +10,8 @@
 //     open fence in their records. It is method 1 of every node.
 //   - Meanwhile the methods of the plan are tried, one attempt at a time, each
 //     committed before it acts. Whichever proof comes first closes the fence.
+//   - A victim that runs a service or serves foreign disks is the exception. If it has
+//     a method that switches power, only such a method closes its fence.
 //   - An attempt whose executor is gone is given up only when its deadline is over,
 //     because until then it may still act.
 //
@@ -56,6 +58,10 @@ type Input struct {
 	// Beyond is what hosts share on disks that no target of the cluster serves, and to which the victim may write:
 	// that the targets have cut it off is no proof then. Empty: there is nothing.
 	Beyond string
+	// NeedsPower says why the victim must be powered off: "it runs service db". Plan then contains
+	// only methods that switch power, and no other evidence of this driver closes the fence.
+	// It is empty if the victim needs no power fence or has none.
+	NeedsPower string
 	// Silence is how long after the end of its node lease a target can still serve:
 	// T_orphan and the margin for clock rates.
 	Silence time.Duration
@@ -121,13 +127,13 @@ func (d *Driver) Next(in *Input) Act {
 	}
 	o := &in.Open
 	cut := in.cut()
-	if len(cut.waiting) == 0 && len(cut.acks)+len(cut.silent) > 0 && in.Beyond == "" {
+	if len(cut.waiting) == 0 && len(cut.acks)+len(cut.silent) > 0 && in.Beyond == "" && in.NeedsPower == "" {
 		return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
 			Method: fencing.Target, Acks: cut.acks, Silent: cut.silent, Pending: slices.Concat(cut.pending, cut.silent), Output: cut.text()}}, Why: "cut off at every target"}
 	}
 	ended := in.ended()
 	for _, r := range ended {
-		if (r.Outcome == fencing.OK || fault.Off(fault.SuccessFences)) && r.Method == fencing.Agent {
+		if (r.Outcome == fencing.OK || fault.Off(fault.SuccessFences)) && r.Method == fencing.Agent && (r.Power || in.NeedsPower == "") {
 			return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
 				Method: fencing.Agent, Attempt: r.Attempt, Pending: slices.Concat(cut.pending, cut.silent, cut.names()), Output: tail(r.Text)}},
 				Why: "attempt " + fmt.Sprint(r.Attempt) + " succeeded"}
@@ -157,7 +163,7 @@ func (d *Driver) Next(in *Input) Act {
 	if d.tried != len(ended) {
 		d.tried, d.due = len(ended), in.Now.Add(pause)
 	}
-	if wait := d.began.Add(CutPatience).Sub(in.Now); wait > 0 && len(cut.waiting) > 0 {
+	if wait := d.began.Add(CutPatience).Sub(in.Now); wait > 0 && len(cut.waiting) > 0 && in.NeedsPower == "" {
 		return Act{Why: cut.why()}
 	}
 	if in.Now < d.due {

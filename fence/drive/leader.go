@@ -97,11 +97,20 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 			}
 		}
 		d := Decision{Open: o}
-		in.Plan, d.Err = PlanOf(v.Fencing.Ways(o.Node), devices)
+		ways := v.Fencing.Ways(o.Node)
+		if power := powerMethods(ways, devices); len(power.Ways) > 0 {
+			if in.NeedsPower = needsPower(v, o.Node); in.NeedsPower != "" {
+				ways = power
+			}
+		}
+		in.Plan, d.Err = PlanOf(ways, devices)
 		if l.drivers[o.Epoch] == nil {
 			l.drivers[o.Epoch] = &Driver{}
 		}
 		d.Act = l.drivers[o.Epoch].Next(&in)
+		if in.NeedsPower != "" && d.Act.Close == nil {
+			d.Act.Why += "; " + o.Node + " must be powered off because " + in.NeedsPower
+		}
 		d.New = d.Act.Why != l.said[o.Epoch]
 		l.said[o.Epoch] = d.Act.Why
 		out = append(out, d)

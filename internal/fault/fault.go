@@ -78,6 +78,28 @@ const (
 	RaceWaitsForLeases Rule = "race-waits-for-leases"
 	// HalvesStop: two clusters that were one, and both went on, both stop when they hear of each other (SAFETY §6).
 	HalvesStop Rule = "halves-stop"
+	// HistoriesAnswerAll: a node reports its history to every node that ever belonged to the cluster (SAFETY §6.13).
+	HistoriesAnswerAll Rule = "histories-answer-all"
+	// HistoriesCrossKeys: a node with retired keys recognizes a history that has newer ones (SAFETY §6.14).
+	HistoriesCrossKeys Rule = "histories-cross-keys"
+	// RefusalIsAnswer: a node that refuses a request does not count as lost (SAFETY §6.15).
+	RefusalIsAnswer Rule = "refusal-is-answer"
+	// RollbackRaisesCounters: a rollback raises every counter that others remember (SAFETY §6.16).
+	RollbackRaisesCounters Rule = "rollback-raises-counters"
+	// RollbackRevokes: a rollback does not revive access that the discarded history may have revoked (SAFETY §6.17).
+	RollbackRevokes Rule = "rollback-revokes"
+	// RollbackForgetsArbiter: a node whose log is set aside by a rollback forgets its arbiter (SAFETY §6.18).
+	RollbackForgetsArbiter Rule = "rollback-forgets-arbiter"
+	// HistoriesNeedTrust: only a member, or a node that held the key of the authority, can stop a cluster (SAFETY §6.19).
+	HistoriesNeedTrust Rule = "histories-need-trust"
+	// PowerBeforeTargets: a target-level fence does not replace a power fence that is needed (SAFETY §3.21).
+	PowerBeforeTargets Rule = "power-before-targets"
+	// MethodsBelongToMachine: a node does not inherit the fence methods of the machine that had its name (SAFETY §3.22).
+	MethodsBelongToMachine Rule = "methods-belong-to-machine"
+	// CloneGetsNoLease: a second machine with the boot ID of a member gets no lease (SAFETY §3.23).
+	CloneGetsNoLease Rule = "clone-gets-no-lease"
+	// RotationKeepsReplicas: a key rotation does not leave out every in-sync replica of a volume (SAFETY §1.34).
+	RotationKeepsReplicas Rule = "rotation-keeps-replicas"
 	// LockspaceStopsFirst: a lockspace starts with other members when every one of them has stopped it (SAFETY §5).
 	LockspaceStopsFirst Rule = "lockspace-stops-first"
 	// LockspaceWaitsForFence: no lockspace starts while an eviction lacks Fenced (SAFETY §5).

@@ -126,15 +126,54 @@ func TestFenceByTarget(t *testing.T) {
 	})
 }
 
-// TestFenceByAgent: where no target can speak for a volume, the configured agents
+// powerFenceCases runs a test of a power fence in both situations that need one. prepare creates the
+// situation for the victim n3.
+func powerFenceCases(t *testing.T, test func(t *testing.T, prepare func(*cluster.Cluster))) {
+	t.Run("the victim serves the LUN", func(t *testing.T) {
+		t.Parallel()
+		test(t, func(c *cluster.Cluster) { lun(t, c, "n3", 1<<20) })
+	})
+	t.Run("a survivor serves the LUN and the victim runs a service", func(t *testing.T) {
+		t.Parallel()
+		test(t, func(c *cluster.Cluster) {
+			lun(t, c, "n1", 1<<20)
+			serviceOn(t, c, "n3")
+		})
+	})
+}
+
+// serviceOn starts a service that has no process and may run only on node.
+func serviceOn(t *testing.T, c *cluster.Cluster, node string) {
+	t.Helper()
+	script := filepath.Join(t.TempDir(), "idle")
+	const text = "#!/bin/sh\ncase $1 in start) : >$0.up ;; stop) rm -f $0.up ;; status) [ -e $0.up ] || exit 3 ;; esac\n"
+	if err := os.WriteFile(script, []byte(text), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Node(node).KillServices)
+	n1 := c.Nodes[0]
+	if out, err := n1.Command(t.Context(), "clusteradm service add idle --script "+script+" --nodes "+node); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	c.Wait("the service runs on "+node, time.Minute, func() (bool, string) {
+		s, err := api.Get[api.Service](t.Context(), n1.API(), api.PathServices+"/idle")
+		return err == nil && s.State == api.ServiceStarted && s.Node == node, cluster.JSON(s)
+	})
+}
+
+// TestFenceByAgent: where a target-level fence is not enough, the configured agents
 // are tried in order, and a failing one is followed by the next.
 func TestFenceByAgent(t *testing.T) {
 	t.Parallel()
+	powerFenceCases(t, fenceByAgent)
+}
+
+func fenceByAgent(t *testing.T, prepare func(*cluster.Cluster)) {
 	testproc.Need(t, "fence_dummy")
 	dir := t.TempDir()
 	c := cluster.New(t, 3, cluster.Config(fmt.Sprintf("[fence]\nagent_dirs = [%q, \"/usr/sbin\"]\n", dir))).Up()
 	n1 := c.Node("n1")
-	lun(t, c, "n3", 1<<20)
+	prepare(c)
 	// An agent that always fails, in the contract.
 	broken := `#!/bin/sh
 action=; while read -r l; do case $l in action=*) action=${l#action=};; esac; done

@@ -30,9 +30,13 @@ func zeros(t *testing.T, name string, size int64) string {
 
 // TestSharedDisks: a node whose heuristics fail gives the leadership away; one that
 // dies is silent on the quorum disk, which its eviction says, and is fenced through
-// its sbd mailbox when no target can speak for its volume, not before msgwait is over.
+// its sbd mailbox when a target-level fence is not enough, not before msgwait is over.
 func TestSharedDisks(t *testing.T) {
 	t.Parallel()
+	powerFenceCases(t, sharedDisks)
+}
+
+func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	c := cluster.New(t, 3, cluster.Profile("fast"))
 	quorum, mail, dir := zeros(t, "qdisk", qdisk.Size), zeros(t, "sbd", 1<<20), t.TempDir()
 	for _, n := range c.Nodes {
@@ -76,7 +80,7 @@ func TestSharedDisks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	lun(t, c, "n3", 1<<20)
+	prepare(c)
 	box, err := sbd.Open(mail, true)
 	if err != nil {
 		t.Fatal(err)

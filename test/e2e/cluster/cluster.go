@@ -336,10 +336,18 @@ func (n *Node) own() {
 // endLate ends workers that control had just begun when it ended itself: they have not
 // said who they are yet. Their arguments name the configuration, which is this node's own.
 func (n *Node) endLate() {
+	killByArguments("\x00--config\x00" + n.ConfigPath + "\x00")
+}
+
+// KillServices kills the processes that supervise the services of the node. They outlive Kill and
+// PowerCut. Their arguments name a directory that belongs to this node alone.
+func (n *Node) KillServices() { killByArguments("\x00worker\x00hold\x00" + n.Run + "/") }
+
+func killByArguments(part string) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, f := range files {
 		args, err := os.ReadFile(f)
-		if err != nil || !strings.Contains(string(args), "\x00--config\x00"+n.ConfigPath+"\x00") {
+		if err != nil || !strings.Contains(string(args), part) {
 			continue
 		}
 		if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(f))); err == nil {
@@ -534,6 +542,24 @@ func (n *Node) Clone() *Node {
 	if out, err := exec.Command("cp", "-a", "--sparse=always", filepath.Join(n.Dir, "data"), x.Dir).CombinedOutput(); err != nil {
 		n.c.t.Fatalf("copy the disk of %s: %v: %s", n.Name, err, out)
 	}
+	return x
+}
+
+// CloneWithMemory is Clone for a virtual machine that is copied while it runs. The copy has the
+// same boot ID.
+func (n *Node) CloneWithMemory() *Node {
+	n.c.t.Helper()
+	x := n.Clone()
+	x.boot = n.boot
+	return x
+}
+
+// Replacement prepares a machine with the name of the node, an empty disk and an address of its own.
+func (n *Node) Replacement() *Node {
+	n.c.t.Helper()
+	x := n.c.Add(fmt.Sprintf("%s-%d", n.Name, len(n.c.Nodes)+1))
+	x.Name, x.Env = n.Name, n.Env
+	x.WriteConfig("")
 	return x
 }
 

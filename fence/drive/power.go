@@ -1,0 +1,43 @@
+package drive
+
+import (
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+)
+
+// needsPower returns the reason why a target-level fence is not enough for node, or "" if it is
+// enough (SAFETY §3.21). Such a fence stops no process. A paused node would resume its services,
+// and its storage worker would resume writing to disks that no target of the cluster serves.
+func needsPower(v machines.View, node string) string {
+	if fault.Off(fault.PowerBeforeTargets) {
+		return ""
+	}
+	for _, s := range v.Services.State().List() {
+		if s.Owner != nil && s.Owner.Node == node {
+			return "it runs service " + s.Name
+		}
+	}
+	for _, x := range reachable(v.Storage.Shared()) {
+		if x.Reaches() && x.Config.Primary == node {
+			return "it serves volume " + x.Name + " from a shared disk"
+		}
+	}
+	return ""
+}
+
+// powerMethods returns those methods of a node whose success proves that the node lost power.
+func powerMethods(w fencing.Ways, devices []fencing.Device) fencing.Ways {
+	switchesPower := func(u fencing.Use) bool {
+		return slices.ContainsFunc(devices, func(d fencing.Device) bool {
+			return d.Name == u.Device && slices.Contains(d.Actions, string(agent.Reboot))
+		})
+	}
+	w.Ways = slices.DeleteFunc(slices.Clone(w.Ways), func(x fencing.Way) bool {
+		return !slices.ContainsFunc(x.Uses, switchesPower)
+	})
+	return w
+}
