@@ -74,7 +74,7 @@ test: testsum ## the unit tier; needs only Go
 NORACE := ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta
 # These packages take longest, and most of them spend that time waiting. They start first, and
 # the others run next to them.
-SLOW := ./test/lab ./test/failover ./test/e2e ./test/faults ./test/year ./test/interop/libiscsi
+SLOW := ./test/lab ./test/failover ./test/e2e ./test/recovery ./test/faults ./test/year ./test/interop/libiscsi
 # JOBS is the number of packages that are tested at the same time.
 JOBS ?= 4
 
@@ -131,6 +131,10 @@ torture: ## inject random pairs of faults under a verifying writer: make torture
 	BLOCKHOUSE_TIER=soak TORTURE_MINUTES=$(MINUTES) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestTorture$$' -v ./test/failover
 
 EVENTS ?= 200
+
+.PHONY: recovery
+recovery: ## run every pair and 100 triples of restore, force-quorum and other changes: make recovery [RECOVERY_SEED=n]
+	BLOCKHOUSE_TIER=soak $(GO) test -tags $(TAGS) -count=1 -timeout 6h -run TestAllCombinations -v ./test/recovery
 
 .PHONY: year
 year: ## run random administration events and follow the advice of status: make year [EVENTS=200] [YEAR_SEED=n]

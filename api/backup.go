@@ -33,6 +33,7 @@ type Restore struct {
 	Confirm    string   `json:"confirm,omitempty"`
 	Operator   string   `json:"operator,omitempty"`
 	Reason     string   `json:"reason,omitempty"`
+	RollbackOptions
 }
 
 // RestorePlan is what a Restore would do now.
@@ -43,4 +44,25 @@ type RestorePlan struct {
 	// Lives is a member that still has the cluster's quorum: this node comes back to it, and
 	// nothing is restored.
 	Lives string `json:"lives,omitempty"`
+	// Blank reports that this node has lost its identity. It then knows neither the nodes that joined
+	// after the save nor a later key rotation, and the machine that it replaces may still run.
+	Blank bool `json:"blank,omitempty"`
+	// OwnKeys reports that the keys were rotated after the save, and that the newer ones stay.
+	OwnKeys bool `json:"own_keys,omitempty"`
+	// NewerKeys are nodes that answer with newer keys than those that are restored.
+	NewerKeys []string `json:"newer_keys,omitempty"`
+}
+
+// Confirmation returns what Restore.Confirm must be besides the word absolutely. It returns "" if
+// the restore needs no confirmation.
+func (p RestorePlan) Confirmation() string {
+	switch {
+	case p.Lives != "":
+		return ""
+	case len(p.Lost) > 0:
+		return p.Names()
+	case p.Blank:
+		return p.Node // the machine that had this name before
+	}
+	return ""
 }

@@ -47,6 +47,44 @@ type ForcePlan struct {
 	Lost       []string `json:"lost" yaml:"lost"`           // members that do not answer: they must be off
 	Survivors  []string `json:"survivors" yaml:"survivors"` // members that answer and come along
 	Warning    string   `json:"warning,omitempty" yaml:"warning,omitempty"`
+	// Silent are nodes that do not answer and are not active members in the state that stays. The
+	// discarded history may have admitted them again, so they must be off too.
+	Silent []string `json:"silent,omitempty" yaml:"silent,omitempty"`
+	// Reserved are the volumes that have persistent registrations in the state that stays.
+	Reserved []string `json:"reserved,omitempty" yaml:"reserved,omitempty"`
+	// HostDisks are the disks that hosts other than nodes have in that state, as "VOLUME (HOST)".
+	HostDisks []string `json:"host_disks,omitempty" yaml:"host_disks,omitempty"`
+}
+
+// The values of RollbackOptions.Reservations.
+const (
+	ReservationsKeep   = "keep"
+	ReservationsRevoke = "revoke"
+)
+
+// RollbackOptions choose what a forced quorum or a restore does with access that the discarded
+// history may have taken from a host.
+type RollbackOptions struct {
+	// Reservations is ReservationsKeep or ReservationsRevoke. By default a restore revokes
+	// persistent registrations and a forced quorum keeps them.
+	Reservations string `json:"reservations,omitempty"`
+	// DetachDisks takes their disks from all hosts that are not nodes.
+	DetachDisks bool `json:"detach_disks,omitempty"`
+}
+
+// Validate returns an *Error if an option has an invalid value.
+func (o RollbackOptions) Validate() error {
+	switch o.Reservations {
+	case "", ReservationsKeep, ReservationsRevoke:
+		return nil
+	}
+	return Errorf(CodeUsage, "the same command with --reservations keep or --reservations revoke",
+		"invalid value %q for reservations: must be keep or revoke", o.Reservations)
+}
+
+// Revokes reports whether persistent registrations are revoked, in a restore or in a forced quorum.
+func (o RollbackOptions) Revokes(restore bool) bool {
+	return o.Reservations == ReservationsRevoke || o.Reservations == "" && restore
 }
 
 // Names are the lost nodes with commas between, as a script repeats them; none, if all
@@ -65,4 +103,5 @@ type Force struct {
 	Confirm  string   `json:"confirm"`
 	Operator string   `json:"operator"`
 	Reason   string   `json:"reason"`
+	RollbackOptions
 }

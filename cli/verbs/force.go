@@ -18,6 +18,7 @@ func (a *app) clusterCmd() *cobra.Command {
 func (a *app) forceCmd() *cobra.Command {
 	const name = "cluster force-quorum"
 	var reset, reason string
+	var options api.RollbackOptions
 	c := a.verb("force-quorum", "go on after the majority of the voters is lost for good", nil)
 	c.Long = `Make the state of this node that of the whole cluster, because so many voters are lost
 for good that the others can never be a majority again. Run it on one of the nodes that
@@ -41,19 +42,24 @@ for ever: clusteradm fence history.`
 		if a.addr != "" {
 			return usagef("", "%s: it is asked on the node itself, not with --addr", name)
 		}
+		if err := options.Validate(); err != nil {
+			return err
+		}
 		pctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 		p, err := get[api.ForcePlan](pctx, a, api.PathForce)
 		if err != nil {
 			return err
 		}
-		confirm, err := a.askForce(ctx, name, reset, p)
+		a.warnOf(forceRisks(p, options))
+		confirm, err := a.askForce(ctx, name+rollbackFlags(options), reset, p.Names(), p)
 		if err != nil {
 			return err
 		}
 		fctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		d, err := post[api.Done](fctx, a, api.PathForce, api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: reason})
+		d, err := post[api.Done](fctx, a, api.PathForce, api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: reason,
+			RollbackOptions: options})
 		if err != nil {
 			return err
 		}
@@ -61,12 +67,13 @@ for ever: clusteradm fence history.`
 	}
 	c.Flags().StringVar(&reset, "yes-i-reset-them", "", "the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")
 	c.Flags().StringVar(&reason, "reason", "", "what happened, for the history")
+	addRollbackFlags(c, &options, api.ReservationsKeep)
 	return c
 }
 
-// askForce gets the operator's confirmation and returns what Force.Confirm takes.
-func (a *app) askForce(ctx context.Context, name, reset string, p api.ForcePlan) (string, error) {
-	lost := p.Names()
+// askForce gets the operator's confirmation that the machines in lost are off, and returns what
+// Force.Confirm takes. reset is the value of --yes-i-reset-them.
+func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.ForcePlan) (string, error) {
 	again := fmt.Sprintf("clusteradm %s --yes-i-reset-them %s", name, lost)
 	if reset != "" {
 		if reset != lost {
@@ -78,9 +85,6 @@ func (a *app) askForce(ctx context.Context, name, reset string, p api.ForcePlan)
 		return "", api.Errorf(api.CodeRefused, again, "%s: there is no terminal to ask on, so nobody says that %s is off, and stays off until it reaches this node", name, lost)
 	}
 	fmt.Fprintf(a.Err, "the state of %s becomes that of the cluster\nlost:      %s\ncome along: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
-	if p.Warning != "" {
-		fmt.Fprintln(a.Err, "warning: "+clean(p.Warning))
-	}
 	if len(p.Lost) > 0 {
 		fmt.Fprintln(a.Err, "The lost ones must be off, and stay off until they reach this node.")
 	}

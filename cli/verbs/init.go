@@ -25,11 +25,17 @@ table (mkfs-gfs -t NAME:FS). It cannot be changed later.
 With --restore FILE the cluster that clusteradm cluster save wrote begins anew, because
 every node has lost its log. Nodes that do not answer count as lost, on your word: they
 must be off, and stay off until they reach this node. If the cluster lives, nothing is
-restored, and this node comes back to it.`
+restored, and this node comes back to it.
+
+A node that has lost all of data_dir cannot tell which nodes joined after the save, so it
+always asks for the confirmation. If no other node is lost, name this node itself.`
 	c.Example = "  clusteradm init demo\n  clusteradm init --restore /backup/cluster.bh"
 
 	found, need := c.RunE, c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
+		if r.file == "" && r.options != (api.RollbackOptions{}) {
+			return usagef(c.CommandPath()+" --help", "init: --reservations and --detach-disks need --restore FILE")
+		}
 		if r.file == "" {
 			return need(c, args)
 		}
@@ -48,5 +54,6 @@ restored, and this node comes back to it.`
 	c.Flags().StringVar(&r.passphrase, "passphrase-file", "", passphraseUsage)
 	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "",
 		"the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")
+	addRollbackFlags(c, &r.options, api.ReservationsRevoke)
 	return c
 }

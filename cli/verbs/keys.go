@@ -55,6 +55,7 @@ do the certificates of administrators: clusteradm cluster certificate makes new 
 			return a.writeDoc(a.Out, k)
 		}
 		fmt.Fprintln(a.Out, "the cluster has new keys; the old ones are worth nothing any more")
+		fmt.Fprintln(a.Err, "Run clusteradm cluster save again: files that were saved before contain the old keys.")
 		fmt.Fprintln(a.Err,
 			"administrators on other machines need new certificates: clusteradm cluster certificate NAME DIR")
 		return nil

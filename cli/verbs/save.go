@@ -59,6 +59,7 @@ not want to repeat.`
 // restoring is what clusteradm init --restore was given.
 type restoring struct {
 	file, passphrase, reset string
+	options                 api.RollbackOptions
 }
 
 const restoreName = "init --restore"
@@ -76,20 +77,24 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 		return err
 	}
 
-	q := api.Restore{File: b, Passphrase: phrase, Operator: operator(a.Env)}
+	q := api.Restore{File: b, Passphrase: phrase, Operator: operator(a.Env), RollbackOptions: r.options}
 	pctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	p, err := post[api.RestorePlan](pctx, a, api.PathRestorePlan, q)
 	if err != nil {
 		return err
 	}
-	if q.Lost = p.Lost; p.Lives == "" && len(p.Lost) > 0 {
+	q.Lost = p.Lost
+	if p.Lives == "" {
 		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
+		a.warnOf(restoreRisks(p, r.options))
+	}
+	if lost := p.Confirmation(); lost != "" {
 		again := restoreName + " " + r.file
 		if r.passphrase != "" {
 			again += " --passphrase-file " + r.passphrase
 		}
-		if q.Confirm, err = a.askForce(ctx, again, r.reset, p.ForcePlan); err != nil {
+		if q.Confirm, err = a.askForce(ctx, again+rollbackFlags(r.options), r.reset, lost, p.ForcePlan); err != nil {
 			return err
 		}
 	}

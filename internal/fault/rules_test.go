@@ -37,6 +37,18 @@ var elsewhere = map[string]string{
 	// The simulated targets have no reservations; here a real worker answers.
 	"ReserveAppliedFirst": "../../node/storage/reservations_test.go",
 	"ReserveLeased":       "../../node/storage/reservations_test.go",
+	// The simulation has no certificates, saved clusters or keys. Real processes have them.
+	"HistoriesAnswerAll":     "../../test/recovery/rules_test.go",
+	"HistoriesCrossKeys":     "../../test/recovery/rules_test.go",
+	"RefusalIsAnswer":        "../../test/recovery/rules_test.go",
+	"RollbackRaisesCounters": "../../test/recovery/rules_test.go",
+	"RollbackRevokes":        "../../test/recovery/rules_test.go",
+	"PowerBeforeTargets":     "../../test/recovery/rules_test.go",
+	"MethodsBelongToMachine": "../../test/recovery/rules_test.go",
+	"CloneGetsNoLease":       "../../test/recovery/rules_test.go",
+	"RotationKeepsReplicas":  "../../test/recovery/rules_test.go",
+	"HistoriesNeedTrust":     "../../node/halves/contacts_test.go",
+	"RollbackForgetsArbiter": "../../node/quorum/rollback_test.go",
 	// What a leader answers, on a clock that the test moves.
 	"LockWaitsForLease": "../../node/leader/lingers_test.go",
 }

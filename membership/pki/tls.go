@@ -58,7 +58,8 @@ type Files struct {
 	// the cluster's keys.
 	Others []*x509.Certificate
 
-	newer atomic.Pointer[Files]
+	succession []*x509.Certificate
+	newer      atomic.Pointer[Files]
 }
 
 // Now is what Replace has brought last, f itself before the first time.
@@ -195,7 +196,11 @@ func LoadFiles(dir string) (*Files, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load certificates: %w", err)
 	}
-	return NewFiles(cert, key, ca)
+	f, err := NewFiles(cert, key, ca)
+	if err != nil {
+		return nil, err
+	}
+	return f, f.LoadSuccession(dir)
 }
 
 // Want restricts whom Verify accepts; empty fields accept any.

@@ -30,7 +30,13 @@ func (n *Node) Shut() error {
 // another one for them (Hello.Life). The log must be closed; Mux and Cluster of cfg are
 // not used. Repeating it does no harm,
 // as after a crash in the middle.
-func Recover(cfg Config) (err error) {
+func Recover(cfg Config) error { return recoverLog(cfg, nil) }
+
+// RollBack is Recover for a log that may lack committed entries. It also prepares the state with
+// machines.Cluster.RollBack, and continues the log at the index that this chooses.
+func RollBack(cfg Config, r machines.Rollback) error { return recoverLog(cfg, &r) }
+
+func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 	if err := cfg.complete(); err != nil {
 		return err
 	}
@@ -55,11 +61,33 @@ func Recover(cfg Config) (err error) {
 	if err := fresh.Err(); err != nil {
 		return fmt.Errorf("recover the log: %w", err)
 	}
+	if rollback != nil {
+		if err := rollBackSnapshot(&cfg, snaps, fresh, *rollback); err != nil {
+			return fmt.Errorf("roll back the log: %w", err)
+		}
+	}
 	// The others' logs belong to the old cluster; in this one they begin anew.
 	if err := os.Remove(memoryPath(cfg.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("recover the log: %w", err)
 	}
 	return nil
+}
+
+// rollBackSnapshot follows the snapshot of a recovered log, whose state is in state, with one of the
+// state after the rollback.
+func rollBackSnapshot(cfg *Config, snaps raft.SnapshotStore, state *machines.Cluster, r machines.Rollback) error {
+	all, err := snaps.List()
+	if err != nil || len(all) == 0 {
+		return errors.Join(errors.New("the recovered log has no snapshot"), err)
+	}
+	if err := state.RollBack(r, all[0].Index); err != nil {
+		return err
+	}
+	b, err := state.Encode()
+	if err != nil {
+		return err
+	}
+	return writeSnapshot(cfg, snaps, b, state.Index(), all[0].Term)
 }
 
 // VotersOf gives the voters of the newest configuration in a closed log; none if it has
@@ -176,6 +204,14 @@ func Seed(cfg Config, state []byte, index uint64) (err error) {
 	if err := store.SetUint64([]byte("CurrentTerm"), term); err != nil {
 		return fmt.Errorf("begin a log: %w", err)
 	}
+	if err := writeSnapshot(&cfg, snaps, state, index, term); err != nil {
+		return fmt.Errorf("begin a log: %w", err)
+	}
+	return nil
+}
+
+// writeSnapshot stores state as a snapshot in which this node is the only voter.
+func writeSnapshot(cfg *Config, snaps raft.SnapshotStore, state []byte, index, term uint64) (err error) {
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(cfg.Address)) // not used for this version of snapshots
 	defer func() { err = errors.Join(err, trans.Close()) }()
 	only := raft.Configuration{Servers: []raft.Server{{
@@ -183,10 +219,10 @@ func Seed(cfg Config, state []byte, index uint64) (err error) {
 	}}}
 	sink, err := snaps.Create(raft.SnapshotVersionMax, index, term, only, 1, trans)
 	if err != nil {
-		return fmt.Errorf("begin a log: %w", err)
+		return err
 	}
 	if _, err := sink.Write(state); err != nil {
-		return errors.Join(fmt.Errorf("begin a log: %w", err), sink.Cancel())
+		return errors.Join(err, sink.Cancel())
 	}
 	return sink.Close()
 }

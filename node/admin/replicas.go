@@ -270,6 +270,10 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 		q.Reason = "no other copy comes back"
 	}
 	if q.Epoch == 0 || q.Epoch == v.Config.Epoch { // else the volume is not as the operator saw it
+		v, err := m.recordUnrecorded(r.Context(), v, q.Node)
+		if err != nil {
+			return nil, err
+		}
 		p := m.Picture(r.Context())
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {

@@ -78,6 +78,14 @@ type Verdict struct {
 	// Waits are the nodes whose copies have to be seen first, with the reason.
 	Waits map[string]string
 	Best  string // of those that were seen; "": none counts
+	// Members and Epoch are those of the newest configuration that a replica remembers.
+	Members []string
+	Epoch   uint64
+	// NeedsUpgrade reports that the record lacks Best, and cannot get it in the present cluster format.
+	NeedsUpgrade bool
+	// Unrecorded reports that the volume was not restored, that its recorded replicas are missing,
+	// and that Best has one that the record does not know.
+	Unrecorded bool
 }
 
 // String is what Waits says, for people.
@@ -105,7 +113,7 @@ func Choose(members []string, seen map[string]Copy) Verdict {
 	}
 	need := members
 	if newest != nil {
-		need, v.Size = newest.ISR, newest.Size
+		need, v.Size, v.Members, v.Epoch = newest.ISR, newest.Size, newest.Members(), newest.Epoch
 	}
 
 	var good []string
@@ -117,8 +125,6 @@ func Choose(members []string, seen map[string]Copy) Verdict {
 			v.Waits[n] = c.Error
 		case reverted(n, c, seen):
 			v.Waits[n] = "its disk was put back to an older state"
-		case !slices.Contains(members, n):
-			v.Waits[n] = "it got its copy after the cluster was saved"
 		default:
 			good = append(good, n)
 		}

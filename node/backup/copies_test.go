@@ -50,7 +50,7 @@ func TestChoose(t *testing.T) {
 			"n1": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 8 }),
 			"n2": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
 		"a copy that the record does not know": {map[string]Copy{"n1": copyOf(5, "n1", "n1"), "n4": copyOf(7, "n4", "n4")},
-			"", "n4", ""},
+			"n4", "", "n4"},
 	} {
 		v := Choose(all, c.seen)
 		var waits []string

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -87,7 +88,7 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 		return r, nil
 	}
 	c, no := m.identify(r)
-	if no == nil {
+	if no == nil && !asksForHistory(r, c.ID) {
 		no = m.allows(c, who)
 	}
 	if no != nil {
@@ -108,6 +109,12 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 	return r, nil
 }
 
+// asksForHistory reports whether a node asks for the history of this one. Every node that ever
+// belonged to the cluster may ask, or it could never learn that it must stop (SAFETY §6.13).
+func asksForHistory(r *http.Request, id pki.Identity) bool {
+	return r.URL.Path == halves.PathLog && id.Role == pki.Node && !fault.Off(fault.HistoriesAnswerAll)
+}
+
 // identify reads who calls from the connection, and from what only its own node can say.
 func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
 	if c := web.CallerOf(r); c.Local {
@@ -118,7 +125,12 @@ func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
 		chain = r.TLS.PeerCertificates
 	}
 	again := r.URL.Path == keyring.PathCertificate // who was off for long comes with an old one, and an old log
-	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again})
+	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == halves.PathLog})
+	if err != nil && len(chain) > 0 {
+		if id, retired := m.files.Retired(chain[0]); retired && asksForHistory(r, id) {
+			return web.Caller{ID: id, Retired: true}, nil
+		}
+	}
 	if err != nil {
 		var re *pki.RefusedError
 		if errors.As(err, &re) {

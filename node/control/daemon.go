@@ -305,11 +305,8 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 	}
 }
 
-// forget closes a member that is none any more, and puts its state aside, without the
-// cluster's keys: it may be looked at, but it must never speak again.
-func (d *Daemon) forget() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// closeMember stops the workers and closes the member, if there is one. The caller holds d.mu.
+func (d *Daemon) closeMember() error {
 	m := d.m
 	if m == nil {
 		return nil
@@ -319,7 +316,19 @@ func (d *Daemon) forget() error {
 	err := m.workers.Shutdown(ctx)
 	m.end.Planned(err)
 	d.m = nil
-	err = errors.Join(err, m.close())
+	return errors.Join(err, m.close())
+}
+
+// forget closes a member that is none any more, and puts its state aside, without the
+// cluster's keys: it may be looked at, but it must never speak again.
+func (d *Daemon) forget() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m := d.m
+	if m == nil {
+		return nil
+	}
+	err := d.closeMember()
 	id := m.identity()
 	aside := filepath.Join(d.cfg.DataDir, fmt.Sprintf("left-%s-%d", id.UUID, id.Incarnation))
 	if e := os.MkdirAll(aside, 0o700); e != nil {

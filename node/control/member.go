@@ -203,6 +203,9 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.OldIncarnation {
 		m.joins.Denied(lease.Denial{Code: lease.Admit, Why: re.Text})
 	}
+	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.UnknownNode {
+		m.joins.RefusedAsUnknown(p.Name)
+	}
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.RemovedNode {
 		// It stands in the other's log, and nothing will ever be sent to us that says so:
 		// who was removed while nobody reached it gets no more entries.
@@ -507,8 +510,9 @@ func (m *member) follow(ctx context.Context) {
 		var now uint64
 		var known, empty bool
 		var peers []peer
+		var ms *members.State
 		m.cluster.Read(func(v machines.View) {
-			ms := v.Members.State()
+			ms = v.Members.State()
 			empty, now = ms.UUID == "", ms.View
 			if r := ms.Members[id.Node]; r != nil {
 				rec, known = r.Clone(), true
@@ -527,7 +531,13 @@ func (m *member) follow(ctx context.Context) {
 			if err := m.id.Admitted(rec.Incarnation); err != nil {
 				m.log.Error("cannot write the identity", zap.Error(err))
 			}
-			err := m.id.Amend(func(id *identity.Identity) bool { return caught && id.Learn(rec, peers) })
+			err := m.id.Amend(func(id *identity.Identity) bool {
+				if !caught {
+					return false
+				}
+				moved := id.Learn(rec, peers)
+				return id.LearnSigners(ms, keyring.Signs) || moved
+			})
 			if err != nil {
 				m.log.Error("cannot write the identity", zap.Error(err))
 			}

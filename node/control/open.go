@@ -143,7 +143,7 @@ func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
 	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.current, Leader: m.leaderPeer,
 		Member: m.holder, Heard: m.heard, Spoke: m.hearVoice, Came: m.table.Asks, Ask: m.table.LooksFor, Logs: m.raft.Logs,
-		Lost: m.table.Hint})
+		Lost: m.table.Hint, Screen: func(r lease.Renewal) (bool, *lease.Denial) { return m.joins.Screen(r) }})
 	leader := func() (peer, bool) {
 		p, _ := m.leaderPeer()
 		return p, p.Raft != ""
@@ -202,7 +202,7 @@ func (m *member) start(renew *lease.Renewer) {
 // newKeys is m's part in the keys of the cluster.
 func newKeys(m *member) *keyring.Ring {
 	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu,
-		Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.ring) },
+		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.ring) },
 		NewSeal: func() { poke(m.keyGot) }, Renew: func() { m.kick() }}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/disks"
 	"github.com/blockhouse-san/blockhouse/node/fences"
 	"github.com/blockhouse-san/blockhouse/node/halves"
+	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/joins"
 	"github.com/blockhouse-san/blockhouse/node/keyring"
 	"github.com/blockhouse-san/blockhouse/node/leader"
@@ -37,8 +38,9 @@ var nouns = []func(part.Needs) part.Part{upgrades.New, disks.New, lockspaces.New
 func (m *member) parts() []part.Part {
 	return append([]part.Part{
 		{Routes: m.joins.Routes, Nodes: joins.NodeRoutes,
-			Duties: m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
-			Name:   joins.Process, Says: m.joins.SaysProcess},
+			Duties: slices.Concat(m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
+				m.seldom("record clones of nodes", m.joins.RecordClones)),
+			Name: joins.Process, Says: m.joins.SaysProcess},
 		{Routes: m.where.Routes, Nodes: whereabouts.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
 			Duties: m.seldom("record where nodes are", m.where.Keep)},
 		{Routes: m.voting.Routes, Nodes: votes.NodeRoutes, Loops: loops(m.votes.Follow), Duties: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
@@ -76,6 +78,7 @@ func (m *member) makeParts() {
 		Stopped: m.stoppedInOrder, Gone: m.goneBecause, Anew: m.turn}
 	m.voting = &votes.Votes{Base: m.base, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes, Disk: m.disk, Keys: m.keys, Picture: m.picture}
 	m.halves = &halves.Halves{Base: m.base, Raft: m.raft, Lead: m.leader, Votes: m.votes, Standing: m.d.standing, Rules: m.rules,
+		Probe: m.newProber(), Signers: func() []identity.Signer { return m.identity().Signers },
 		Newer: m.newer, ReadOnly: m.shut, Life: func() uint64 { return m.mux.Life() }, Asked: m.asked, Leased: m.leased,
 		Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
 	m.reach = &reach.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}

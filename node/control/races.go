@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
@@ -35,7 +38,13 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	dir := raftDir(d.cfg)
 	switch st.Phase {
 	case race.Won:
-		if err := raftlog.Recover(d.logConfig(id)); err != nil {
+		var err error
+		if st.ByForce() {
+			err = raftlog.RollBack(d.logConfig(id), quorum.RollbackOf(st.Rollback, false, d.clock.Wall()))
+		} else { // every acknowledged entry was on both voters
+			err = raftlog.Recover(d.logConfig(id))
+		}
+		if err != nil {
 			return err
 		}
 	case race.Rejoin:
@@ -55,7 +64,7 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	case race.Voting, race.Racing:
 		return nil
 	}
-	return d.standing.Update(func(s *quorum.Standing) { s.State = race.State{Incarnation: s.Next} })
+	return d.standing.Update((*quorum.Standing).Settle)
 }
 
 // held tells whether the log may not be opened for work yet: a race is not decided, or
@@ -122,50 +131,66 @@ func (m *member) turn() {
 // of its own cluster says that this has a quorum.
 func (d *Daemon) hearOut(id identity.Identity) {
 	st := d.standing.Get()
-	if st.Phase != race.Voting || st.Other != nil || len(id.Peers) == 0 || fault.Off(fault.HalvesStop) {
+	peers := slices.Clone(id.Peers)
+	for _, s := range id.Signers {
+		if !slices.Contains(peers, s.Peer) {
+			peers = append(peers, s.Peer)
+		}
+	}
+	if st.Phase != race.Voting || st.Other != nil || len(peers) == 0 || fault.Off(fault.HalvesStop) {
 		return
 	}
 	files, err := pki.LoadFiles(pkiDir(d.cfg))
 	if err != nil {
 		return // opening the member says so
 	}
+	probe := &halves.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation}
+	defer probe.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.Times().TTL/2)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	type said struct {
-		node string
-		quorum.Log
-	}
-	answers := make(chan *said, len(id.Peers))
-	for _, p := range id.Peers {
+	answers := make(chan halves.Answer, len(peers))
+	for _, p := range peers {
 		wg.Go(func() {
-			c := api.DialTLS(p.API, files.ClientTLS(d.clock.Wall, pki.Want{Role: pki.Node, Name: p.Name}))
-			defer c.Close()
-			c.SetHeader(web.Incarnation, fmt.Sprint(id.Incarnation))
-			c.SetHeader(web.Forwarded, id.Node)
-			s, err := api.Get[quorum.Log](ctx, c, halves.PathLog)
-			if err != nil {
-				answers <- nil
-				return
-			}
-			answers <- &said{p.Name, s}
+			a, _ := probe.AskOne(ctx, p) // no answer has an empty log, like a refusal
+			answers <- a
 		})
 	}
-	var later *quorum.Later
-	for range id.Peers {
-		a := <-answers
-		switch {
-		case a == nil:
-		case a.Life == st.Incarnation && (a.Quorate || a.Other != nil):
+
+	var later halves.Answer
+	for range peers {
+		switch a := <-answers; {
+		case a.Life == st.Incarnation && !a.NewKeys && (a.Quorate || a.Other != nil):
 			return // ours lives, or has met the other half
-		case a.Life > st.Incarnation && (later == nil || a.Life > later.Life):
-			later = &quorum.Later{Node: a.node, Life: a.Life}
+		case a.Life > max(st.Incarnation, later.Life) && (!a.NewKeys || a.Index > 0):
+			later = a
 		}
 	}
-	if later != nil {
-		d.standing.Hear(later)
+	switch {
+	case later.NewKeys:
+		other := later.Half(later.ID.Name, d.clock.Wall())
+		other.NewKeys = true
+		d.log.Error("the cluster continues in another history with newer keys: this node stays stopped",
+			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
+		if err := d.standing.Update(func(s *quorum.Standing) { s.Other = &other }); err != nil {
+			d.log.Error("cannot record the other history", zap.Error(err))
+		}
+	case later.Life != 0:
+		d.standing.Hear(&quorum.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
 	}
+}
+
+// newProber returns the prober with which this member asks other nodes for their history.
+func (m *member) newProber() *halves.Prober {
+	return &halves.Prober{Files: m.files, Now: m.d.clock.Wall, Life: m.mux.Life(), Address: func() (address string) {
+		m.cluster.Read(func(v machines.View) {
+			if rec, known := v.Members.Get(m.files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
+				address = rec.Addresses.API
+			}
+		})
+		return address
+	}}
 }
 
 // forced opens the member anew, which may have happened since the request began, and waits.
@@ -190,6 +215,9 @@ func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) 
 				msg += "; coming back by themselves: " + strings.Join(p.Survivors, ", ")
 			}
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
+		}
+		if other := d.standing.Get().Other; other != nil {
+			return nil, api.Errorf(api.CodeConflict, "clusteradm status", "this node has met another history that still runs (%s), and has stopped", other)
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "the quorum is taken by force, but this node does not lead yet")

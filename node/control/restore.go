@@ -1,14 +1,14 @@
 package control
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"math/rand/v2"
-	"net"
+	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -19,305 +19,285 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/manual"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/backup"
 	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A cluster of which every log is lost begins anew from a saved one, on one of its nodes. It is
-// the same cluster in a later incarnation, as after a quorum by force, so all that protects from
-// two halves holds: a node that still has the old log and a quorum meets this one, and both stop.
+// A cluster that has lost every Raft log is restored from a saved file on one of its nodes. The
+// result is the same cluster in a later incarnation, as after a forced quorum, and the same rules
+// hold (docs/design/rollback.md).
 
-// saved is a file that was opened.
-type saved struct {
-	backup.Head
-	keys   backup.Keys
-	state  *machines.Cluster // nobody else has it
-	me     members.Record
-	others []members.Record
-	files  *pki.Files // of this node
-	pem    [3][]byte  // certificate, key, trusted
+// surveyTime is how long the other nodes have to answer before a restore.
+const surveyTime = 3 * time.Second
+
+// restorePlan is what a restore would do now.
+type restorePlan struct {
+	api.RestorePlan
+	// life is the incarnation of the living cluster, or the highest one that is known.
+	life uint64
+	// keys are the keys that this node will use.
+	keys *keySet
 }
 
-const saveAgain = "clusteradm init --restore FILE, with another copy of the file"
-
-// openSaved checks everything about a file that can be checked without a cluster.
-func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
-	h, k, state, err := backup.Decode(q.File, q.Passphrase)
-	switch {
-	case errors.Is(err, backup.ErrPassphrase):
-		return nil, api.Errorf(api.CodeDenied, "", "open the saved cluster: %v", err)
-	case errors.Is(err, backup.ErrNewer):
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "open the saved cluster: %v", err)
-	case errors.Is(err, backup.ErrNotSaved):
-		return nil, api.Errorf(api.CodeUsage, "", "open the saved cluster: %v", err)
-	case err != nil:
-		return nil, api.Errorf(api.CodeRefused, saveAgain, "open the saved cluster: %v", err)
-	}
-	s := &saved{Head: h, keys: k}
-	if s.state, err = machines.New(zap.NewNop()); err != nil {
-		return nil, err
-	}
-	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "read the saved cluster: %v", err)
-	}
-
-	var names []string
-	s.state.Read(func(v machines.View) {
-		for _, r := range v.Members.State().List() {
-			if r.Name == d.cfg.Name {
-				s.me = r
-				continue
-			}
-			s.others = append(s.others, r)
-		}
-		for _, r := range v.Members.State().List() {
-			if keyring.Signs(r.Roles) {
-				names = append(names, r.Name)
-			}
-		}
-	})
-	if !slices.Contains(names, d.cfg.Name) || d.cfg.Roles.Witness || !d.cfg.Roles.Voter {
-		return nil, api.Errorf(api.CodeRefused,
-			"set name in clusterd.toml to that of the machine that this one replaces, restart clusterd",
-			"this node is %s; cluster %s is restored on one of its voters: %s", d.cfg.Name, h.Cluster,
-			strings.Join(names, ", "))
-	}
-	return s, s.certify(d.clock.Wall())
-}
-
-// certify makes this node's certificate.
-func (s *saved) certify(now time.Time) error {
-	ca, err := pki.ParseCA([]byte(s.keys.Authority), []byte(s.keys.AuthorityKey))
-	if err != nil {
-		return fmt.Errorf("the authority of the saved cluster: %w", err)
-	}
-	cert, key, err := ca.Issue(pki.Node, s.me.Name, now)
-	if err != nil {
-		return err
-	}
-	s.pem = [3][]byte{cert, key, []byte(s.keys.Trusted)}
-	s.files, err = pki.NewFiles(cert, key, s.pem[2])
-	return err
-}
-
-func (s *saved) peers() (out []peer) {
-	for _, r := range s.others {
-		out = append(out, host.PeerOf(r.Name, r.Addresses))
-	}
-	return out
-}
-
-// alive is what a former member says of itself when the cluster is to be restored.
-type alive struct {
-	node string
-	log  quorum.Log
-	err  error // it is there and does not say
-}
-
-// call asks all former members for their logs. Who is not there is missing.
-func (d *Daemon) call(ctx context.Context, s *saved) map[string]alive {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+// survey asks the other nodes for their history, with one generation of the keys.
+func (d *Daemon) survey(ctx context.Context, s *saved, k *keySet) map[string]halves.Answer {
+	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	return host.AskAll(s.peers(), func(p peer) (alive, error) {
-		var dial net.Dialer
-		conn, err := dial.DialContext(ctx, "tcp", p.API)
-		if err != nil {
-			return alive{}, err
-		}
-		_ = conn.Close() // it was there to be counted
-		c := api.DialTLS(p.API, s.files.ClientTLS(d.clock.Wall, pki.Want{Role: pki.Node, Name: p.Name}))
-		defer c.Close()
-		c.SetHeader(web.Forwarded, s.me.Name)
-		// Its record of this node may be newer than the file: what it says of its log is for all.
-		c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62))
-		a := alive{node: p.Name}
-		a.log, a.err = api.Get[quorum.Log](ctx, c, halves.PathLog)
-		return a, nil
-	})
+	probe := &halves.Prober{Files: k.files, Now: d.clock.Wall}
+	defer probe.Close()
+	ask := slices.Clone(s.others)
+	if old := s.me.Addresses.API; s.own == nil && old != d.advertised("").API {
+		ask = append(ask, peer{Name: s.me.Name, API: old}) // the machine that this one replaces
+	}
+	return probe.Ask(ctx, ask)
 }
 
-// planRestore looks whether the cluster is lost, and who is. lives is a member of it if not.
-func (d *Daemon) planRestore(ctx context.Context, s *saved) (
-	p api.RestorePlan, life uint64, lives *alive, err error,
-) {
-	p = api.RestorePlan{Cluster: s.Cluster, Saved: s.Saved,
-		ForcePlan: api.ForcePlan{APIVersion: api.Version, Node: s.me.Name, Lost: []string{}, Survivors: []string{}}}
-	there := d.call(ctx, s)
-	life = s.Life
-	for _, r := range s.others {
-		a, ok := there[r.Name]
-		switch {
-		case !ok:
-			p.Lost = append(p.Lost, r.Name)
-			continue
-		case a.err != nil && api.AsError(a.err).Code == api.CodeDenied:
-			return p, 0, nil, api.Errorf(api.CodeExists,
-				"clusteradm status, on "+r.Name+"; when that has a quorum: clusteradm node remove "+s.me.Name+
-					" there, and clusteradm join "+r.Name+" here",
-				"%s still has the cluster's log, and another machine was %s there: there is nothing to restore",
-				r.Name, s.me.Name)
-		case a.err != nil:
-			return p, 0, nil, api.Errorf(api.CodeRefused,
-				"clusteradm status, on "+r.Name+"; or stop what listens there",
-				"something answers at %s, the address of %s, and not with the keys that were saved: "+
-					"the cluster may live there (%v)",
-				r.Addresses.API, r.Name, a.err)
-		case a.log.Quorate:
-			p.Lives, lives = r.Name, &a
-		case a.log.Index > 0 && lives == nil:
-			err = api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+r.Name,
-				"%s still has the cluster's log, which knows more than what was saved", r.Name)
-		}
-		p.Survivors = append(p.Survivors, r.Name)
-		life = max(life, a.log.Life)
+// planRestore finds out whether the cluster is lost, and which nodes have to be confirmed as off.
+func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error) {
+	p := restorePlan{life: max(s.Life, d.standing.Get().Incarnation), keys: s.keys, RestorePlan: api.RestorePlan{
+		Cluster: s.Cluster, Saved: s.Saved, Blank: s.own == nil, OwnKeys: s.keys != s.fileKeys,
+		ForcePlan: api.ForcePlan{APIVersion: api.Version, Node: s.me.Name, Lost: []string{}, Survivors: []string{}}}}
+	answers := d.survey(ctx, s, s.keys)
+	if _, runs := answers[s.me.Name]; runs {
+		return p, api.Errorf(api.CodeExists, "switch that machine off, or give this one another name and run clusteradm join",
+			"another machine still runs as %s at %s", s.me.Name, answers[s.me.Name].At.API)
 	}
-	if lives != nil {
-		return p, lives.log.Life, lives, nil
+	a, lives := living(answers)
+	if !lives && p.OwnKeys { // another node may have restored the cluster with the keys of the file
+		if a, lives = living(d.survey(ctx, s, s.fileKeys)); lives {
+			p.keys, p.OwnKeys = s.fileKeys, false
+		}
+	}
+	if lives {
+		p.Lives, p.life = a.ID.Name, a.Life
+		p.Survivors = slices.Sorted(maps.Keys(answers))
+		return p, d.refuseReplaced(ctx, s, p.keys, a)
+	}
+
+	for _, node := range slices.Sorted(maps.Keys(answers)) {
+		a := answers[node]
+		if err := d.refuseRestore(ctx, s, a); err != nil {
+			return p, err
+		}
+		if a.NewKeys {
+			p.NewerKeys = append(p.NewerKeys, node)
+		} else {
+			p.Survivors = append(p.Survivors, node)
+		}
+		p.life = max(p.life, a.Life)
+	}
+	for _, o := range s.others {
+		if _, ok := answers[o.Name]; !ok {
+			p.Lost = append(p.Lost, o.Name)
+		}
 	}
 	slices.Sort(p.Lost)
-	slices.Sort(p.Survivors)
-	return p, life, nil, err
+	s.state.Read(func(v machines.View) { p.Reserved, p.HostDisks = quorum.HostAccess(v) })
+	return p, nil
 }
 
-// restoredLife is an incarnation above life, and above every one that the cluster may have had
-// since it was saved: a later restore has a later one, too.
-func restoredLife(life uint64, now time.Time) uint64 {
-	return max(quorum.ForcedLife(life), uint64(max(now.Unix(), 0))<<21+rand.Uint64N(1<<20))
+// living returns a node that has a quorum under the keys with which it was asked.
+func living(answers map[string]halves.Answer) (halves.Answer, bool) {
+	for _, node := range slices.Sorted(maps.Keys(answers)) {
+		if a := answers[node]; a.Quorate && !a.NewKeys {
+			return a, true
+		}
+	}
+	return halves.Answer{}, false
+}
+
+// refuseRestore returns an error if the answer of another node shows that the cluster is not lost.
+// A refusal counts as such an answer (SAFETY §6.15).
+func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a halves.Answer) error {
+	node := a.ID.Name
+	switch {
+	case a.Refusal != nil:
+		return api.Errorf(api.CodeRefused, "clusteradm status, on "+node+"; to restore without it, switch it off first",
+			"%s runs at %s and does not report its state, so the cluster may live there: %v", node, a.At.API, a.Refusal)
+	case a.Index == 0:
+		return nil
+	case a.NewKeys:
+		return api.Errorf(api.CodeExists, joinAgain(node, s.me.Name),
+			"%s still has the cluster's log, and its keys are newer than those of the file: there is nothing to restore", node)
+	}
+	if err := d.refuseReplaced(ctx, s, s.keys, a); err != nil {
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node,
+		"%s still has the cluster's log, which knows more than what was saved", node)
+}
+
+// refuseReplaced returns an error if a node that has the Raft log would not accept this machine as
+// a member.
+func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a halves.Answer) error {
+	ctx, cancel := context.WithTimeout(ctx, surveyTime)
+	defer cancel()
+	c := api.DialTLS(a.At.API, k.files.ClientTLS(d.clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
+	defer c.Close()
+	c.SetHeader(web.Forwarded, s.me.Name)
+	c.SetHeader(web.Life, fmt.Sprint(a.Life))
+	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62)) // its record of this node may be newer than the file
+	if _, err := api.Get[api.Quorum](ctx, c, api.PathQuorum); err == nil || api.AsError(err).Code != api.CodeDenied {
+		return nil
+	}
+	return api.Errorf(api.CodeExists, joinAgain(a.ID.Name, s.me.Name),
+		"%s still has the cluster's log, in which this machine is not %s: there is nothing to restore", a.ID.Name, s.me.Name)
+}
+
+func joinAgain(member, me string) string {
+	return "clusteradm status, on " + member + "; when that has a quorum: clusteradm node remove " + me +
+		" there, and clusteradm join " + member + " here"
+}
+
+// decodeRestore opens the file of a request and plans its restore.
+func (d *Daemon) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
+	if q, err = web.Decode[api.Restore](r); err != nil {
+		return q, nil, p, err
+	}
+	if s, err = d.openSaved(q); err != nil {
+		return q, nil, p, err
+	}
+	p, err = d.planRestore(r.Context(), s)
+	return q, s, p, err
 }
 
 func (d *Daemon) restorePlan(r *http.Request) (any, error) {
-	q, err := web.Decode[api.Restore](r)
-	if err != nil {
-		return nil, err
-	}
-	s, err := d.openSaved(q)
-	if err != nil {
-		return nil, err
-	}
-	p, _, _, err := d.planRestore(r.Context(), s)
-	return p, err
+	_, _, p, err := d.decodeRestore(r)
+	return p.RestorePlan, err
 }
 
-// restore begins the cluster of a file anew, or brings this node back to it if it lives.
+// restore restores the cluster of a file, or brings this node back to it if it lives. Nothing on
+// this node changes before every check has passed.
 func (d *Daemon) restore(r *http.Request) (any, error) {
-	return d.restoreOver(r, func() error { return nil })
-}
-
-// restoreOver restores once makeRoom has put away what is left of the old membership. Nothing
-// here is changed before everything else is known to be in order.
-func (d *Daemon) restoreOver(r *http.Request, makeRoom func() error) (any, error) {
-	q, err := web.Decode[api.Restore](r)
+	q, s, p, err := d.decodeRestore(r)
 	if err != nil {
 		return nil, err
 	}
-	s, err := d.openSaved(q)
-	if err != nil {
-		return nil, err
-	}
-	p, life, lives, err := d.planRestore(r.Context(), s)
-	if err != nil {
-		return nil, err
-	}
-	if lives != nil {
-		if err := makeRoom(); err != nil {
-			return nil, err
-		}
-		if err := d.settle(s, quorum.Standing{State: race.State{Incarnation: life}}, nil); err != nil {
+	if p.Lives != "" {
+		if err := d.settle(s, p.keys, quorum.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
 			return nil, err
 		}
 		return d.firstLease(r.Context(), d.member(),
-			"cluster "+s.Cluster+" lives on "+lives.node+": this node is back in it, and nothing was restored")
+			"cluster "+s.Cluster+" lives on "+p.Lives+": this node is back in it, and nothing was restored"+checkMethods(s))
+	}
+	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
+		return nil, err
 	}
 
-	slices.Sort(q.Lost)
-	switch names := p.Names(); {
-	case !slices.Equal(q.Lost, p.Lost):
-		return nil, api.Errorf(api.CodeConflict, "clusteradm init --restore FILE",
-			"the nodes that do not answer are now: %s", names)
-	case len(p.Lost) > 0 && q.Confirm != manual.Word && q.Confirm != names:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm init --restore FILE --yes-i-reset-them "+names,
-			"the word %s, or the names of the lost nodes, must be given: one that still serves the old volumes "+
-				"destroys them", manual.Word)
-	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
-	}
 	now := d.clock.Wall().UTC()
-	st := quorum.Standing{State: race.State{Incarnation: restoredLife(life, now)}, Since: now}
+	st := quorum.Standing{State: race.State{Incarnation: quorum.RollbackLife(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
-		reason := q.Reason
-		if reason == "" {
-			reason = "the cluster was lost and restored"
-		}
-		st.Evict = append(st.Evict, quorum.Rival{Node: n, Reason: reason, Operator: q.Operator})
+		st.Evict = append(st.Evict, quorum.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was lost and restored"), Operator: q.Operator})
 	}
-
-	s.state.Resume()
-	state, err := s.state.Encode()
+	state, err := s.rollBack(q.RollbackOptions, now)
 	if err != nil {
 		return nil, err
 	}
-	if err := makeRoom(); err != nil {
+	if err := d.settle(s, p.keys, st, state); err != nil {
 		return nil, err
 	}
-	if err := d.settle(s, st, state); err != nil {
-		return nil, err
-	}
-	d.log.Warn("the cluster begins anew as it was saved", zap.String("cluster", s.Cluster),
-		zap.Time("saved", s.Saved),
+	d.log.Warn("the cluster begins anew as it was saved", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
 		zap.Uint64("life", st.Incarnation), zap.Strings("lost", p.Lost), zap.String("operator", q.Operator))
 	res, err := d.awaitForced(r.Context(), st.Incarnation, p.ForcePlan)
 	if done, ok := res.(api.Done); ok {
-		done.Message = fmt.Sprintf("cluster %s is back as it was saved on %s", s.Cluster,
-			s.Saved.Format(time.DateTime)+"Z")
+		done.Message = fmt.Sprintf("cluster %s is back as it was saved on %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
 		if len(s.others) > 0 {
 			done.Message += "; on each other node start clusterd, or run the same command if its data_dir is lost too"
 		}
+		done.Message += checkMethods(s)
 		return done, nil
 	}
 	return res, err
 }
 
-// settle makes this node a member with the identity of the file, and opens it. With a state it
-// is the only voter of a log that begins there; without, it gets the log from the others.
-func (d *Daemon) settle(s *saved, st quorum.Standing, state []byte) error {
-	if err := d.clearLeftovers(); err != nil {
-		return err
+// confirmRestore returns an error unless the request confirms every risk of the plan.
+func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
+	slices.Sort(q.Lost)
+	switch word := p.Confirmation(); {
+	case !slices.Equal(q.Lost, p.Lost):
+		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE", "the nodes that do not answer are now: %s", p.Names())
+	case word != "" && q.Confirm != manual.Word && q.Confirm != word:
+		return api.Errorf(api.CodeRefused, "clusteradm init --restore FILE --yes-i-reset-them "+word,
+			"the word %s, or the names of the lost nodes, must be given: one that still serves the old volumes destroys them", manual.Word)
+	case len(p.Reserved) > 0 && q.Confirm == "" && q.Reservations == "":
+		return api.Errorf(api.CodeRefused, "the same command with --reservations revoke, or --reservations keep if no host was fenced since the save",
+			"the persistent reservations of %s are as old as the file, and would let a host write that was fenced since",
+			strings.Join(p.Reserved, ", "))
+	case q.Operator == "":
+		return api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
 	}
-	ca, err := pki.ParseCA([]byte(s.keys.Authority), []byte(s.keys.AuthorityKey))
-	if err != nil {
-		return err
-	}
-	dir := pkiDir(d.cfg)
-	if err := errors.Join(ca.Save(dir), pki.SaveFiles(dir, s.pem[0], s.pem[1], s.pem[2])); err != nil {
-		return err
-	}
-	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
-		GossipKey: s.keys.Gossip, ClusterKey: s.keys.Sealing, Peers: s.peers()}
-	if state != nil {
-		if err := raftlog.Seed(d.logConfig(id), state, max(s.state.Index(), 1)); err != nil {
-			return err
+	return nil
+}
+
+// checkMethods returns a reminder for a node that has lost its identity and has fence methods.
+// Only the operator knows whether it is the same hardware.
+func checkMethods(s *saved) (reminder string) {
+	s.state.Read(func(v machines.View) {
+		if s.own == nil && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
+			reminder = "; if this is not the machine that was " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
 		}
+	})
+	return reminder
+}
+
+// settle makes this node a member of the saved cluster, and opens it. With a state it is the only
+// voter of a Raft log that begins with that state. Without one it gets the log from the others.
+func (d *Daemon) settle(s *saved, k *keySet, st quorum.Standing, state []byte) error {
+	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
+		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
+	if s.own != nil {
+		id.Incarnation, id.Signers, id.Host = max(id.Incarnation, s.own.Incarnation), s.own.Signers, s.own.Host
 	}
+	if err := d.makeRoom(k); err != nil {
+		return err
+	}
+	// The standing comes before the log: a log with one voter must never open in the old incarnation.
 	if err := d.standing.Update(func(x *quorum.Standing) { *x = st }); err != nil {
 		return err
 	}
 	if err := d.workersAnew(); err != nil {
 		return err
 	}
-	// The identity is last: without it the next start finds an unfinished restore, and the
-	// command can be given again.
+	// An interrupted restore leaves a node without a log, on which the command can be repeated.
 	if err := id.Save(d.cfg.DataDir); err != nil {
 		return err
 	}
+	if state != nil {
+		if err := raftlog.Seed(d.logConfig(id), state, s.state.Index()); err != nil {
+			return err
+		}
+	}
 	return d.open(id)
+}
+
+// makeRoom closes the member, if there is one, and leaves only the keys k in data_dir.
+func (d *Daemon) makeRoom(k *keySet) error {
+	if k.cert != nil {
+		if err := errors.Join(d.forget(), d.clearLeftovers()); err != nil {
+			return err
+		}
+		return k.save(pkiDir(d.cfg))
+	}
+
+	// The keys on disk stay, because the file may not have them.
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.closeMember(); err != nil {
+		return err
+	}
+	for _, name := range clusterFiles {
+		if name == "pki" || name == "standing.json" {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(d.cfg.DataDir, name)); err != nil {
+			return fmt.Errorf("remove what is left of the lost log: %w", err)
+		}
+	}
+	return nil
 }
 
 // lostLog refuses to restore a cluster on a node that still has its log.
@@ -346,5 +326,5 @@ func (m *member) restore(r *http.Request) (any, error) {
 	if err := m.lostLog(); err != nil {
 		return nil, err
 	}
-	return m.d.restoreOver(r, m.d.forget)
+	return m.d.restore(r)
 }

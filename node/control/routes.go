@@ -18,6 +18,6 @@ var ownRoutes = []api.Route{
 	{Method: "POST", Path: admin.PathStoreProbe, Who: api.ForMembers, In: admin.StoreProbe{}, Out: admin.StoreProbed{}},
 	{Method: "POST", Path: admin.PathDiskProbe, Who: api.ForMembers, Out: api.Done{}},
 	{Method: "POST", Path: admin.PathScrub, Who: api.ForMembers, In: link.Scrub{}, Out: api.Done{}},
-	{Method: "POST", Path: pathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
+	{Method: "POST", Path: admin.PathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
 	{Method: "GET", Path: admin.PathStrays, Who: api.ForMembers, Out: map[string]backup.Stray{}},
 }

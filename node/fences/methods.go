@@ -1,11 +1,14 @@
 package fences
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -70,4 +73,21 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return MethodsOf(nw), nil
+}
+
+// ForgetMethods deletes the fence methods of a node that were set before the Raft log reached
+// index. They belong to a machine that no longer has the node's name, and would power off that
+// machine instead of its replacement (SAFETY §3.22). It reports whether there were such methods.
+func (fe *Fences) ForgetMethods(ctx context.Context, node string, index uint64) (bool, error) {
+	var ways fencing.Ways
+	fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(node) })
+	if len(ways.Ways) == 0 || ways.Changed >= index || fault.Off(fault.MethodsBelongToMachine) {
+		return false, nil
+	}
+	if _, err := fe.Apply(ctx, fencing.WaysSet{Ways: fencing.Ways{Node: node}, Version: ways.Changed}); err != nil {
+		return false, fmt.Errorf("delete the fence methods of the machine that was %s: %w", node, err)
+	}
+	fe.Event("fence.methods-deleted", "the fence methods of "+node+" were deleted, because they belong to a machine that is no longer "+node,
+		map[string]any{"node": node})
+	return true, nil
 }

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,7 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/manual"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
@@ -42,46 +40,55 @@ func (ha *Halves) OwnLog() (quorum.Log, error) {
 }
 
 func (ha *Halves) logState(r *http.Request) (any, error) {
+	ha.noteCaller(r)
 	return ha.OwnLog()
 }
 
-// survey asks every other member for its log. After a restart the state here may lack members,
-// or know nobody at all, until there is a leader.
-func (ha *Halves) survey(ctx context.Context) (alive map[string]quorum.Log, lost []string) {
-	var others []host.Peer
-	if !ha.CaughtUp() {
-		others = ha.Peers()
-	}
-	ha.Cluster().Read(func(v machines.View) {
-		if len(others) > 0 {
-			return
-		}
-		for _, r := range v.Members.State().List() {
-			if r.Name != ha.Self().Node && r.Active() {
-				others = append(others, host.PeerOf(r.Name, r.Addresses))
-			}
-		}
-	})
+// survey asks every node that this one knows of for its history. What the log here says about a
+// node may be outdated, so fenced and removed nodes are asked too (SAFETY §6.9). lost are the
+// members that do not answer and have to be confirmed as switched off. silent are the others that
+// do not answer.
+func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	alive = map[string]quorum.Log{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, p := range others {
-		wg.Go(func() {
-			s, err := api.Get[quorum.Log](ctx, ha.Client(p), PathLog)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				lost = append(lost, p.Name)
-				return
-			}
-			alive[p.Name] = s
-		})
+	probe := &Prober{Files: ha.Probe.Files, Now: ha.Probe.Now, Life: ha.Probe.Life} // with new connections
+	defer probe.Close()
+	alive = probe.Ask(ctx, ha.everyone())
+	delete(alive, ha.Self().Node)
+	for _, p := range ha.Peers() {
+		if _, ok := alive[p.Name]; ok {
+			continue
+		}
+		// After a restart the state here may be empty or old until there is a leader.
+		if rec, _ := ha.Record(p.Name); rec.Active() || !ha.CaughtUp() {
+			lost = append(lost, p.Name)
+		} else {
+			silent = append(silent, p.Name)
+		}
 	}
-	wg.Wait()
 	slices.Sort(lost)
-	return alive, lost
+	slices.Sort(silent)
+	return alive, lost, silent
+}
+
+// reported returns the histories in answers, or an error if a node runs that cannot follow a
+// forced quorum (SAFETY §6.15).
+func (ha *Halves) reported(answers map[string]Answer) (map[string]quorum.Log, error) {
+	logs := map[string]quorum.Log{}
+	for _, node := range slices.Sorted(maps.Keys(answers)) {
+		next := "clusteradm status, on " + node + "; to continue without it, switch it off first"
+		switch a := answers[node]; {
+		case a.Refusal != nil:
+			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and does not report its state, so the cluster may live there: %v",
+				node, a.At.API, a.Refusal)
+		case a.NewKeys:
+			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and has newer keys: this node was left out of a key rotation",
+				node, a.At.API)
+		case ha.credible(a.ID):
+			logs[node] = a.Log
+		}
+	}
+	return logs, nil
 }
 
 // planForce decides whether a quorum by force is in order here. life is the incarnation
@@ -93,7 +100,16 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	if err != nil {
 		return p, 0, err
 	}
-	alive, lost := ha.survey(ctx)
+	if own.Quorate {
+		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "there is a quorum: nothing needs force")
+	}
+	answers, lost, silent := ha.survey(ctx)
+	alive, err := ha.reported(answers)
+	if err != nil {
+		return p, 0, err
+	}
+	p.Silent = silent
+	ha.Cluster().Read(func(v machines.View) { p.Reserved, p.HostDisks = quorum.HostAccess(v) })
 	if o := ha.Standing.Get().Other; o != nil { // the other half is no part of this one
 		maps.DeleteFunc(alive, func(_ string, s quorum.Log) bool { return s.Life == o.Life })
 	}
@@ -101,9 +117,6 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	life = own.Life
 	refuse := func(next, format string, a ...any) (api.ForcePlan, uint64, error) {
 		return p, life, api.Errorf(api.CodeRefused, next, format, a...)
-	}
-	if own.Quorate {
-		return refuse("clusteradm quorum show", "there is a quorum: nothing needs force")
 	}
 	voters := ha.Raft.Configuration().Voters()
 	if len(voters) == 0 {
@@ -168,6 +181,9 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	if q.Reason == "" {
 		q.Reason = "quorum by force"
 	}
+	if err := q.Validate(); err != nil {
+		return nil, err
+	}
 	was := ha.Standing.Get().State
 	p, life, err := ha.planForce(r.Context())
 	if err != nil {
@@ -182,7 +198,7 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "the word %s, or the names of the lost nodes, must be given: one that still runs destroys what the others recover", manual.Word)
 	}
 	st, id := ha.Standing.Get(), ha.Self()
-	next := quorum.ForcedLife(life)
+	next := quorum.RollbackLife(life, ha.Clock.Wall())
 	if err := ha.takeByForce(was, next, p.Lost, &q); err != nil {
 		return nil, err
 	}
@@ -203,6 +219,7 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 func (ha *Halves) takeByForce(was race.State, next uint64, lost []string, q *api.Force) error {
 	err := ha.Standing.Decide(was, func(s *quorum.Standing) {
 		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, ha.Clock.Wall().UTC()
+		s.Rollback = q.RollbackOptions
 		for _, n := range lost {
 			s.Evict = append(s.Evict, quorum.Rival{Node: n, Reason: q.Reason, Operator: q.Operator})
 		}

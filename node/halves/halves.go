@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/leader"
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 	"github.com/blockhouse-san/blockhouse/node/status"
@@ -27,6 +28,9 @@ type Halves struct {
 	Standing *quorum.File
 	Rules    detect.Config
 	Newer    News
+	Probe    *Prober
+	// Signers returns identity.Identity.Signers.
+	Signers  func() []identity.Signer
 	ReadOnly bool // Raft is opened to be read only
 
 	Life func() uint64 // incarnation of the cluster
@@ -46,8 +50,9 @@ type Halves struct {
 
 	mu struct {
 		sync.Mutex
-		cleared bool   // the arbiter has confirmed that this node goes on alone
-		why     string // what a race waits for
+		cleared bool              // the arbiter has confirmed that this node goes on alone
+		why     string            // what a race waits for
+		callers map[string]caller // by node name
 	}
 }
 
@@ -55,9 +60,11 @@ type Halves struct {
 type News chan quorum.Later
 
 // Hear is told by the cluster port; it must not wait.
-func (n News) Hear(node string, life uint64) {
+func (n News) Hear(node string, life uint64) { n.send(quorum.Later{Node: node, Life: life}) }
+
+func (n News) send(later quorum.Later) {
 	select {
-	case n <- quorum.Later{Node: node, Life: life}:
+	case n <- later:
 	default: // it is told again with the next stream
 	}
 }
@@ -76,13 +83,13 @@ func (ha *Halves) Why() string {
 	return ha.mu.why
 }
 
-// PathLog tells how much a node's log knows, also to nodes of another incarnation.
+// PathLog reports the history of a node to every node that ever belonged to the cluster.
 const PathLog = "/v1/cluster/log"
 
 // NodeRoutes are what nodes ask of each other.
 var NodeRoutes = []api.Route{
 	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: quorum.Log{},
-		Text: "also of a log of another incarnation of the cluster"},
+		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
 }
 
 // Routes are the handlers of a quorum by force. They are asked of this node and no other: there

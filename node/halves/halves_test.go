@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,8 +20,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/host/hosttest"
+	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -61,7 +61,7 @@ func TestStatusOfTwoHalves(t *testing.T) {
 func TestByForce(t *testing.T) {
 	t.Parallel()
 	for range 100 {
-		next := quorum.ForcedLife(5)
+		next := quorum.RollbackLife(5, time.Time{})
 		if s := (quorum.Standing{State: race.State{Incarnation: 5, Next: next}}); next < 7 || !s.ByForce() {
 			t.Fatalf("incarnation %d looks like one of an arbiter", next)
 		}
@@ -282,6 +282,8 @@ type world struct {
 	apart    atomic.Bool
 	caughtUp bool
 	peers    []host.Peer
+	signers  []identity.Signer
+	ca       *pki.CA
 
 	lock         sync.Mutex
 	lease, asked env.Boot
@@ -296,8 +298,23 @@ func (w *world) LeaseLeft() time.Duration {
 	return w.lease.Sub(w.clock.Now())
 }
 
-// Client talks to a socket, and has no connection to keep.
-func (w *world) Client(p host.Peer) *api.Client { return api.Dial(p.API) }
+// certificate returns the files of a node that joined with that number.
+func (w *world) certificate(t *testing.T, name string, number int) *pki.Files {
+	t.Helper()
+	csr, key, err := pki.NewCSR(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, err := w.ca.SignCSR(csr, pki.Identity{Cluster: w.ca.Cluster, Role: pki.Node, Name: name, Number: number}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := pki.NewFiles(cert, key, pki.EncodeCAs(w.ca.Cert))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
 
 func newHalf(t *testing.T) *half {
 	t.Helper()
@@ -312,11 +329,17 @@ func newHalf(t *testing.T) *half {
 		t.Fatal(err)
 	}
 
+	if w.ca, err = pki.NewCA("cluster", time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	probe := &Prober{Files: w.certificate(t, "n1", 0), Now: time.Now}
+	t.Cleanup(probe.Close)
+
 	base := w.Base()
 	base.Host, base.Config.DataDir = w, t.TempDir()
 	return &half{world: w, Halves: &Halves{Base: base, Raft: w.Raft, Standing: st, Rules: detect.Default(base.Config.Times().TTL),
 		Newer: make(News, 1), Life: func() uint64 { return 0 }, Apart: w.apart.Load, Shut: func() bool { return w.apart.Swap(true) }, Anew: func() {},
-		Leased: func() bool { return false },
+		Leased: func() bool { return false }, Probe: probe, Signers: func() []identity.Signer { return w.signers },
 		Asked: func() env.Boot {
 			w.lock.Lock()
 			defer w.lock.Unlock()
@@ -329,21 +352,16 @@ func (w *world) play(t *testing.T, logs map[string]*quorum.Log) {
 	t.Helper()
 	w.peers = nil
 	for _, name := range slices.Sorted(maps.Keys(logs)) {
-		at := filepath.Join(t.TempDir(), "api")
-		w.peers = append(w.peers, host.Peer{Name: name, API: at, Raft: at})
-		if logs[name] == nil {
-			continue
-		}
-		l, err := net.Listen("unix", at)
-		if err != nil {
-			t.Fatal(err)
-		}
 		srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if logs[name] == nil {
+				panic(http.ErrAbortHandler)
+			}
 			web.WriteJSON(w, http.StatusOK, *logs[name])
 		}))
-		_ = srv.Listener.Close()
-		srv.Listener = l
-		srv.Start()
+		srv.TLS = w.certificate(t, name, 2).ServerTLS()
+		srv.StartTLS()
 		t.Cleanup(srv.Close)
+		at := srv.Listener.Addr().String()
+		w.peers = append(w.peers, host.Peer{Name: name, API: at, Raft: at})
 	}
 }

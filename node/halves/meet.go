@@ -8,11 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
@@ -23,37 +20,68 @@ import (
 // as they do, both stop until a person has chosen: a host that has paths to both would
 // otherwise write here and read there.
 
-// LookAround asks other nodes whether they go on in another cluster. Whoever is out of this
-// one may have one of its own; and of those that are in, the leader asks all, and all ask
-// the leader, so that what one has met stops everybody.
+// formerEvery is the number of rounds of LookAround after which removed machines are asked.
+const formerEvery = 4
+
+// LookAround asks other nodes whether they continue another history. Every node asks the nodes that
+// are out of this history. The leader also asks all members, and they ask the leader, so that all
+// of them stop when one has met another history.
 func (ha *Halves) LookAround(ctx context.Context) {
+	defer ha.Probe.Close()
 	every := ha.Config.Times().TTL / 2
-	for ha.Clock.Sleep(ctx, every) == nil {
+	for round := 0; ha.Clock.Sleep(ctx, every) == nil; round++ {
 		lead, us := ha.Leader()
-		all := us || ha.Apart()
-		var ask []host.Peer
-		ha.Cluster().Read(func(v machines.View) {
-			for _, r := range v.Members.State().List() {
-				if r.Name != ha.Self().Node && (all || !r.Active() || r.Name == lead.Name) {
-					ask = append(ask, host.PeerOf(r.Name, r.Addresses))
-				}
+		all := us || lead.Name == "" || ha.Apart()
+		ask := ha.callers()
+		for _, p := range ha.Peers() {
+			if rec, _ := ha.Record(p.Name); all || !rec.Active() || p.Name == lead.Name {
+				ask = append(ask, p)
 			}
-		})
-		actx, cancel := context.WithTimeout(ctx, 2*every)
-		answers := ha.logs(actx, ask)
-		ha.lives.Only(slices.Collect(maps.Keys(answers)))
-		for node, s := range answers {
-			ha.meet(node, s)
 		}
+		for _, p := range ha.formerSigners() {
+			if round%formerEvery == 0 || ha.suspects(p.Name) {
+				ask = append(ask, p)
+			}
+		}
+
+		actx, cancel := context.WithTimeout(ctx, 2*every)
+		answers := ha.histories(actx, ask)
 		cancel()
+		ha.lives.Only(slices.Collect(maps.Keys(answers)))
+		for node, a := range answers {
+			if a.NewKeys {
+				ha.meetNewKeys(node, a.Log)
+			} else {
+				ha.meet(node, a.Log)
+			}
+		}
 	}
 }
 
-// logs asks nodes for their logs; who does not answer is missing.
-func (ha *Halves) logs(ctx context.Context, ask []host.Peer) map[string]quorum.Log {
-	return host.AskAll(ask, func(p host.Peer) (quorum.Log, error) {
-		return api.Get[quorum.Log](ctx, ha.Client(p), PathLog)
-	})
+// suspects reports whether the last answer of a node showed a quorum in another history.
+func (ha *Halves) suspects(node string) bool {
+	return slices.ContainsFunc(ha.lives.List(ha.Clock.Now(), 0), func(l status.Lasting) bool { return l.Name == node })
+}
+
+// meetNewKeys handles the answer of a node whose keys replaced those of this node. This node cannot
+// rejoin such a history, and that history does not believe this node, so only this side stops
+// (SAFETY §6.14). A node that was merely left out of a rotation has no lease and need not stop.
+func (ha *Halves) meetNewKeys(node string, s quorum.Log) {
+	life := ha.Standing.Get().Incarnation
+	rival := s.Quorate && (s.Life != life || ha.LeaseLeft() > 0)
+	if ha.goesOn(node, rival) || s.Index > 0 && s.Life > life {
+		other := s.Half(node, ha.Clock.Wall())
+		other.NewKeys = true
+		ha.stop(other)
+	}
+}
+
+// splitInOneLife reports whether a node has a quorum in this incarnation of the cluster without this
+// node, while this node has one without it. Two nodes that each won at an arbiter look like that.
+func (ha *Halves) splitInOneLife(node string, s quorum.Log) bool {
+	rec, _ := ha.Record(node)
+	return ha.goesOn(node, s.Quorate && ha.LeaseLeft() > 0 && !rec.Active() &&
+		len(s.Members) > 0 && !slices.Contains(s.Members, ha.Self().Node))
 }
 
 // meet judges what another node says of its log.
@@ -69,7 +97,10 @@ func (ha *Halves) meet(node string, s quorum.Log) {
 			ha.noteOther(&now)
 		}
 	case s.Life > st.Incarnation:
-		ha.Newer.Hear(node, s.Life) // follows decides
+		ha.Newer.send(quorum.Later{Node: node, Life: s.Life, Believed: true}) // follows decides
+	case s.Life == st.Incarnation && (s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, ha.Self().Node) ||
+		ha.splitInOneLife(node, s)):
+		ha.stop(s.Half(node, ha.Clock.Wall()))
 	case own.Meet(s.Race()) != race.Part:
 	case s.Life == st.Incarnation:
 		ha.stop(*s.Other)
@@ -122,7 +153,12 @@ func (ha *Halves) others(ctx context.Context, n quorum.Later) (other quorum.Half
 	renews := ha.renews(ctx)
 	ctx, cancel := context.WithTimeout(ctx, ha.Config.Times().TTL)
 	defer cancel()
-	logs := ha.logs(ctx, ha.Peers())
+	logs := map[string]quorum.Log{}
+	for node, a := range ha.histories(ctx, ha.everyone()) {
+		if !a.NewKeys {
+			logs[node] = a.Log
+		}
+	}
 	var since time.Time
 	for node, s := range logs {
 		if s.Life != n.Life {

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
@@ -150,7 +151,7 @@ func (ha *Halves) saveRace(was, s race.State, voters []string) error {
 		if s.Phase != race.Won {
 			return
 		}
-		st.Evict, st.Since = nil, time.Time{}
+		st.Evict, st.Since, st.Rollback = nil, time.Time{}, api.RollbackOptions{}
 		for _, v := range voters {
 			if v != ha.Self().Node {
 				st.Evict = append(st.Evict, quorum.Rival{Node: v, Reason: "it lost the race at the arbiter"})
@@ -175,7 +176,7 @@ func (ha *Halves) follows(ctx context.Context, n quorum.Later) bool {
 	if n.Life <= st.Incarnation || st.Phase == race.Won {
 		return false
 	}
-	if _, known := ha.Record(n.Node); !known && !ha.KnowsNobody() {
+	if _, known := ha.Record(n.Node); !known && !n.Believed && !ha.KnowsNobody() {
 		ha.Log.Warn("a node that is no member says that the cluster is in a later incarnation", zap.String("peer", n.Node))
 		return false
 	}

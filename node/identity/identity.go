@@ -35,6 +35,8 @@ type Identity struct {
 	Next  *keys.Set   `json:"next_keys,omitempty"`
 	Old   *keys.Set   `json:"old_keys,omitempty"`
 	Peers []host.Peer `json:"peers"` // whom to ask when the FSM is old
+	// Signers are the other nodes that hold or held the key of the present authority.
+	Signers []Signer `json:"signers,omitempty"`
 	// Host is the address of this machine that the others have, without a port.
 	Host string `json:"host,omitempty"`
 	// Moved is where others are tried instead of where the log has them, by name.
@@ -82,9 +84,7 @@ func (id *Identity) Save(dataDir string) error {
 func (id *Identity) Learn(own members.Record, others []host.Peer) bool {
 	was := *id
 	id.Host = host.WithoutPort(own.Addresses.API)
-	if len(others) > 0 {
-		id.Peers, id.Moved = others, Valid(id.Moved, others)
-	}
+	id.Peers, id.Moved = others, Valid(id.Moved, others)
 	return id.Host != was.Host || !slices.Equal(id.Peers, was.Peers) || !maps.Equal(id.Moved, was.Moved)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/kernel"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -31,13 +32,15 @@ type admission struct {
 	// ProofError says why there is none.
 	ProofError string `json:"proof_error,omitempty"`
 
-	epoch uint64 // of the proof (proofEpoch)
+	epoch  uint64       // of the proof (proofEpoch)
+	caller pki.Identity // from the certificate; zero if the leader asks for itself
 }
 
 // clean says what was proved of the kernel of rec, "" nothing. A request that was
 // long on its way proves nothing of a later incarnation: the host writes again.
+// A proof of a higher incarnation than that of rec comes from a history that a rollback discarded.
 func (q *admission) clean(rec *members.Record) string {
-	if q.ProofError == "" && q.Incarnation != rec.Incarnation {
+	if q.ProofError == "" && q.Incarnation < rec.Incarnation {
 		q.ProofError = fmt.Sprintf("the proof is of incarnation %d, evicted is %d", q.Incarnation, rec.Incarnation)
 	}
 	if q.ProofError == "" {
@@ -63,7 +66,7 @@ func asked(r *http.Request) (q admission, err error) {
 	if q, err = web.Decode[admission](r); err == nil {
 		err = web.AsItself(r, q.Node)
 	}
-	q.epoch = proofEpoch(r)
+	q.epoch, q.caller = proofEpoch(r), web.CallerOf(r).ID
 	return q, err
 }
 
@@ -89,7 +92,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	if jo.Standing.Rival(q.Node) {
 		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is being recorded", q.Node)
 	}
-	if rec.Active() && rec.BootID == q.BootID {
+	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {
 		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // it has only forgotten its number
 	}
 	why := q.clean(&rec)
@@ -104,7 +107,11 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 
 	// 2. The evidence comes before any waiting: others wait for the fence.
 	if rec.Active() {
-		if _, err := jo.Lead.Evict(ctx, host.MemberOf(&rec), "its kernel was booted anew: boot id "+q.BootID); err != nil {
+		reason := "its kernel was booted anew: boot id " + q.BootID
+		if rec.BootID == q.BootID {
+			reason = "it was evicted and admitted again in a history that a rollback discarded"
+		}
+		if _, err := jo.Lead.Evict(ctx, host.MemberOf(&rec), reason); err != nil {
 			return admitted{}, err
 		}
 		if rec, known = jo.Record(q.Node); !known {
@@ -126,15 +133,20 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, err
 	}
 
-	secret, err := jo.Accounts.NextSecret(ctx, q.Node, rec.Incarnation+1)
+	admit := members.Admit{Now: jo.Clock.Wall(), Node: q.Node, From: rec.Incarnation, BootID: q.BootID, Format: q.Format, Clean: why}
+	err := jo.reconcile(ctx, &rec, &q, &admit)
 	if err != nil {
 		return admitted{}, err
 	}
-	res, err := jo.Apply(ctx, members.Admit{Now: jo.Clock.Wall(), Node: q.Node, From: rec.Incarnation, BootID: q.BootID, Format: q.Format, Clean: why, Secret: secret})
+	if admit.Secret, err = jo.Accounts.NextSecret(ctx, q.Node, max(admit.From, admit.Above)+1); err != nil {
+		return admitted{}, err
+	}
+	res, err := jo.Apply(ctx, admit)
 	nr, err := web.Value[members.Record](res, err)
 	if err != nil {
 		return admitted{}, err
 	}
+	jo.adm.forgetClones(q.Node)
 	jo.Log.Info("admitted", zap.String("peer", q.Node), zap.Uint64("incarnation", nr.Incarnation))
 	jo.Event("node.admitted", fmt.Sprintf("node %s is a member in incarnation %d", q.Node, nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
 	return admitted{nr.Incarnation, res.Index}, nil
@@ -169,7 +181,7 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 	if admitted.last <= newcomer.first.Add(t.Renew) {
 		return api.Errorf(api.CodeTimeout, "", "%s was a member until a moment ago: its lease has to end first", q.Node)
 	}
-	return api.Errorf(api.CodeExists, "switch one of them off; a copy that shall be a node of its own needs an empty data_dir and another name",
+	return api.Errorf(api.CodeExists, switchCopyOff,
 		"another machine runs as %s at %s and renews its lease: this one has a copy of its data", q.Node, at)
 }
 

@@ -22,6 +22,10 @@ import (
 
 // Denied asks for admission, in the background and once at a time.
 func (jo *Joins) Denied(d lease.Denial) {
+	if d.Code == lease.Clone { // its proof of a clean kernel would close the fence of the original
+		jo.heardAnswer(api.Errorf(api.CodeExists, switchCopyOff, "%s", d.Why))
+		return
+	}
 	jo.mu.Lock()
 	busy := jo.mu.asking
 	if !busy {
@@ -117,12 +121,18 @@ func (jo *Joins) isAdmitted(a admitted) error {
 		}
 	}
 	jo.Log.Info("admitted", zap.Uint64("incarnation", a.Incarnation))
-	jo.adm.mu.Lock()
-	defer jo.adm.mu.Unlock()
-	if jo.adm.copied {
-		jo.Anew()
-	}
+	jo.reopenIfCopy()
 	return nil
+}
+
+// reopenIfCopy opens the Raft log again on a node that was refused as a copy and is a member now.
+func (jo *Joins) reopenIfCopy() {
+	jo.adm.mu.Lock()
+	copied := jo.adm.copied
+	jo.adm.mu.Unlock()
+	if copied {
+		jo.Go(jo.Anew) // the caller may hold the lock that Anew takes
+	}
 }
 
 // heardAnswer is what becomes of this node's request to be admitted. It tells whether it

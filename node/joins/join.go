@@ -117,6 +117,9 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 
 	jo.Admitting.Lock()
 	defer jo.Admitting.Unlock()
+	if _, err := jo.forgetRemoved(ctx, add.Node.Name); err != nil {
+		return nil, err
+	}
 	res, err := jo.Apply(ctx, add)
 	rec, err := web.Value[members.Record](res, err)
 	if err != nil {

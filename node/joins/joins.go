@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/accounts"
@@ -60,6 +61,10 @@ type Joins struct {
 		denied string // why the leader renews no lease, as the log has it; "" while it does
 		// refusedIn is the epoch in which the leader was that refused the lease before it.
 		refusedIn uint64
+		// unknownTo is a peer that does not know this node, and unknownSince is when the first
+		// peer said so. A lease resets both.
+		unknownTo    string
+		unknownSince env.Boot
 	}
 }
 
@@ -99,7 +104,8 @@ func (jo *Joins) Routes(mux *web.Router) {
 
 // Heard notes who asks this node for a lease, whether it leads or not.
 func (jo *Joins) Heard(r lease.Renewal) {
-	jo.adm.spoke(r.Node, r.BootID, r.Addresses.API, jo.Clock.Now())
+	rec, _ := jo.Record(r.Node)
+	jo.adm.renewed(&rec, &r, jo.Clock.Now())
 }
 
 // Doubled tells whether more than one machine runs in the name of a node.
@@ -108,6 +114,7 @@ func (jo *Joins) Doubled(node string) bool { return len(jo.refusals().Doubles[no
 // Granted notes that the leader renews the lease of this node.
 func (jo *Joins) Granted() {
 	jo.mu.Lock()
-	defer jo.mu.Unlock()
-	jo.mu.denied = ""
+	jo.mu.denied, jo.mu.unknownTo, jo.mu.unknownSince = "", "", 0
+	jo.mu.Unlock()
+	jo.reopenIfCopy()
 }

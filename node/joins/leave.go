@@ -39,6 +39,9 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	if err := jo.known(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
 		jo.Gone("this node was left out of the last change of the cluster's keys")
 		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster, which has other keys by now"}, nil
+	} else if err != nil && q.Force && jo.Excluded() != "" {
+		jo.Gone("this node is not a member in the history with which the cluster continues")
+		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster; the files of its volumes stay"}, nil
 	} else if err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 			"%s reaches no leader of its cluster, and only a leader can let it go: %v", node, err)
@@ -215,6 +218,9 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 		}
 	}
 	res, err := jo.Apply(ctx, members.Remove{Node: q.Node})
+	if err == nil {
+		_, err = jo.forgetRemoved(ctx, q.Node)
+	}
 	jo.Event("node.left", "node "+q.Node+" has left", map[string]any{"node": q.Node})
 	return web.Done(res, err, "node "+q.Node+" has left"+jo.leftWith(q.Node))
 }

@@ -1,6 +1,7 @@
 package joins
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"strings"
@@ -36,10 +37,27 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	}
 	rec, member := jo.Record(name)
 	res, err := jo.Apply(r.Context(), members.Remove{Node: name})
+	if err != nil {
+		return nil, err
+	}
+	methods, err := jo.forgetRemoved(r.Context(), name)
 	if !member { // it left, or was removed before
 		return web.Done(res, err, "node "+name+" is no member any more")
 	}
-	return web.Done(res, err, "node "+name+" is removed. "+keyring.Kept(rec))
+	removed := "node " + name + " is removed. "
+	if methods {
+		removed = "node " + name + " is removed, and its fence methods are deleted. "
+	}
+	return web.Done(res, err, removed+keyring.Kept(rec))
+}
+
+// forgetRemoved deletes the fence methods of a removed node, and reports whether it had any.
+// It runs again before the next machine joins under that name, because the removal may have been
+// interrupted or made by an older release.
+func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
+	var tomb members.Tombstone
+	jo.Cluster().Read(func(v machines.View) { tomb, _ = v.Members.Tombstone(node) })
+	return jo.Fences.ForgetMethods(ctx, node, tomb.Removed)
 }
 
 // removalBar says why a node cannot be removed yet, with the command that leads there.

@@ -73,6 +73,9 @@ func (p *refusals) heldOut(node string) (api.Problem, bool) {
 func (jo *Joins) Status() status.Admission {
 	p := jo.refusals()
 	out := status.Admission{Refused: p.Refused != nil, Problems: p.problems(jo.Self().Node), HeldOut: map[string]api.Problem{}, Doubles: p.Doubles}
+	if peer := jo.Excluded(); peer != "" && jo.Standing.Get().Other == nil {
+		out.Refused, out.Problems = true, append(out.Problems, notAMember(jo.Self().Node, peer))
+	}
 	for n, u := range p.Unclean {
 		out.HeldOut[n] = u.problem(n)
 	}

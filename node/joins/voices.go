@@ -33,6 +33,8 @@ type voice struct {
 	// copy: the admitted kernel spoke long after this one had begun to. So they are two machines,
 	// and that this one runs says nothing of the other, also when that one is silent.
 	copy bool
+	// restarts reports that the last renewal announced the end of the control process.
+	restarts bool
 }
 
 // spoke notes that a kernel asked for a lease or to be admitted. It gives what was known of it before

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -96,6 +98,11 @@ func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 	case c.Phase != keys.Done && !got:
 		return nil // the leader sends them
 	}
+	if c.Phase != keys.Spread { // the new authority may still be abandoned before
+		if err := keys.SaveSuccession(kr.dir(), []byte(c.Succession)); err != nil {
+			return err
+		}
+	}
 	f, err := keys.Trust(kr.dir(), trusted)
 	if err != nil {
 		return err
@@ -113,6 +120,9 @@ func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 	case keys.Done:
 		err = kr.ID.Amend(func(id *identity.Identity) bool {
 			was := id.Next != nil || id.Old != nil
+			if was {
+				id.Signers = nil // removed nodes have old keys only, so nothing that they say counts
+			}
 			id.Next, id.Old = nil, nil
 			return was
 		})
@@ -213,6 +223,14 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 		}
 		without[n] = rec.Index
 	}
+	if err := kr.refuseStranding(without, q.Without); err != nil {
+		return nil, err
+	}
+	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"this cluster has continued without some of its nodes. In cluster format %d they cannot recognize it after a key rotation, "+
+				"and would form a second cluster", format)
+	}
 	switch {
 	case !c.Open():
 		err = kr.begin(r.Context(), c, x, without)
@@ -224,6 +242,43 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return kr.changePicture(), nil
+}
+
+// hasRemovedSigner reports whether a machine that was removed may still hold the present keys.
+func (kr *Ring) hasRemovedSigner() bool {
+	id := kr.ID.Get()
+	return slices.ContainsFunc(id.Signers, func(s identity.Signer) bool {
+		_, gone := id.Superseded(s.Name, s.Key)
+		return gone
+	})
+}
+
+// refuseStranding refuses to leave out nodes that have every in-sync replica of a volume between
+// them (SAFETY §1.34). A node that is left out can return only as a new node, without its replicas.
+// added are the nodes that this request leaves out.
+func (kr *Ring) refuseStranding(without map[string]int, added []string) (err error) {
+	if fault.Off(fault.RotationKeepsReplicas) {
+		return nil
+	}
+	stays := func(node string) bool { _, out := without[node]; return !out }
+	var volumes, nodes []string
+	kr.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Storage.Shared().ListVolumes() {
+			isr := x.Config.ISR
+			if !x.Reaches() && !slices.ContainsFunc(isr, stays) && slices.ContainsFunc(added, x.Config.InSync) {
+				volumes, nodes = append(volumes, x.Name), append(nodes, isr...)
+			}
+		}
+	})
+	if len(volumes) == 0 {
+		return nil
+	}
+	slices.Sort(nodes)
+	names := strings.Join(slices.Compact(nodes), ", ")
+	return api.Errorf(api.CodeRefused,
+		"start "+names+", then clusteradm cluster rotate-keys; if the data is lost for good, first clusteradm volume status "+volumes[0],
+		"cannot leave out %s: no other node has an in-sync replica of %s, and a node that is left out cannot return with its replicas",
+		names, strings.Join(volumes, ", "))
 }
 
 func (kr *Ring) getChange(*http.Request) (any, error) { return kr.changePicture(), nil }

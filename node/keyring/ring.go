@@ -28,11 +28,12 @@ type Ring struct {
 	// Admitting is held while somebody is let in, and gets keys.
 	Admitting *sync.Mutex
 
-	Renewed   func() // connections under the old certificate are to end
-	Recheck   func() // streams of who has only old keys are to end
-	NewGossip func() // gossip has other keys (identity.Identity.Ring)
-	NewSeal   func() // the workers do not have the sealing key yet
-	Renew     func() // tells the leader now what it is told with each renewal
+	Life      func() uint64 // returns the incarnation of the cluster
+	Renewed   func()        // connections under the old certificate are to end
+	Recheck   func()        // streams of who has only old keys are to end
+	NewGossip func()        // gossip has other keys (identity.Identity.Ring)
+	NewSeal   func()        // the workers do not have the sealing key yet
+	Renew     func()        // tells the leader now what it is told with each renewal
 
 	renewing sync.Mutex // one at a time
 	mu       sync.Mutex

@@ -2,7 +2,6 @@ package keyring
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -12,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
@@ -150,6 +150,9 @@ func (kr *Ring) begin(ctx context.Context, last keys.Change, x settings.Value, w
 	if err != nil {
 		return err
 	}
+	if c.Succession, err = kr.succession(last, c); err != nil {
+		return err
+	}
 	c.Without = maps.Clone(without)
 	delete(c.Without, rec.Name)
 	if err := kr.ID.Amend(func(id *identity.Identity) bool { id.Next = &s; return true }); err != nil {
@@ -170,27 +173,36 @@ func (kr *Ring) begin(ctx context.Context, last keys.Change, x settings.Value, w
 	return nil
 }
 
+// succession returns keys.Change.Succession for the change next, which follows last.
+func (kr *Ring) succession(last, next keys.Change) (string, error) {
+	var format uint32
+	kr.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
+	if format < fsm.FormatWithRollbacks {
+		return "", nil
+	}
+	ca, err := kr.Authority()
+	if err != nil {
+		return "", err
+	}
+	successor, err := next.Authority()
+	if err != nil {
+		return "", err
+	}
+	chain, err := ca.Succeed([]byte(last.Succession), successor)
+	return string(chain), err
+}
+
 // reseal puts what is sealed with another key under the new one. It tells whether anything was.
 func (kr *Ring) reseal(ctx context.Context, c keys.Change) (bool, error) {
 	var all []members.Sealed
 	kr.Cluster().Read(func(v machines.View) { all = v.Members.Sealed() })
 	id := kr.ID.Get()
-	again := func(owner, key string, b []byte) ([]byte, error) {
-		plain, err := id.Sealing(key).Open(owner, b)
-		if err != nil {
-			return nil, err
-		}
-		return id.Sealing(c.Sealing).Seal(owner, plain, rand.Reader)
-	}
+	sealing := id.Sealing(c.Sealing)
 	if slices.ContainsFunc(all, func(s members.Sealed) bool { return s.Key != c.Sealing }) {
-		for i, s := range all {
-			next, err := again(s.Owner, s.Key, s.Was)
-			if err != nil {
-				return true, fmt.Errorf("seal the secret of %s %s anew: %w", s.Kind, s.Name, err)
-			}
-			all[i].Next = next
+		cmd, err := keys.Reseal(all, id.Sealing, sealing)
+		if err == nil {
+			_, err = kr.Apply(ctx, cmd)
 		}
-		_, err := kr.Apply(ctx, members.Reseal{Key: c.Sealing, Secrets: all})
 		return true, err
 	}
 
@@ -199,7 +211,7 @@ func (kr *Ring) reseal(ctx context.Context, c keys.Change) (bool, error) {
 	if x.Value == "" || json.Unmarshal([]byte(x.Value), &a) != nil || a.Key == "" || a.Key == c.Sealing {
 		return false, nil
 	}
-	next, err := again(quorum.ArbiterSetting, a.Key, a.Sealed)
+	next, err := keys.SealAgain(quorum.ArbiterSetting, a.Sealed, id.Sealing(a.Key), sealing)
 	if err != nil {
 		return true, fmt.Errorf("seal the secret of the arbiter anew: %w", err)
 	}

@@ -48,6 +48,9 @@ type Change struct {
 	// Without are the nodes that were left out, with their numbers: one that has joined again is
 	// another one.
 	Without map[string]int `json:"without,omitempty"`
+	// Succession links the earlier authorities to the new one (pki.CA.Succeed). It is PEM, and it is
+	// empty before cluster format 3.
+	Succession string `json:"succession,omitempty"`
 }
 
 // ParseChange reads the setting. Without one there never was a change: the zero value.

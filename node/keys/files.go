@@ -21,7 +21,7 @@ func Install(dir string, cert []byte, cas []*x509.Certificate, now time.Time) (*
 		return nil, fmt.Errorf("renew the certificate: %w", err)
 	}
 	text := pki.EncodeCAs(cas...)
-	f, err := pki.NewFiles(cert, key, text)
+	f, err := assemble(dir, cert, key, text)
 	if err != nil {
 		return nil, fmt.Errorf("renew the certificate: %w", err)
 	}
@@ -35,6 +35,23 @@ func Install(dir string, cert []byte, cas []*x509.Certificate, now time.Time) (*
 		return nil, err
 	}
 	return f, pki.WriteFile(filepath.Join(dir, pki.CertFile), cert, 0o644)
+}
+
+// assemble is pki.NewFiles with the succession of authorities that dir stores.
+func assemble(dir string, cert, key, cas []byte) (*pki.Files, error) {
+	f, err := pki.NewFiles(cert, key, cas)
+	if err != nil {
+		return nil, err
+	}
+	return f, f.LoadSuccession(dir)
+}
+
+// SaveSuccession stores the succession of authorities in dir. An empty one changes nothing.
+func SaveSuccession(dir string, succession []byte) error {
+	if len(succession) == 0 {
+		return nil
+	}
+	return pki.WriteFile(filepath.Join(dir, pki.SuccessionFile), succession, 0o644)
 }
 
 // Newest puts the renewed certificate of an authority before the others. One older one of the same
@@ -97,7 +114,7 @@ func Trust(dir string, cas []*x509.Certificate) (*pki.Files, error) {
 		return nil, fmt.Errorf("change whom this node trusts: %w", err)
 	}
 	text := pki.EncodeCAs(cas...)
-	f, err := pki.NewFiles(cert, key, text)
+	f, err := assemble(dir, cert, key, text)
 	if err != nil {
 		return nil, fmt.Errorf("change whom this node trusts: %w", err)
 	}

@@ -119,6 +119,7 @@ const (
 	NotLeader Code = "not-leader" // ask the leader
 	Admit     Code = "admit"      // evicted, rebooted or never admitted: ask for admission
 	Unknown   Code = "unknown"    // no member has this name
+	Clone     Code = "clone"      // another machine has the same boot ID: do not ask for admission (cluster format 3)
 )
 
 // Granter is the leader's end. Every grant is given behind a proof of leadership, and of a
@@ -132,8 +133,11 @@ type Granter struct {
 	Verify func(context.Context) error // proves that this node leads
 	Leader func() (host.Peer, bool)    // who leads, and whether it is us
 	Member func(node string) (rec members.Record, stamp link.Stamp, known bool)
-	Heard  func(r Renewal) bool       // a renewal that is being granted; false: it must not be
-	Spoke  func(r Renewal)            // any request, also where nobody leads
+	Heard  func(r Renewal) bool // a renewal that is being granted; false: it must not be
+	Spoke  func(r Renewal)      // any request, also where nobody leads
+	// Screen reports whether a renewal comes from the member at all. A renewal that does not pass
+	// gets the denial, or no answer if that is nil. Without Screen every renewal passes.
+	Screen func(r Renewal) (pass bool, no *Denial)
 	Came   func(r Renewal)            // a renewal that waits for the proof
 	Ask    func(node string) []string // whom node shall look for
 	Logs   func() map[string]raftlog.Position
@@ -240,6 +244,13 @@ func (g *Granter) answer(w waiting, verr error) {
 	_ = w.conn.Send(tGrant, Grant{Seq: w.r.Seq, TTL: ttl, Stamp: stamp, Leader: lead.Name, Protocol: link.Protocol, Ask: g.Ask(w.r.Node), Logs: g.Logs()})
 }
 
+func (g *Granter) screen(r Renewal) (pass bool, no *Denial) {
+	if g.Screen == nil {
+		return true, nil
+	}
+	return g.Screen(r)
+}
+
 // Serve reads the renewals of one node until the connection ends. from is the
 // name in the certificate: nobody renews for another.
 func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
@@ -247,7 +258,12 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	defer conn.Close()
-	defer g.Lost(from)
+	member := true // false while the stream may be that of a clone
+	defer func() {
+		if member {
+			g.Lost(from)
+		}
+	}()
 	heard := link.NewLists()
 	for {
 		t, body, err := conn.Recv()
@@ -274,6 +290,14 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 			}
 			continue
 		}
+		if pass, no := g.screen(r); !pass {
+			member = false
+			if no == nil {
+				continue
+			}
+			return conn.Send(tDeny, no)
+		}
+		member = true
 		g.Came(r)
 		select {
 		case g.queue <- waiting{r, conn, c}:

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -20,6 +19,8 @@ type Half struct {
 	Members []string  `json:"members,omitempty"`
 	Met     time.Time `json:"met"`
 	Since   time.Time `json:"since,omitzero"` // standing.Since
+	// NewKeys reports that the other half has replaced the keys of this one. It does not stop.
+	NewKeys bool `json:"new_keys,omitempty"`
 }
 
 // String names the half and how far it has come.
@@ -61,6 +62,13 @@ func (s Log) Race() race.Half {
 
 // Apart is what status says in both halves.
 func Apart(other, own *Half) api.Problem {
+	if other.NewKeys {
+		return api.Problem{Severity: api.HealthNoQuorum, What: "the cluster continues in another history with newer keys: this node has stopped",
+			Cause: fmt.Sprintf("the other history is %s; this one is %s. This node cannot rejoin with its old keys", other, own),
+			Action: "let this node forget the cluster, remove it on " + other.Node + " if it is listed there, and join it again; " +
+				"to keep this history instead, switch off all nodes of the other one and run clusteradm cluster force-quorum here",
+			Command: "clusteradm leave --force"}
+	}
 	const halves = "this cluster is in two halves, and both went on after a quorum by force: "
 	what := halves + "neither serves anything now"
 	cause := fmt.Sprintf("the other half is %s; this one is %s. What was written or changed on one side since they "+
@@ -101,11 +109,6 @@ func (s Log) Newer(o Log) bool {
 	return s.Index > o.Index
 }
 
-// ForcedLife is the incarnation of a cluster that a person makes above life. Two people who
-// do not reach each other may each make one: these must not take each other for the same.
-// An arbiter gives life+1, so more than that tells who comes back that it was force.
-func ForcedLife(life uint64) uint64 { return life + 2 + rand.Uint64N(1<<20) }
-
 // ByForce tells whether the log for which this node's is set aside need not be its
 // continuation: only an arbiter grants that.
 func (s *Standing) ByForce() bool { return s.Next != s.Incarnation+1 || s.Arbiter.Address == "" }
@@ -114,4 +117,6 @@ func (s *Standing) ByForce() bool { return s.Next != s.Incarnation+1 || s.Arbite
 type Later struct {
 	Node string
 	Life uint64
+	// Believed reports that Node was asked and can be believed, even if it is not a member.
+	Believed bool
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
@@ -34,6 +35,8 @@ type Standing struct {
 	Other *Half `json:"other,omitempty"`
 	// Since is when a person made this incarnation; zero: an arbiter gave it, or nobody.
 	Since time.Time `json:"since,omitzero"`
+	// Rollback has the operator's choices for a forced quorum, until the log has been rewritten.
+	Rollback api.RollbackOptions `json:"rollback,omitzero"`
 }
 
 // Rival is a member that is out because a log was recovered without it.

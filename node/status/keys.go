@@ -75,7 +75,8 @@ func keyProblems(p Picture) (out []api.Problem) {
 
 // leftOutProblem tells a node that it was left out of a change of the keys.
 func leftOutProblem(p Picture) []api.Problem {
-	if !p.Stale || p.Keys.Stranger == "" {
+	// A node without a log cannot tell whose keys are newer; withoutLog advises it.
+	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil
 	}
 	return []api.Problem{{Severity: api.HealthFaulted,

@@ -74,6 +74,12 @@ func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 // it comes by itself; a cluster of which no node has it never begins to vote again.
 func withoutLog(p Picture) (cause, action, command string) {
 	cause = p.Node + " has no log of the cluster: it is new, or data_dir/raft was lost"
+	if p.Keys.Stranger != "" {
+		return cause + "; " + p.Keys.Stranger + " has other keys than this node",
+			"if the cluster was restored, run the same restore here, which gives this node the restored keys; " +
+				"otherwise remove this node on a member, run clusteradm leave --force here, and join again",
+			"clusteradm init --restore FILE"
+	}
 	action = "start the other members: one that has the log sends it"
 	if p.Tried != "" {
 		cause += "; " + p.Tried
@@ -97,7 +103,10 @@ func voteProblems(s *api.Status) (out problems) {
 		}
 		out.add(api.HealthDegraded, q.Leader+" goes on alone: its loss stops the cluster", cause,
 			"bring it back; it votes again by itself", "clusteradm node list")
-	case nv == 1 && len(SoonVoters(s)) > 0:
+	case nv == 1 && len(SoonVoters(s)) == 1 && len(s.Nodes) == 2:
+		out.add(api.HealthDegraded, "one voter: its loss stops the cluster", "the second of two nodes votes only with an arbiter, and there is none",
+			"join a third node, which may be a witness, or set up an arbiter", "clusteradm quorum two-node --arbiter HOST --token-file FILE")
+	case nv == 1 && len(SoonVoters(s)) > 1:
 		out.add(api.HealthDegraded, "one voter: its loss stops the cluster", strings.Join(SoonVoters(s), ", ")+" came a moment ago, and a node votes when it has been up for some seconds",
 			"wait", "clusteradm node list")
 	case nv == 1:

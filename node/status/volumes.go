@@ -147,8 +147,14 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 		}
 		if waits, ok := p.Restored[v.UUID]; ok {
 			act, cmd := restoredAdvice(&v, waits)
-			out.add(api.HealthFaulted, name+" was restored, and is not served yet",
-				"its newest copy may be one that was not seen: "+waits.String(), act, cmd)
+			what, cause := " was restored, and is not served yet", "its newest copy may be one that was not seen: "+waits.String()
+			if waits.Unrecorded {
+				what = " is down"
+			}
+			if waits.Unrecorded || waits.NeedsUpgrade {
+				cause = waits.Best + " has a replica that the cluster state does not know, because the state was rolled back"
+			}
+			out.add(api.HealthFaulted, name+what, cause, act, cmd)
 			continue
 		}
 		switch v.Health {
@@ -202,6 +208,13 @@ func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 
 // restoredAdvice says how the truth about a restored volume is found.
 func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string) {
+	switch {
+	case waits.NeedsUpgrade:
+		return "raise the cluster format, so that the cluster can record that replica", "clusteradm upgrade run"
+	case waits.Unrecorded:
+		return "if the recorded replicas are gone for good, continue with the replica on " + waits.Best,
+			"clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+	}
 	away := strings.Join(slices.Sorted(maps.Keys(waits.Waits)), " and ")
 	if waits.Best == "" {
 		return "bring " + away + " back", "clusteradm volume status " + v.Name

@@ -65,6 +65,13 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 		return nil // what the copies know says which one is the truth
 	case v.Config.InSync(node):
 		return w.disown(v, node)
+	case !slices.Contains(v.Config.Members(), node):
+		// The discarded history may have moved the only replica here. Its metadata stays for
+		// force-promote, and is forgotten if the node gets a replica in the ordinary way.
+		if _, err := os.Stat(w.replicaPath(v.Config.UUID)); err != nil {
+			return nil //nolint:nilerr // there is no replica here
+		}
+		return durable.WriteFile(w.suspectPath(v.Config.UUID), nil, 0o600)
 	}
 	err := os.Remove(w.replicaPath(v.Config.UUID))
 	switch {

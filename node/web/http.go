@@ -27,6 +27,9 @@ type Caller struct {
 	ID    pki.Identity // over mTLS; zero without a certificate
 	// incarnation in which a node says that it is.
 	Incarnation uint64
+	// Retired reports that an earlier authority of the cluster signed the certificate. Such a
+	// caller may only ask for the history of this node.
+	Retired bool
 }
 
 func (c Caller) String() string {

@@ -445,6 +445,15 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	}
 }
 
+// RollBack raises the change counter for a new Raft log (machines.Cluster.RollBack), and starts a
+// change in every lockspace. The number of a change is the upper half of each fencing token.
+func (m *Machine) RollBack(index uint64, raise func(uint64) uint64) {
+	m.s.Last = raise(m.s.Last)
+	for _, name := range m.s.Names() {
+		m.change(index, m.s.Spaces[name], "the Raft log was rolled back")
+	}
+}
+
 // NodeUse implements fsm.NodeUser.
 func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	if in := m.Of(node); step == fsm.NodeLeaves && len(in) > 0 {

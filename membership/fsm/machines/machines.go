@@ -23,8 +23,8 @@ import (
 //
 // What a format brings is used only when it is in force: a command (fsm.Kind.Since), a field
 // of an older one (Later), a section of a snapshot (fsm.Sectioned), a rule of Apply
-// (members.Machine.Format). Format 1 is frozen: machines' tests know it by heart.
-const Format uint32 = 2
+// (members.Machine.Format). Formats 1 and 2 are released and never change.
+const Format uint32 = 3
 
 // Cluster is the cluster's state: the FSM and its typed sub-machines.
 type Cluster struct {
@@ -64,19 +64,6 @@ func New(log *zap.Logger) (*Cluster, error) {
 	}
 	return &Cluster{FSM: f, v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se}}, nil
 }
-
-// Resume makes a saved state the beginning of another log. The arbiter of before has an account
-// of its own of who may go on, so it has to be named again.
-func (c *Cluster) Resume() {
-	c.View(func(uint64) {
-		c.v.Members.Resume()
-		c.v.Storage.Resume()
-		c.v.Settings.Forget(arbiterSetting)
-	})
-}
-
-// arbiterSetting is where node/quorum keeps who the arbiter is.
-const arbiterSetting = "quorum.arbiter"
 
 // Read runs fn on a state that stands still. fn must be short, must not call
 // c, and keeps only what the machines' readers return.

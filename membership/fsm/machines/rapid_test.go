@@ -176,6 +176,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 68:
 		return storage.ReplicaErased{UUID: cfg.UUID, Node: node, Epoch: volEpoch}
 	case 69:
+		if r.IntN(2) == 0 {
+			return storage.ReplicasFound{Request: req, UUID: cfg.UUID, Epoch: volEpoch, Members: []string{node}, Above: inc}
+		}
 		return storage.VolumeForce{Request: req, UUID: cfg.UUID, Epoch: volEpoch, Node: node, Lineage: "l-" + req, Operator: "op", Reason: "lost", Now: now}
 	case 70:
 		return storage.WorkerSet{Node: node, Incarnation: 1 + inc, Control: 1 + uint64(seed)/3, Seq: uint64(i) + 1, Worker: []string{"", "w1", "w2"}[r.IntN(3)]}

@@ -100,7 +100,24 @@ type Admit struct {
 	Clean  string    `json:"clean,omitempty"`
 	// Secret is for the new incarnation, where State.NeedsSecret says so.
 	Secret *Secret `json:"secret,omitempty"`
+	// Above is an incarnation that the node had in a history that a rollback discarded. The new
+	// incarnation is higher than both From and Above (since payload version 2).
+	Above uint64 `json:"above,omitempty"`
+	// Key replaces Record.Key for a machine that took the node's name in such a history (since
+	// payload version 2).
+	Key string `json:"key,omitempty"`
 }
+
+// FSMKind implements fsm.Command.
+func (c Admit) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Above != 0 || c.Key != "" {
+		return fsm.Members, kindAdmit, 2
+	}
+	return fsm.Members, kindAdmit, 1
+}
+
+// next returns the incarnation that the command gives to the node.
+func (c *Admit) next() uint64 { return max(c.From, c.Above) + 1 }
 
 // Evict ends the membership of an incarnation: state evicted, epoch+1, a fence
 // is opened in machine 2. It is a compare-and-set on incarnation and boot id
@@ -159,7 +176,6 @@ type ReportFormat struct {
 func (Bootstrap) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Members, kindBootstrap, 1 }
 func (TokenCreate) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, kindTokenCreate, 1 }
 func (TokenRevoke) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Members, kindTokenRevoke, 1 }
-func (Admit) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindAdmit, 1 }
 func (Evict) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindEvict, 1 }
 func (Leave) FSMKind() (fsm.ID, uint16, uint32)         { return fsm.Members, kindLeave, 1 }
 func (Remove) FSMKind() (fsm.ID, uint16, uint32)        { return fsm.Members, kindRemove, 1 }
@@ -190,7 +206,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindTokenRevoke, "token-revoke", func() any { return new(TokenRevoke) }),
 		{Number: kindAddNode, Name: "add-node", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithKeys},
 			New: func() any { return new(AddNode) }},
-		row(kindAdmit, "admit", func() any { return new(Admit) }, fsm.Fence),
+		{Number: kindAdmit, Name: "admit", Since: 1, MaxVersion: 2, Later: []uint32{fsm.FormatWithRollbacks},
+			New: func() any { return new(Admit) }, Touches: []fsm.ID{fsm.Fence}},
 		row(kindEvict, "evict", func() any { return new(Evict) }, fsm.Fence, fsm.Lockspace),
 		row(kindLeave, "leave", func() any { return new(Leave) }),
 		row(kindRemove, "remove", func() any { return new(Remove) }, fsm.Service),

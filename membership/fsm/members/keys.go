@@ -72,3 +72,18 @@ func (m *Machine) Resume() {
 		r.Key = ""
 	}
 }
+
+// RollBack raises the counters for a new Raft log (machines.Cluster.RollBack). It also removes
+// the join tokens, because the discarded history may have used or revoked them.
+func (m *Machine) RollBack(raise func(uint64) uint64) {
+	m.s.Epoch, m.s.View = raise(m.s.Epoch), raise(m.s.View)
+	clear(m.s.Tokens)
+}
+
+// Rebind gives the name of a node to the machine whose certificate is over key, in a saved state
+// that no other goroutine uses. Other machines with that name count as removed afterwards.
+func (m *Machine) Rebind(node, key string) {
+	if r := m.s.Members[node]; r != nil {
+		r.Key = key
+	}
+}

@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"time"
@@ -422,7 +423,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Status == Member && r.Incarnation == c.From+1 && r.BootID == c.BootID {
+	if r.Status == Member && r.Incarnation == c.next() && r.BootID == c.BootID {
 		return r.Clone(), nil // repeated
 	}
 	if r.Incarnation != c.From {
@@ -466,9 +467,9 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Incarnation++
+	r.Incarnation = c.next()
 	r.Lease = 0
-	r.Secret = secret
+	r.Secret, r.Key = secret, cmp.Or(c.Key, r.Key)
 	r.BootID, r.Status, r.Changed = c.BootID, Member, index
 	if c.Format != 0 {
 		r.Format = c.Format

@@ -385,6 +385,14 @@ func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 	}
 }
 
+// RollBack raises the ownership counter for a new Raft log (machines.Cluster.RollBack). A node
+// remembers the ownerships under which it has started a service, and starts none of them twice.
+func (m *Machine) RollBack(raise func(uint64) uint64) {
+	if m.s.Used() {
+		m.s.Last = raise(m.s.Last)
+	}
+}
+
 // NodeUse implements fsm.NodeUser.
 func (m *Machine) NodeUse(node string, _ fsm.NodeStep) (why, next string) {
 	var owns []string

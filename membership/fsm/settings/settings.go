@@ -134,6 +134,16 @@ func (m *Machine) Get(key string) (Value, bool) {
 // Forget drops a setting from a state that nobody has yet (machines.Cluster.Resume).
 func (m *Machine) Forget(key string) { delete(m.s.Values, key) }
 
+// RollBack raises the version counter for a new Raft log (machines.Cluster.RollBack). Nodes
+// remember the version of the arbiter's setting.
+func (m *Machine) RollBack(raise func(uint64) uint64) { m.s.Version = raise(m.s.Version) }
+
+// Overwrite stores a setting in a state that no other goroutine uses, without a command.
+func (m *Machine) Overwrite(key, value string) {
+	m.s.Version++
+	m.s.Values[key] = &Value{Value: value, Version: m.s.Version}
+}
+
 // State is a deep copy; call it inside fsm.FSM.View.
 func (m *Machine) State() *State {
 	c := *m.s

@@ -54,7 +54,7 @@ func (m *Machine) volumeAdopt(index uint64, c *VolumeAdopt) (any, error) {
 		}
 		v = m.put(index, c.Request, &c.Volume)
 		v.Config.Epoch = c.Epoch
-		v.resume()
+		v.resume(addEpochs)
 	}
 	return v.Clone(), nil
 }

@@ -57,6 +57,7 @@ const (
 	kindHostSet
 	kindHostRemove
 	kindVolumeMove
+	kindReplicasFound
 )
 
 // NewVolume is what a volume is made of. Config.Epoch is 1 and Others is empty.
@@ -293,6 +294,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(HostRemove) }},
 		{Number: kindVolumeMove, Name: "volume-move", Since: FormatWithMoves, MaxVersion: 1,
 			New: func() any { return new(VolumeMove) }},
+		{Number: kindReplicasFound, Name: "replicas-found", Since: fsm.FormatWithRollbacks, MaxVersion: 1,
+			New: func() any { return new(ReplicasFound) }},
 	}
 }
 

@@ -229,6 +229,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.volumePurge(index, c)
 	case *VolumeAdopt:
 		return m.volumeAdopt(index, c)
+	case *ReplicasFound:
+		return m.replicasFound(index, c)
 	case *VolumeMove:
 		return m.volumeMove(index, c)
 	case *VolumeLimit:

@@ -18,26 +18,36 @@ const epochsSince = 1 << 20
 
 // Resume makes a saved state the beginning of another log. It is no command: the state has
 // been restored into a machine that nobody else has.
-func (m *Machine) Resume() {
+func (m *Machine) Resume() { m.ResumeAbove(addEpochs) }
+
+func addEpochs(epoch uint64) uint64 { return epoch + epochsSince }
+
+// ResumeAbove is Resume with the function that raises the epoch of each volume.
+func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 	defer m.changed()
 	m.s.Workers = nil
 	m.s.Gone = map[string]*Gone{}
 	for _, v := range m.s.Volumes {
 		if v.State != Removing {
-			v.resume()
+			v.resume(raise)
 		}
 	}
 
 	// What was deleted then may have been taken back since: nobody but an operator has it erased.
 	for _, v := range m.s.Deleted {
-		v.resume()
+		v.resume(raise)
 		v.State, v.Kept.Until = Deleted, time.Time{}
 	}
 }
 
-func (v *Volume) resume() {
+func (v *Volume) resume(raise func(uint64) uint64) {
+	v.Config.Epoch = raise(v.Config.Epoch)
+	v.markUnproven()
+}
+
+// markUnproven makes every replica wait until the leader has compared their metadata.
+func (v *Volume) markUnproven() {
 	c := &v.Config
-	c.Epoch += epochsSince
 	c.ISR, c.Others, c.Incarnation = c.Members(), nil, ""
 
 	// What was being made then may be full by now.
@@ -48,6 +58,29 @@ func (v *Volume) resume() {
 	v.Ages = map[string]uint64{}
 	for _, n := range c.ISR {
 		v.Ages[n] = core.Unproven(c.Epoch)
+	}
+}
+
+// DetachHosts takes their disks from all hosts that are not nodes, in a state that is rolled back.
+// The discarded history may have given these disks to other hosts. A node needs no such step,
+// because it is admitted only without sessions and mounts of its earlier incarnation.
+func (m *Machine) DetachHosts(index uint64) {
+	defer m.changed()
+	for _, v := range m.s.ListVolumes() {
+		if v.Disk == nil {
+			continue
+		}
+		d := v.Disk.clone()
+		for _, h := range v.Disk.Hosts {
+			if !h.Member {
+				m.diskTake(d, h.Name)
+				d.Last, d.Grant = "", 0 // a host that still has it mounted must not continue
+			}
+		}
+		if len(d.Hosts) != len(v.Disk.Hosts) {
+			rec := m.s.renewVolume(m.s.Volumes[v.Config.UUID])
+			rec.Disk, rec.Changed = d, index
+		}
 	}
 }
 

@@ -1,0 +1,87 @@
+package verbs
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// This file has the flags and warnings that cluster force-quorum and init --restore share.
+
+func addRollbackFlags(c *cobra.Command, o *api.RollbackOptions, byDefault string) {
+	c.Flags().StringVar(&o.Reservations, "reservations", "",
+		"keep or revoke the persistent registrations of hosts; after revoke, hosts must register again (default "+byDefault+")")
+	c.Flags().BoolVar(&o.DetachDisks, "detach-disks", false,
+		"detach the disks of all hosts that are not nodes; they must attach them again")
+}
+
+// rollbackFlags returns the flags that repeat o in a suggested command.
+func rollbackFlags(o api.RollbackOptions) (flags string) {
+	if o.Reservations != "" {
+		flags += " --reservations " + o.Reservations
+	}
+	if o.DetachDisks {
+		flags += " --detach-disks"
+	}
+	return flags
+}
+
+// warnOf prints the risks of a rollback. A script gets them too, on standard error.
+func (a *app) warnOf(risks []string) {
+	for _, r := range risks {
+		fmt.Fprintln(a.Err, "warning: "+clean(r))
+	}
+}
+
+func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
+	if p.Warning != "" {
+		risks = append(risks, p.Warning)
+	}
+	if len(p.Silent) > 0 {
+		risks = append(risks, "these nodes must be off too, because the lost nodes may have admitted them again: "+strings.Join(p.Silent, ", "))
+	}
+	risks = append(risks, "changes that only the lost nodes knew are undone. Nodes that they added must be off too, "+
+		"and nodes, accounts, access rules and host tokens that they removed are valid again")
+	return append(risks, accessRisks(p, o, false)...)
+}
+
+func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
+	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations and host tokens " +
+		"are as they were then, even those that were removed since"}
+	switch {
+	case len(p.NewerKeys) > 0:
+		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again; "+
+			"a restore on "+p.NewerKeys[0]+" keeps the new ones")
+	case p.OwnKeys:
+		risks = append(risks, "the keys were rotated after the save. The new keys of this node stay, so hosts need new tokens")
+	case p.Blank:
+		risks = append(risks, "if the keys were rotated after the save, the old keys and certificates become valid again: "+
+			"run clusteradm cluster rotate-keys when all nodes are back")
+	}
+	if p.Blank {
+		risks = append(risks, "this node cannot tell whether the cluster still runs elsewhere. The machine that was "+p.Node+
+			", and every node that joined after the save, must be off")
+	}
+	return append(risks, accessRisks(p.ForcePlan, o, true)...)
+}
+
+// accessRisks says what happens to the access of hosts that the discarded history may have revoked.
+func accessRisks(p api.ForcePlan, o api.RollbackOptions, restore bool) (risks []string) {
+	switch reserved := strings.Join(p.Reserved, ", "); {
+	case reserved == "":
+	case o.Revokes(restore):
+		risks = append(risks, "the persistent registrations on "+reserved+" are revoked: hosts must register again before they can write; "+
+			"--reservations keep prevents that")
+	default:
+		risks = append(risks, "the persistent registrations on "+reserved+" may be outdated: a host that was fenced since can write again; "+
+			"--reservations revoke prevents that")
+	}
+	if len(p.HostDisks) > 0 && !o.DetachDisks {
+		risks = append(risks, "these hosts get their disks back, even if a disk was given to another host since: "+
+			strings.Join(p.HostDisks, ", ")+"; --detach-disks prevents that")
+	}
+	return risks
+}

@@ -1,0 +1,78 @@
+package machines
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+)
+
+// arbiterSetting is the key under which node/quorum stores the arbiter.
+const arbiterSetting = "quorum.arbiter"
+
+// Rollback describes how a state that may lack committed entries becomes the start of a new Raft
+// log. docs/design/rollback.md gives the reason for each step.
+type Rollback struct {
+	// Now is the time of the rollback.
+	Now time.Time
+	// Saved reports that the state comes from a saved cluster, not from the log of a running node.
+	Saved bool
+	// RevokeReservations removes every persistent registration, and keeps reserved volumes closed
+	// to hosts that have not registered again.
+	RevokeReservations bool
+	// DetachDisks takes their disks from all hosts that are not nodes.
+	DetachDisks bool
+}
+
+// RollBack prepares the state for a new Raft log, and raises Index to the index at which that log
+// starts. lastIndex is the last index of the log that the state comes from. No other goroutine
+// may use c.
+func (c *Cluster) RollBack(r Rollback, lastIndex uint64) error {
+	raise := func(counter uint64) uint64 {
+		if fault.Off(fault.RollbackRaisesCounters) {
+			return counter + 1
+		}
+		return fsm.Raise(counter, r.Now)
+	}
+	index := raise(max(lastIndex, c.Index()))
+	c.View(func(uint64) {
+		if r.Saved {
+			c.v.Members.Resume()
+			c.v.Storage.ResumeAbove(raise)
+			c.v.Settings.Forget(arbiterSetting)
+		}
+		c.v.Members.RollBack(raise)
+		c.v.Settings.RollBack(raise)
+		c.v.Services.RollBack(raise)
+		c.v.Locks.RollBack(index, raise)
+		if r.RevokeReservations && !fault.Off(fault.RollbackRevokes) {
+			c.v.PR.Revoke(index)
+		}
+		if r.DetachDisks && !fault.Off(fault.RollbackRevokes) {
+			c.v.Storage.DetachHosts(index)
+		}
+	})
+
+	// Activating the base format changes nothing but the applied index.
+	entry, err := fsm.Encode(settings.Activate{Format: settings.BaseFormat})
+	if err == nil {
+		err = c.ApplyEntry(index, entry).Err
+	}
+	if err != nil {
+		return fmt.Errorf("roll back the cluster state: %w", err)
+	}
+	return nil
+}
+
+// Resume prepares a saved state for a new Raft log.
+//
+// Deprecated: Use RollBack, which also raises the counters that others remember.
+func (c *Cluster) Resume() {
+	c.View(func(uint64) {
+		c.v.Members.Resume()
+		c.v.Storage.Resume()
+		c.v.Settings.Forget(arbiterSetting)
+	})
+}

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/backup"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// PathCopies is where a node reports what its replicas remember. It is not for users.
+const PathCopies = "/v1/cluster/copies"
+
+// Copies asks every active storage node what its replicas of volumes remember. The result is by
+// volume UUID and then by node. It omits nodes that neither have a replica nor should have one.
+func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) map[string]map[string]backup.Copy {
+	own := map[string]bool{}
+	for _, v := range volumes {
+		own[v.Config.UUID] = v.Store == ""
+	}
+	var ask []host.Peer
+	m.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Roles.Storage {
+				ask = append(ask, host.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	answers := host.AskAll(ask, func(p host.Peer) (map[string]backup.Copy, error) {
+		if p.Name != m.Self().Node {
+			return api.Post[map[string]backup.Copy](ctx, m.Client(p), PathCopies, own)
+		}
+		boot, err := env.BootID()
+		return backup.Look(m.Config.VolumeDir(), boot, own), err
+	})
+
+	out := map[string]map[string]backup.Copy{}
+	for _, v := range volumes {
+		id := v.Config.UUID
+		out[id] = map[string]backup.Copy{}
+		for node, copies := range answers {
+			if c, ok := copies[id]; ok && (c.Error == "" || slices.Contains(v.Config.Members(), node)) {
+				out[id][node] = c
+			}
+		}
+	}
+	return out
+}
+
+// RecordReplicas makes nodes the members of a volume that no node serves, and returns the new record.
+// epoch is the highest epoch that one of their replicas remembers.
+func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []string, epoch uint64) (*storage.Volume, error) {
+	res, err := m.Apply(ctx, storage.ReplicasFound{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
+		Members: nodes, Above: epoch})
+	nv, err := web.Value[storage.Volume](res, err)
+	return &nv, err
+}
+
+// recordUnrecorded prepares force-promote for a replica on node that the record does not know,
+// because a forced quorum discarded the history in which it was created. It returns v unchanged if
+// node has no such replica, or if a recorded replica may still serve.
+func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
+	p := m.plightOf(v)
+	if slices.Contains(v.Config.Members(), node) || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
+		return v, nil
+	}
+	found, ok := m.Copies(ctx, []storage.Volume{*v})[v.Config.UUID][node]
+	if !ok {
+		return v, nil
+	}
+	if found.Config.Size > v.Config.Size {
+		res, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: found.Config.Size})
+		grown, err := web.Value[storage.Volume](res, err)
+		if err != nil {
+			return nil, err
+		}
+		v = &grown
+	}
+	// A recorded replica that the found one does not remember was removed in that history.
+	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return !slices.Contains(found.Config.Members(), n) })
+	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
+}

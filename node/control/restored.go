@@ -1,0 +1,181 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/backup"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/status"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
+
+// copies says what this node's copies of volumes remember. The request says of each whether its
+// bytes lie beside it.
+func (m *member) copies(r *http.Request) (any, error) {
+	q, err := web.Decode[map[string]bool](r)
+	if err != nil {
+		return nil, err
+	}
+	for id := range q {
+		if uuid.Validate(id) != nil {
+			return nil, api.Errorf(api.CodeUsage, "", "volume %q: a UUID is needed", id)
+		}
+	}
+	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
+}
+
+// verdicts are what was found about restored volumes last, for status.
+type verdicts struct {
+	mu sync.Mutex
+	by map[string]backup.Verdict
+
+	none host.Records // in which no volume waits for one; the leader's duty alone has it
+}
+
+func (v *verdicts) set(by map[string]backup.Verdict) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.by = by
+}
+
+func (v *verdicts) get() map[string]backup.Verdict {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return maps.Clone(v.by)
+}
+
+// proveRestored finds out which replica of each restored volume is the newest, and has it served.
+// After a forced quorum it also looks for replicas of volumes whose recorded ones are all missing.
+func (m *member) proveRestored(ctx context.Context) {
+	records, missing := m.base.Records(), m.withoutReplica()
+	if records == m.restored.none && len(missing) == 0 {
+		m.restored.set(nil)
+		return
+	}
+	open := map[string]storage.Volume{}
+	m.cluster.Read(func(v machines.View) {
+		for id, x := range v.Storage.Shared().Volumes {
+			if x.State == storage.Ready && (x.Unproven() || slices.Contains(missing, id)) {
+				open[id] = x.Clone()
+			}
+		}
+	})
+	if len(open) == 0 {
+		m.restored.set(nil)
+		m.restored.none = records
+		return
+	}
+
+	seen := m.admin.Copies(ctx, slices.Collect(maps.Values(open)))
+	left := map[string]backup.Verdict{}
+	for id, v := range open {
+		verdict := backup.Choose(v.Config.Members(), seen[id])
+		if !v.Unproven() {
+			// An unmounted disk looks like a moved replica, so only an operator may choose.
+			if verdict.Best != "" && !slices.Contains(v.Config.Members(), verdict.Best) {
+				left[id] = backup.Verdict{Best: verdict.Best, Unrecorded: true}
+			}
+			continue
+		}
+		err := m.settleRestored(ctx, &v, &verdict)
+		if err != nil {
+			m.log.Warn("a restored volume is not served yet", zap.String("volume", v.Name), zap.Error(err))
+		}
+		if err != nil || verdict.Node == "" {
+			left[id] = verdict
+		}
+	}
+	m.restored.set(left)
+}
+
+// withoutReplica returns the UUIDs of the volumes of which a node cannot open its in-sync replica,
+// and no other node has one. It returns nil in a cluster that was never rolled back.
+func (m *member) withoutReplica() (out []string) {
+	if m.mux.Life() == 0 {
+		return nil
+	}
+	p := status.Picture{Leases: m.table.Leases()}
+	m.cluster.Read(func(v machines.View) {
+		p.Storage = v.Storage.Shared()
+		for _, l := range p.Leases {
+			for i := range l.Volumes {
+				x := p.Storage.Volumes[l.Volumes[i].UUID]
+				if !l.Volumes[i].Shut() || x == nil || x.Store != "" {
+					continue
+				}
+				if plight := status.PlightOf(&p, &x.Config); len(plight.Able)+len(plight.Waiting) == 0 {
+					out = append(out, x.Config.UUID)
+				}
+			}
+		}
+	})
+	return out
+}
+
+// settleRestored writes the members that the replicas remember into the record of a restored volume,
+// and has the newest replica served if verdict names one.
+func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
+	recorded := v.Config.Members()
+	found := slices.DeleteFunc(slices.Clone(verdict.Members), func(node string) bool {
+		rec, _ := m.base.Record(node)
+		return !slices.Contains(recorded, node) && (!rec.Active() || !rec.Roles.Storage)
+	})
+	if verdict.Node == "" { // a replica that was not seen yet may know more, so no member is dropped
+		found = append(found, recorded...)
+	}
+	found = slices.Compact(slices.Sorted(slices.Values(found)))
+
+	var format uint32
+	m.cluster.Read(func(x machines.View) { format = x.Settings.Format() })
+	switch {
+	case v.Store != "" || slices.Equal(found, slices.Sorted(slices.Values(recorded))):
+	case format >= fsm.FormatWithRollbacks:
+		if v, err = m.admin.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
+			return err
+		}
+	case verdict.Best != "" && !slices.Contains(recorded, verdict.Best):
+		verdict.Node, verdict.NeedsUpgrade = "", true
+	}
+	if verdict.Node == "" {
+		return nil
+	}
+	return m.trust(ctx, v, *verdict)
+}
+
+// trust makes one copy of a restored volume the truth. The others are compared with it as a
+// whole: nothing else knows what they lack.
+func (m *member) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
+	if found.Size > v.Config.Size { // it has grown since
+		res, err := m.apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: found.Size})
+		nv, err := web.Value[storage.Volume](res, err)
+		if err != nil {
+			return err
+		}
+		v = &nv
+	}
+	v = m.admin.StandAlone(ctx, v, found.Node)
+	_, err := m.apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
+		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + m.identity().Node,
+		Reason: "the cluster was restored, and this copy is the newest", Now: m.d.clock.Wall()})
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("restored volume %s is served from its newest copy, on %s", v.Name, found.Node)
+	m.log.Info(text)
+	m.d.event("volume.restored", text, map[string]any{"volume": v.Name, "node": found.Node})
+	return nil
+}

@@ -1,0 +1,246 @@
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/backup"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/identity"
+	"github.com/blockhouse-san/blockhouse/node/keyring"
+	"github.com/blockhouse-san/blockhouse/node/keys"
+	"github.com/blockhouse-san/blockhouse/node/quorum"
+)
+
+// saved is an opened file of clusteradm cluster save, together with what this node still remembers
+// of that cluster. A node that lost only its Raft log knows more than the file: the present members
+// and the present keys.
+type saved struct {
+	backup.Head
+	// state is the saved state. No other goroutine uses it.
+	state *machines.Cluster
+	// me is the record of this node in state.
+	me members.Record
+	// others are the other nodes, from the file and from own.
+	others []peer
+	// own is the identity of this node in the cluster. It is nil if the node has lost it.
+	own *identity.Identity
+	// keys are the keys with which the cluster is restored: the newer of the file's and this node's.
+	keys *keySet
+	// fileKeys are the keys in the file.
+	fileKeys *keySet
+}
+
+// keySet is one generation of the keys of the cluster, with a certificate for this node.
+type keySet struct {
+	ca      *pki.CA
+	gossip  []byte
+	sealing seal.Key
+	files   *pki.Files
+	// cert, key and trusted are the PEM files of a new certificate. They are nil for the keys that
+	// this node has on disk.
+	cert, key, trusted []byte
+}
+
+const saveAgain = "clusteradm init --restore FILE, with another copy of the file"
+
+// openSaved checks everything about a file that can be checked without a cluster.
+func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
+	if err := q.Validate(); err != nil {
+		return nil, err
+	}
+	h, k, state, err := backup.Decode(q.File, q.Passphrase)
+	switch {
+	case errors.Is(err, backup.ErrPassphrase):
+		return nil, api.Errorf(api.CodeDenied, "", "open the saved cluster: %v", err)
+	case errors.Is(err, backup.ErrNewer):
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "open the saved cluster: %v", err)
+	case errors.Is(err, backup.ErrNotSaved):
+		return nil, api.Errorf(api.CodeUsage, "", "open the saved cluster: %v", err)
+	case err != nil:
+		return nil, api.Errorf(api.CodeRefused, saveAgain, "open the saved cluster: %v", err)
+	}
+	s := &saved{Head: h}
+	if s.state, err = machines.New(zap.NewNop()); err != nil {
+		return nil, err
+	}
+	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "read the saved cluster: %v", err)
+	}
+
+	var voters []string
+	s.state.Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if keyring.Signs(r.Roles) {
+				voters = append(voters, r.Name)
+			}
+			if r.Name == d.cfg.Name {
+				s.me = r
+			} else {
+				s.others = append(s.others, host.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	if !slices.Contains(voters, d.cfg.Name) || d.cfg.Roles.Witness || !d.cfg.Roles.Voter {
+		return nil, api.Errorf(api.CodeRefused,
+			"set name in clusterd.toml to that of the machine that this one replaces, restart clusterd",
+			"this node is %s; cluster %s is restored on one of its voters: %s", d.cfg.Name, h.Cluster,
+			strings.Join(voters, ", "))
+	}
+	if s.fileKeys, err = s.keysOfFile(k, d.clock.Wall()); err != nil {
+		return nil, err
+	}
+	s.keys = s.fileKeys
+	return s, d.remember(s)
+}
+
+// keysOfFile returns the keys in the file, with a new certificate for this node.
+func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) {
+	set := &keySet{gossip: k.Gossip, sealing: k.Sealing, trusted: []byte(k.Trusted)}
+	if set.ca, err = pki.ParseCA([]byte(k.Authority), []byte(k.AuthorityKey)); err != nil {
+		return nil, fmt.Errorf("the authority of the saved cluster: %w", err)
+	}
+	if set.cert, set.key, err = set.ca.Issue(pki.Node, s.me.Name, now); err != nil {
+		return nil, err
+	}
+	if set.files, err = pki.NewFiles(set.cert, set.key, set.trusted); err != nil {
+		return nil, err
+	}
+	change, err := s.keyChange()
+	if err != nil {
+		return nil, err
+	}
+	return set, set.files.WithSuccession([]byte(change.Succession))
+}
+
+func (s *saved) keyChange() (keys.Change, error) {
+	var text string
+	s.state.Read(func(v machines.View) {
+		x, _ := v.Settings.Get(keys.Setting)
+		text = x.Value
+	})
+	return keys.ParseChange(text)
+}
+
+// remember adds to s what this node still has on disk of the same cluster.
+func (d *Daemon) remember(s *saved) error {
+	id, known, err := identity.Load(d.cfg.DataDir)
+	if err != nil || !known || id.UUID != s.UUID || id.Node != s.me.Name {
+		return err
+	}
+	s.own = &id
+	for _, p := range id.Peers {
+		if i := slices.IndexFunc(s.others, func(o peer) bool { return o.Name == p.Name }); i >= 0 {
+			s.others[i] = p
+		} else {
+			s.others = append(s.others, p)
+		}
+	}
+
+	own := &keySet{gossip: id.GossipKey, sealing: id.ClusterKey}
+	if own.files, err = pki.LoadFiles(pkiDir(d.cfg)); err != nil {
+		return err
+	}
+	if own.ca, err = pki.LoadCA(pkiDir(d.cfg)); err != nil {
+		d.log.Warn("this node cannot use its own authority, so the restore uses that of the file", zap.Error(err))
+		return nil
+	}
+	switch {
+	case keys.SignedBy(own.files.Leaf(), s.fileKeys.ca.Cert):
+		own.sealing = s.fileKeys.sealing // the same generation; a node may lack this key
+		s.keys, s.fileKeys = own, own
+	case own.newerThan(s.fileKeys) && !fault.Off(fault.RollbackRevokes):
+		s.keys = own
+	}
+	return nil
+}
+
+// newerThan reports whether k replaced other in a key rotation. Rotations before cluster format 3
+// left no succession. The later authority then is the one that expires later.
+func (k *keySet) newerThan(other *keySet) bool {
+	if _, retired := k.files.Retired(other.files.Leaf()); retired {
+		return true
+	}
+	_, retired := other.files.Retired(k.files.Leaf())
+	return !retired && !k.ca.Cert.NotAfter.Before(other.ca.Cert.NotAfter)
+}
+
+// noMachine is a members.Record.Key that no certificate has.
+var noMachine = strings.Repeat("0", 64)
+
+// rollBack turns the saved state into the start of a new Raft log. What this node remembers of later
+// changes is applied to it, so that removed machines and rotated keys stay revoked (SAFETY §6.17).
+func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
+	var before []members.Record
+	s.state.Read(func(v machines.View) { before = v.Members.State().List() })
+	if err := errors.Join(s.adoptKeys(now), s.state.RollBack(quorum.RollbackOf(o, true, now), 0)); err != nil {
+		return nil, err
+	}
+	if s.own == nil || fault.Off(fault.RollbackRevokes) {
+		return s.state.Encode()
+	}
+	s.state.Read(func(v machines.View) {
+		for _, r := range before {
+			successor, gone := s.own.Superseded(r.Name, r.Key)
+			if !gone {
+				continue
+			}
+			v.Members.Rebind(r.Name, cmp.Or(successor.Key, noMachine))
+			_, e := v.Fencing.Apply(v.Index, &fencing.WaysSet{Ways: fencing.Ways{Node: r.Name}, Version: v.Fencing.Ways(r.Name).Changed})
+			if successor.Name != "" && e == nil { // it reports its other addresses with its first lease
+				at := members.Addresses{API: successor.API, Raft: successor.Raft}
+				_, e = v.Members.Apply(v.Index, &members.SetAddresses{Node: r.Name, Addresses: at, InitiatorName: r.InitiatorName})
+			}
+			err = errors.Join(err, e)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s.state.Encode()
+}
+
+// adoptKeys changes the saved state as the key rotations since the save did, so that the keys and
+// certificates that they revoked stay revoked (SAFETY §6.17).
+func (s *saved) adoptKeys(now time.Time) error {
+	if s.keys == s.fileKeys {
+		return nil
+	}
+	last, err := s.keyChange()
+	if err != nil {
+		return err
+	}
+	change, err := keys.Change{Number: last.Number + 1, Phase: keys.Done, Began: now, CA: string(pki.EncodeCAs(s.keys.ca.Cert)),
+		Gossip: keys.ID(s.keys.gossip), Sealing: s.keys.sealing.ID(), Succession: string(s.keys.files.Succession())}.Text()
+	if err != nil {
+		return err
+	}
+	s.state.Read(func(v machines.View) {
+		var cmd members.Reseal
+		if cmd, err = keys.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing }, s.keys.sealing); err == nil {
+			_, err = v.Members.Apply(v.Index, &cmd)
+		}
+		v.Settings.Overwrite(keys.Setting, change)
+	})
+	return err
+}
+
+// save stores a new certificate and the key of the authority in dir, which is empty.
+func (k *keySet) save(dir string) error {
+	return errors.Join(k.ca.Save(dir), keys.SaveSuccession(dir, k.files.Succession()), pki.SaveFiles(dir, k.cert, k.key, k.trusted))
+}

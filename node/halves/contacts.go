@@ -1,0 +1,108 @@
+package halves
+
+import (
+	"context"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/identity"
+	"github.com/blockhouse-san/blockhouse/node/keyring"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// Two histories of a cluster need not agree on who the members are. This file decides whom a node
+// asks besides its members, and whose answers it believes (docs/design/rollback.md).
+
+// HeaderAddress carries the API address of a node that asks for PathLog (cluster format 3).
+const HeaderAddress = "X-Blockhouse-Address"
+
+const (
+	// callerKept is how long a node of another history is asked after its last request.
+	callerKept = time.Minute
+	// maxCallers limits how many such nodes are remembered.
+	maxCallers = 64
+)
+
+// caller is a node of another history that has asked this node.
+type caller struct {
+	at   host.Peer
+	last env.Boot
+}
+
+// noteCaller remembers a node of another history, so that LookAround asks it in return. The
+// request itself changes nothing else: only an answer from that address is believed.
+func (ha *Halves) noteCaller(r *http.Request) {
+	c, address := web.CallerOf(r), r.Header.Get(HeaderAddress)
+	life, err := strconv.ParseUint(r.Header.Get(web.Life), 10, 64)
+	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == ha.Life() || c.Retired || !ha.credible(c.ID) {
+		return
+	}
+	ha.mu.Lock()
+	defer ha.mu.Unlock()
+	if ha.mu.callers == nil {
+		ha.mu.callers = map[string]caller{}
+	}
+	if _, known := ha.mu.callers[c.ID.Name]; known || len(ha.mu.callers) < maxCallers {
+		ha.mu.callers[c.ID.Name] = caller{host.Peer{Name: c.ID.Name, API: address}, ha.Clock.Now()}
+	}
+}
+
+// callers returns the nodes of other histories that have asked this node recently.
+func (ha *Halves) callers() (out []host.Peer) {
+	ha.mu.Lock()
+	defer ha.mu.Unlock()
+	maps.DeleteFunc(ha.mu.callers, func(_ string, c caller) bool { return ha.Clock.Now().Sub(c.last) > callerKept })
+	for _, c := range ha.mu.callers {
+		out = append(out, c.at)
+	}
+	return out
+}
+
+// formerSigners returns the removed machines that still hold the key of the authority.
+func (ha *Halves) formerSigners() (out []host.Peer) {
+	for _, s := range ha.Signers() {
+		if rec, known := ha.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
+			out = append(out, s.Peer)
+		}
+	}
+	return out
+}
+
+// everyone returns all nodes that may be in another history, the members included.
+func (ha *Halves) everyone() []host.Peer {
+	return slices.Concat(ha.formerSigners(), ha.callers(), ha.Peers())
+}
+
+// credible reports whether what a node says about its history may stop this one (SAFETY §6.19).
+// The caller has verified the certificate. A machine that was removed is not believed, unless it
+// holds the key of the authority.
+func (ha *Halves) credible(id pki.Identity) (yes bool) {
+	if fault.Off(fault.HistoriesNeedTrust) ||
+		slices.ContainsFunc(ha.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
+		return true
+	}
+	ha.Cluster().Read(func(v machines.View) {
+		rec, member := v.Members.Get(id.Name)
+		_, removed := v.Members.Tombstone(id.Name)
+		// Only init and init --restore issue a certificate without a node number.
+		restored := member && id.Number == 0 && keyring.Signs(rec.Roles)
+		yes = restored || !removed && !v.Members.Former(id.Name, id.Number, id.Key)
+	})
+	return yes
+}
+
+// histories asks nodes for their history, and returns the answers that can be believed.
+func (ha *Halves) histories(ctx context.Context, ask []host.Peer) map[string]Answer {
+	answers := ha.Probe.Ask(ctx, ask)
+	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !ha.credible(a.ID) })
+	return answers
+}

@@ -1,0 +1,164 @@
+package halves
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/quorum"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// Answer is what a node of this cluster answered when it was asked for its history.
+type Answer struct {
+	quorum.Log
+	// ID is the identity in the certificate of the node.
+	ID pki.Identity
+	// At is where the node answered.
+	At host.Peer
+	// NewKeys reports that the node has keys that replaced those of the asking node.
+	NewKeys bool
+	// Refusal is set if the node runs but did not report its history. Log is empty then.
+	Refusal error
+}
+
+// Prober asks nodes for their history. Unlike the other clients between nodes it accepts every node
+// of the cluster, whatever the Raft log says about it: a removed node, another machine under a
+// member's name, and a node with newer keys. The caller decides whom to believe.
+type Prober struct {
+	// Files are the certificate and the authorities of the asking node.
+	Files *pki.Files
+	// Now returns the time at which certificates are verified.
+	Now func() time.Time
+	// Life is the incarnation of the cluster that the asking node is in.
+	Life uint64
+	// Address returns the API address at which the asking node wants to be asked in return, or "".
+	// It may be nil.
+	Address func() string
+
+	mu      sync.Mutex
+	clients map[string]*probeClient // by the address that is asked, and the own one
+}
+
+// probeClient keeps its connection between requests, and the chain of its last handshake.
+type probeClient struct {
+	*api.Client
+	chain atomic.Pointer[[]*x509.Certificate]
+}
+
+// Ask asks all peers concurrently, and returns the answers by the node name in each certificate.
+// A peer is missing if no node of this cluster answers at its address.
+func (p *Prober) Ask(ctx context.Context, peers []host.Peer) map[string]Answer {
+	byAddress := map[string]host.Peer{}
+	for _, peer := range peers {
+		byAddress[peer.API] = peer
+	}
+	var distinct []host.Peer
+	for address := range byAddress {
+		distinct = append(distinct, host.Peer{Name: address, API: address})
+	}
+	out := map[string]Answer{}
+	for _, a := range host.AskAll(distinct, func(x host.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
+		// Of two machines with one name, the one in the later history matters.
+		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.Log) {
+			out[a.ID.Name] = a
+		}
+	}
+	return out
+}
+
+// AskOne asks one peer. It returns an error if no node of this cluster answers at its address.
+func (p *Prober) AskOne(ctx context.Context, peer host.Peer) (Answer, error) {
+	c := p.client(peer.API)
+	log, err := api.Get[quorum.Log](ctx, c.Client, PathLog)
+	chain := c.chain.Load()
+	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
+		return Answer{}, errors.Join(fmt.Errorf("no answer from %s", peer.API), err)
+	}
+
+	// The chain is verified again, because the keys may have changed since the handshake.
+	id, newKeys, untrusted := p.verify(*chain)
+	if id.Cluster != p.Files.ID.Cluster || id.Role != pki.Node {
+		return Answer{}, fmt.Errorf("%s is not a node of this cluster", peer.API)
+	}
+	a := Answer{ID: id, At: host.Peer{Name: id.Name, API: peer.API}, NewKeys: newKeys}
+	switch {
+	case untrusted != nil:
+		c.Close()
+		a.Refusal = untrusted
+	case err != nil:
+		a.Refusal = err
+	default:
+		a.Log = log
+	}
+	if a.Refusal != nil && fault.Off(fault.RefusalIsAnswer) {
+		return Answer{}, a.Refusal
+	}
+	return a, nil
+}
+
+// verify returns the identity in a chain even if the chain is refused.
+func (p *Prober) verify(chain []*x509.Certificate) (id pki.Identity, newKeys bool, err error) {
+	id, err = p.Files.Verify(chain, p.Now(), pki.Want{Role: pki.Node, Ended: true})
+	if err == nil || fault.Off(fault.HistoriesCrossKeys) {
+		return id, false, err
+	}
+	if _, ok := p.Files.Successor(chain); ok {
+		return id, true, nil
+	}
+	return id, false, err
+}
+
+func (p *Prober) client(address string) *probeClient {
+	own := ""
+	if p.Address != nil {
+		own = p.Address()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := address + " " + own
+	if c := p.clients[key]; c != nil {
+		return c
+	}
+
+	c := &probeClient{}
+	cfg := p.Files.ClientTLS(p.Now, pki.Want{})
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
+		c.chain.Store(&cs.PeerCertificates)
+		_, _, err := p.verify(cs.PeerCertificates)
+		return err
+	}
+	c.Client = api.DialTLS(address, cfg)
+	c.SetHeader(web.Forwarded, p.Files.ID.Name)
+	c.SetHeader(web.Life, fmt.Sprint(p.Life))
+	// Releases before cluster format 3 refuse an incarnation that is below the one in their log.
+	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62))
+	if own != "" {
+		c.SetHeader(HeaderAddress, own)
+	}
+	if p.clients == nil {
+		p.clients = map[string]*probeClient{}
+	}
+	p.clients[key] = c
+	return c
+}
+
+// Close closes the idle connections of p. It can be used again afterwards.
+func (p *Prober) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.clients {
+		c.Close()
+	}
+	p.clients = nil
+}

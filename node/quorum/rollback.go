@@ -1,0 +1,56 @@
+package quorum
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/arbiter"
+	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+)
+
+// This file has the rules that a forced quorum and a restore share (docs/design/rollback.md).
+
+// RollbackLife returns the incarnation of the cluster that a rollback at time now begins. It is
+// above life and rises with the clock, so it is also above those of earlier rollbacks that this node
+// does not know of. Its random part keeps two simultaneous rollbacks apart. It is never life+1,
+// which tells a returning node that an arbiter continued the log without a loss.
+func RollbackLife(life uint64, now time.Time) uint64 {
+	return max(life+2, uint64(max(now.Unix(), 0))<<21) + rand.Uint64N(1<<20)
+}
+
+// RollbackOf returns how the cluster state is rolled back with the operator's choices. saved is true
+// for a restore. A saved state is usually hours old, so a restore revokes reservations by default.
+func RollbackOf(o api.RollbackOptions, saved bool, now time.Time) machines.Rollback {
+	return machines.Rollback{Now: now, Saved: saved, RevokeReservations: o.Revokes(saved), DetachDisks: o.DetachDisks}
+}
+
+// HostAccess returns api.ForcePlan.Reserved and HostDisks for a state that is to be rolled back.
+func HostAccess(v machines.View) (reserved, disks []string) {
+	for _, x := range v.Storage.Shared().ListVolumes() {
+		if r, _ := v.PR.Volume(x.Config.UUID); len(r.Registrations) > 0 {
+			reserved = append(reserved, x.Name)
+		}
+		if x.Disk == nil {
+			continue
+		}
+		for _, h := range x.Disk.Hosts {
+			if !h.Member {
+				disks = append(disks, x.Name+" ("+h.Name+")")
+			}
+		}
+	}
+	return reserved, disks
+}
+
+// Settle completes the decision in s after the log has been rewritten or set aside. A node that
+// follows a rollback forgets its arbiter and learns it again from the new log, which may name
+// another one under the same version (SAFETY §6.18).
+func (s *Standing) Settle() {
+	if s.Phase == race.Rejoin && s.ByForce() && !fault.Off(fault.RollbackForgetsArbiter) {
+		s.Arbiter, s.Version = arbiter.Spec{}, 0
+	}
+	s.State, s.Rollback = race.State{Incarnation: s.Next}, api.RollbackOptions{}
+}

@@ -1,0 +1,137 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// This file has rollbacks to a state that does not know some nodes or replicas.
+
+// grow saves a cluster of one node, and then joins two more.
+func grow(t *testing.T) *world {
+	t.Helper()
+	w := newCluster(t, setup{nodes: 1})
+	w.save()
+	for _, name := range []string{"n2", "n3"} {
+		n := w.Add(name)
+		n.Start()
+		n.Join(w.Nodes[0])
+		w.members = append(w.members, n)
+	}
+	w.eventually("every node votes", w.allVote)
+	return w
+}
+
+// A blank machine restores a file that does not know n2 and n3, although they still run. The restore
+// asks first. After a false confirmation, the two histories find each other and stop.
+func TestRestoreNextToLaterMembers(t *testing.T) {
+	t.Parallel()
+	w := grow(t)
+	n1 := w.Nodes[0]
+	w.powerOff(n1)
+	w.lose(n1, ".")
+	n1.Start()
+	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "every node that joined after the save") {
+		t.Fatalf("the restore does not ask, or does not name the risk: %v\n%s", err, out)
+	}
+	// The command fails if the histories meet before it returns.
+	if out, err := w.run(n1, "%s --yes-i-reset-them n1", w.restoreCommand()); err != nil && !strings.Contains(out, "has met another history") {
+		t.Fatal(err)
+	}
+	w.eventually("both histories stop", func() error {
+		for _, n := range w.Nodes {
+			if !suggests(n, "cluster force-quorum") {
+				return fmt.Errorf("%s has not stopped", n.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// A node that lost only its log knows the later members, and names them. They cannot rejoin a state
+// from before their join, and status leads them back.
+func TestLaterMembersReturnAfterARestore(t *testing.T) {
+	t.Parallel()
+	w := grow(t)
+	n1 := w.Nodes[0]
+	w.powerOff(w.Nodes...)
+	w.lose(n1, "raft")
+	n1.Start()
+	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "--yes-i-reset-them n2,n3") {
+		t.Fatalf("the restore does not name the later members: %v\n%s", err, out)
+	}
+	w.confirmed(n1, w.restoreCommand())
+	w.addService("")
+	w.recover(w.Nodes)
+}
+
+func incarnation(w *world, n *cluster.Node) uint64 {
+	w.t.Helper()
+	var x api.Node
+	w.eventually(n.Name+" is online", func() (err error) {
+		if x, err = api.Get[api.Node](w.t.Context(), n.API(), api.PathNodes+"/"+n.Name); err == nil && x.State != api.NodeOnline {
+			err = errors.New(string(x.State))
+		}
+		return errors.Join(err, w.allVote())
+	})
+	return x.Incarnation
+}
+
+// A node that was admitted again after the save returns without a reboot, in a higher incarnation.
+func TestIncarnationContinuesAfterARestore(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n2 := w.Nodes[0], w.Nodes[1]
+	w.save()
+	for range 2 {
+		n2.Stop()
+		n2.Start()
+		incarnation(w, n2)
+	}
+	before := incarnation(w, n2)
+	for _, n := range w.Nodes {
+		n.Kill()
+		w.lose(n, "raft")
+	}
+	n1.Start()
+	w.confirmed(n1, w.restoreCommand())
+	w.powerOn(w.Nodes...)
+	if after := incarnation(w, n2); before < 2 || after <= before {
+		t.Errorf("n2 was in incarnation %d, and is in %d after the restore", before, after)
+	}
+}
+
+// The only replica of a volume moves while n3 is off, and then the quorum is forced on n3.
+func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	w.addLUN("n1")
+	w.powerOff(n3)
+	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
+	w.must(n1, "volume replica replace v n1 n2 --yes")
+	w.eventually("the old replica is erased", func() error {
+		if files, _ := filepath.Glob(filepath.Join(n1.Dir, "data/volumes/*.img")); len(files) > 0 {
+			return fmt.Errorf("n1 has %v", files)
+		}
+		return nil
+	})
+	w.rewrite("v")
+	w.powerOff(w.Nodes...)
+	n3.Start()
+	w.confirmed(n3, "cluster force-quorum")
+	w.powerOn(w.Nodes...)
+
+	const advice = "volume force-promote v --node n2"
+	if err := w.either("status names the replica on n2", func() bool { return suggests(n3, advice) }, w.twoSides); err != nil {
+		t.Fatal(err)
+	}
+	w.must(n3, "%s --confirm v", advice)
+	w.rewrite("v")
+}
