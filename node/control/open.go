@@ -77,6 +77,7 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	renew := m.makeLeases()
 	m.makeOwn(agents)
 	m.makeParts()
+	m.halves.Probe = m.newProber()
 	m.leader.Duties, m.answers = m.dutiesOfParts(), m.answersOfParts()
 
 	if err := m.listen(); err != nil {

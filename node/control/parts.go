@@ -78,7 +78,7 @@ func (m *member) makeParts() {
 		Stopped: m.stoppedInOrder, Gone: m.goneBecause, Anew: m.turn}
 	m.voting = &votes.Votes{Base: m.base, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes, Disk: m.disk, Keys: m.keys, Picture: m.picture}
 	m.halves = &halves.Halves{Base: m.base, Raft: m.raft, Lead: m.leader, Votes: m.votes, Standing: m.d.standing, Rules: m.rules,
-		Probe: m.newProber(), Signers: func() []identity.Signer { return m.identity().Signers },
+		Signers: func() []identity.Signer { return m.identity().Signers },
 		Newer: m.newer, ReadOnly: m.shut, Life: func() uint64 { return m.mux.Life() }, Asked: m.asked, Leased: m.leased,
 		Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
 	m.reach = &reach.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}

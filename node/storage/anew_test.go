@@ -30,7 +30,9 @@ func TestBeginAnew(t *testing.T) {
 		return &fsmstorage.Volume{Name: id, Config: replica.Config{UUID: id, Primary: isr[0], ISR: isr}}
 	}
 	d := &desired{node: "n1", inc: 1, storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{"stale": volume("stale", "n2"), "good": volume("good", "n2", "n1")}}}
-	files := map[string]string{"stale": w.replicaPath("stale"), "good": w.replicaPath("good"),
+	d.storage.Volumes["stale"].Config.Others = []replica.Other{{Node: "n1", State: "stale"}}
+	d.storage.Volumes["moved"] = volume("moved", "n2") // only the discarded history had a replica on n1
+	files := map[string]string{"moved": w.replicaPath("moved"), "stale": w.replicaPath("stale"), "good": w.replicaPath("good"),
 		"promises": promisesPath(cfg.DataDir), "mark": link.AnewFile(cfg.DataDir)}
 	there := func(want ...string) {
 		t.Helper()
@@ -62,13 +64,21 @@ func TestBeginAnew(t *testing.T) {
 	}
 
 	begin(d)
-	there("stale", "good", "promises") // the log goes on
+	there("moved", "stale", "good", "promises") // the log goes on
 	if err := os.WriteFile(files["mark"], nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	begin(&desired{node: "n1"}) // the state does not have this node yet
-	there("stale", "good", "mark")
+	there("moved", "stale", "good", "mark")
 	begin(d)
+	there("moved", "good")
+
+	// An ordinary new replica on n1 does not use what the discarded history left.
+	moved := d.storage.Volumes["moved"]
+	moved.Config.Others = []replica.Other{{Node: "n1", State: core.NewCopy}}
+	if err := w.clearCopy(moved, "n1"); err != nil {
+		t.Fatal(err)
+	}
 	there("good")
 }
 
