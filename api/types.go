@@ -553,6 +553,8 @@ type Done struct {
 	APIVersion string `json:"apiVersion" yaml:"apiVersion"`
 	Index      uint64 `json:"index" yaml:"index"`
 	Message    string `json:"message,omitempty" yaml:"message,omitempty"`
+	// Warning lists the risks of a forced quorum or a restore. clusteradm fills it in.
+	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 }
 
 // FenceDevice is a fence device as it is shown. Secret options are never shown.

@@ -51,7 +51,7 @@ for ever: clusteradm fence history.`
 		if err != nil {
 			return err
 		}
-		a.warnOf(forceRisks(p, options))
+		warning := a.warnOf(forceRisks(p, options))
 		confirm, err := a.askForce(ctx, name+rollbackFlags(options), reset, p.Names(), p)
 		if err != nil {
 			return err
@@ -63,6 +63,7 @@ for ever: clusteradm fence history.`
 		if err != nil {
 			return err
 		}
+		d.Warning = warning
 		return a.printDone(d, d.Message)
 	}
 	c.Flags().StringVar(&reset, "yes-i-reset-them", "", "the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")

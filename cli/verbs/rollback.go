@@ -29,11 +29,15 @@ func rollbackFlags(o api.RollbackOptions) (flags string) {
 	return flags
 }
 
-// warnOf prints the risks of a rollback. A script gets them too, on standard error.
-func (a *app) warnOf(risks []string) {
+// warnOf prints the risks of a rollback before it begins, and returns them for api.Done.Warning.
+// A script that asks for JSON or YAML finds them only there, because it may parse standard error.
+func (a *app) warnOf(risks []string) string {
 	for _, r := range risks {
-		fmt.Fprintln(a.Err, "warning: "+clean(r))
+		if isTerminal(a.In) || a.format != "json" && a.format != "yaml" {
+			fmt.Fprintln(a.Err, "warning: "+clean(r))
+		}
 	}
+	return strings.Join(risks, ". ")
 }
 
 func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
@@ -44,7 +48,7 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 		risks = append(risks, "these nodes must be off too, because the lost nodes may have admitted them again: "+strings.Join(p.Silent, ", "))
 	}
 	risks = append(risks, "changes that only the lost nodes knew are undone. Nodes that they added must be off too, "+
-		"and nodes, accounts, access rules and host tokens that they removed are valid again")
+		"and nodes, accounts, access rules and tokens that they removed are valid again")
 	return append(risks, accessRisks(p, o, false)...)
 }
 

@@ -85,11 +85,12 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 		return err
 	}
 	q.Lost = p.Lost
+	var warning string
 	if p.Lives == "" {
-		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
-		a.warnOf(restoreRisks(p, r.options))
+		warning = a.warnOf(restoreRisks(p, r.options))
 	}
 	if lost := p.Confirmation(); lost != "" {
+		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
 		again := restoreName + " " + r.file
 		if r.passphrase != "" {
 			again += " --passphrase-file " + r.passphrase
@@ -104,6 +105,7 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 	if err != nil {
 		return err
 	}
+	d.Warning = warning
 	return a.printDone(d, d.Message)
 }
 

@@ -67,17 +67,17 @@ func (m *Machine) Knows(number int) bool {
 // Resume makes a saved state the beginning of another log: a machine that lost its data has
 // another key now, and the first that comes with a certificate of its name is it. The state has
 // been restored into a machine that nobody else has.
+// The join tokens are deleted, because they may have been used or revoked since the save.
 func (m *Machine) Resume() {
+	clear(m.s.Tokens)
 	for _, r := range m.s.Members {
 		r.Key = ""
 	}
 }
 
-// RollBack raises the counters for a new Raft log (machines.Cluster.RollBack). It also removes
-// the join tokens, because the discarded history may have used or revoked them.
+// RollBack raises the counters for a new Raft log (machines.Cluster.RollBack).
 func (m *Machine) RollBack(raise func(uint64) uint64) {
 	m.s.Epoch, m.s.View = raise(m.s.Epoch), raise(m.s.View)
-	clear(m.s.Tokens)
 }
 
 // Rebind gives the name of a node to the machine whose certificate is over key, in a saved state
