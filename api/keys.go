@@ -12,6 +12,8 @@ const (
 // seals the secrets in the log. While a change is under way it goes on with that one.
 type RotateKeys struct {
 	Without []string `json:"without,omitempty"` // nodes that are away, and have to join anew
+	// GiveUp names the volumes whose in-sync replicas may all be on those nodes, with commas between.
+	GiveUp string `json:"give_up,omitempty"`
 }
 
 // KeyChange is how far the last change of the cluster's keys is. Number 0: there never was one.

@@ -42,9 +42,6 @@ for ever: clusteradm fence history.`
 		if a.addr != "" {
 			return usagef("", "%s: it is asked on the node itself, not with --addr", name)
 		}
-		if err := options.Validate(); err != nil {
-			return err
-		}
 		pctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 		p, err := get[api.ForcePlan](pctx, a, api.PathForce)
@@ -52,7 +49,11 @@ for ever: clusteradm fence history.`
 			return err
 		}
 		warning := a.warnOf(forceRisks(p, options))
-		confirm, err := a.askForce(ctx, name+rollbackFlags(options), reset, p.Names(), p)
+		again := name + rollbackFlags(options)
+		if reason != "" {
+			again += " --reason '" + strings.ReplaceAll(reason, "'", `'\''`) + "'"
+		}
+		confirm, err := a.askForce(ctx, again, reset, p.Names(), p)
 		if err != nil {
 			return err
 		}
@@ -83,7 +84,7 @@ func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.Forc
 		return lost, nil
 	}
 	if !isTerminal(a.In) {
-		return "", api.Errorf(api.CodeRefused, again, "%s: there is no terminal to ask on, so nobody says that %s is off, and stays off until it reaches this node", name, lost)
+		return "", api.Errorf(api.CodeRefused, again, "%s: there is no terminal on which to confirm that these nodes are off until they can reach this node: %s", name, lost)
 	}
 	fmt.Fprintf(a.Err, "the state of %s becomes that of the cluster\nlost:      %s\ncome along: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
 	if len(p.Lost) > 0 {

@@ -50,7 +50,7 @@ always asks for the confirmation. If no other node is lost, name this node itsel
 		}
 		return found(c, args)
 	}
-	c.Flags().StringVar(&r.file, "restore", "", "begin the cluster anew that was saved in `FILE`")
+	c.Flags().StringVar(&r.file, "restore", "", "restore the cluster that was saved in `FILE`")
 	c.Flags().StringVar(&r.passphrase, "passphrase-file", "", passphraseUsage)
 	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "",
 		"the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")

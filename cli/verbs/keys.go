@@ -15,7 +15,7 @@ import (
 
 func (a *app) rotateKeysCmd() *cobra.Command {
 	const name = "cluster rotate-keys"
-	var without []string
+	var without, giveUp []string
 	c := a.verb("rotate-keys", "give the cluster new keys, so that those of lost machines are worth nothing", nil)
 	c.Long = `Give the cluster new keys while everything runs: another authority that signs
 certificates, another key for gossip, and another one that seals the CHAP secrets in the
@@ -43,7 +43,7 @@ do the certificates of administrators: clusteradm cluster certificate makes new 
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
-		k, err := post[api.KeyChange](ctx, a, api.PathKeys, api.RotateKeys{Without: without})
+		k, err := post[api.KeyChange](ctx, a, api.PathKeys, api.RotateKeys{Without: without, GiveUp: strings.Join(giveUp, ",")})
 		if err != nil {
 			return err
 		}
@@ -62,6 +62,8 @@ do the certificates of administrators: clusteradm cluster certificate makes new 
 	}
 	c.Flags().StringSliceVar(&without, "without", nil,
 		"a node that is away and does not come back; it has to join anew")
+	c.Flags().StringSliceVar(&giveUp, "give-up", nil,
+		"accept the loss of this volume, whose in-sync replicas are all on nodes that are left out")
 	return c
 }
 

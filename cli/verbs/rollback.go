@@ -1,6 +1,7 @@
 package verbs
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -11,8 +12,23 @@ import (
 
 // This file has the flags and warnings that cluster force-quorum and init --restore share.
 
+// reservationsFlag is the value of --reservations. It refuses an empty value, which an unset shell
+// variable would give.
+type reservationsFlag api.RollbackOptions
+
+func (f *reservationsFlag) String() string { return f.Reservations }
+func (f *reservationsFlag) Type() string   { return "string" }
+
+func (f *reservationsFlag) Set(value string) error {
+	if value != api.ReservationsKeep && value != api.ReservationsRevoke {
+		return errors.New("must be keep or revoke")
+	}
+	f.Reservations = value
+	return nil
+}
+
 func addRollbackFlags(c *cobra.Command, o *api.RollbackOptions, byDefault string) {
-	c.Flags().StringVar(&o.Reservations, "reservations", "",
+	c.Flags().Var((*reservationsFlag)(o), "reservations",
 		"keep or revoke the persistent registrations of hosts; after revoke, hosts must register again (default "+byDefault+")")
 	c.Flags().BoolVar(&o.DetachDisks, "detach-disks", false,
 		"detach the disks of all hosts that are not nodes; they must attach them again")
@@ -54,7 +70,10 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations and host tokens " +
-		"are as they were then, even those that were removed since"}
+		"are as they were then, even those that were removed since. clusteradm volume adopt lists the volumes that were created since"}
+	if p.Warning != "" {
+		risks = append(risks, p.Warning)
+	}
 	switch {
 	case len(p.NewerKeys) > 0:
 		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again; "+

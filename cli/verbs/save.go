@@ -31,6 +31,9 @@ FILE is replaced as a whole, or stays as it is. Save again after each change tha
 not want to repeat.`
 	c.Example = "  clusteradm cluster save /backup/cluster.bh --passphrase-file /root/passphrase"
 	c.RunE = func(c *cobra.Command, args []string) error {
+		if sameFile(args[0], file) {
+			return usagef("", "%s: %s is the passphrase file: name another file for the saved cluster", name, args[0])
+		}
 		phrase, err := a.readSecret(c.Context(), name, file) // which has no deadline
 		if err != nil {
 			return err
@@ -54,6 +57,12 @@ not want to repeat.`
 	c.ValidArgsFunction = nil // files
 	c.Flags().StringVar(&file, "passphrase-file", "", passphraseUsage)
 	return c
+}
+
+func sameFile(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
 // restoring is what clusteradm init --restore was given.

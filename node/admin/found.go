@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/backup"
@@ -64,16 +65,22 @@ func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []s
 }
 
 // recordUnrecorded prepares force-promote for a replica on node that the record does not know,
-// because a forced quorum discarded the history in which it was created. It returns v unchanged if
-// node has no such replica, or if a recorded replica may still serve.
+// because a forced quorum discarded the history in which it was created. It returns nil if node
+// has no such replica, or if a recorded replica may still serve.
 func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
 	p := m.plightOf(v)
 	if slices.Contains(v.Config.Members(), node) || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
-		return v, nil
+		return nil, nil
 	}
 	found, ok := m.Copies(ctx, []storage.Volume{*v})[v.Config.UUID][node]
 	if !ok {
-		return v, nil
+		return nil, nil
+	}
+	var format uint32
+	m.Cluster().Read(func(x machines.View) { format = x.Settings.Format() })
+	if format < fsm.FormatWithRollbacks {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name, node, fsm.FormatWithRollbacks)
 	}
 	if found.Config.Size > v.Config.Size {
 		res, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: found.Config.Size})

@@ -269,11 +269,17 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 	case q.Reason == "":
 		q.Reason = "no other copy comes back"
 	}
-	if q.Epoch == 0 || q.Epoch == v.Config.Epoch { // else the volume is not as the operator saw it
-		v, err := m.recordUnrecorded(r.Context(), v, q.Node)
+	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // else the command below refuses it
+	if asSeen {
+		found, err := m.recordUnrecorded(r.Context(), v, q.Node)
 		if err != nil {
 			return nil, err
 		}
+		if found != nil { // no recorded replica runs, so there is none to wait for or to compare with
+			q.Epoch, asSeen = m.StandAlone(r.Context(), found, q.Node).Config.Epoch, false
+		}
+	}
+	if asSeen {
 		p := m.Picture(r.Context())
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
 // Which copy of a restored volume is the truth stands in the copies alone: each remembers the
@@ -28,6 +30,9 @@ type Copy struct {
 	Ages   map[string]uint64 `json:"ages,omitempty"` // of the others
 	// Suspect: it may have lost writes with the power that were not flushed.
 	Suspect bool `json:"suspect,omitempty"`
+	// Discarded reports that the replica belongs to a history that an earlier rollback discarded
+	// (since cluster format 3).
+	Discarded bool `json:"discarded,omitempty"`
 	// Error says why there is no copy that counts.
 	Error string `json:"error,omitempty"`
 }
@@ -60,7 +65,8 @@ func look(dir, boot, id string, own bool) (Copy, error) {
 	if d.Config.UUID == "" || d.Boot == "" {
 		return Copy{}, errors.New("its copy was never in sync")
 	}
-	return Copy{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
+	_, err = os.Stat(filepath.Join(dir, id+link.DiscardedSuffix))
+	return Copy{Discarded: err == nil, Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
 		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}, nil
 }
 
@@ -83,8 +89,8 @@ type Verdict struct {
 	Epoch   uint64
 	// NeedsUpgrade reports that the record lacks Best, and cannot get it in the present cluster format.
 	NeedsUpgrade bool
-	// Unrecorded reports that the volume was not restored, that its recorded replicas are missing,
-	// and that Best has one that the record does not know.
+	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a discarded
+	// history.
 	Unrecorded bool
 }
 
@@ -100,9 +106,41 @@ func (v Verdict) String() string {
 
 const notHeard = "it is away"
 
+// Waiting returns the nodes in Waits that did not answer, and those that answered without a usable
+// replica. Both are sorted.
+func (v Verdict) Waiting() (away, unreadable []string) {
+	for _, node := range slices.Sorted(maps.Keys(v.Waits)) {
+		if v.Waits[node] == notHeard {
+			away = append(away, node)
+		} else {
+			unreadable = append(unreadable, node)
+		}
+	}
+	return away, unreadable
+}
+
+// Unrecorded returns the verdict for a volume of which no recorded member has a replica. It names
+// the newest replica that another node has, if there is one, and leaves the choice to an operator.
+func Unrecorded(members []string, seen map[string]Copy) (Verdict, bool) {
+	best := choose(members, seen).Best
+	return Verdict{Best: best, Unrecorded: true}, best != "" && !slices.Contains(members, best)
+}
+
 // Choose finds the truth among the copies that were seen. Members are the nodes that the
-// volume's record names. Pure.
+// volume's record names. A replica that the record does not know counts unless it is
+// from a discarded history. Pure.
 func Choose(members []string, seen map[string]Copy) Verdict {
+	current := maps.Clone(seen)
+	maps.DeleteFunc(current, func(node string, c Copy) bool { return c.Discarded && !slices.Contains(members, node) })
+	v := choose(members, current)
+	allMissing := !slices.ContainsFunc(members, func(node string) bool { return seen[node].Error == "" })
+	if other, ok := Unrecorded(members, seen); ok && v.Best == "" && allMissing && len(v.Members) == 0 {
+		return other
+	}
+	return v
+}
+
+func choose(members []string, seen map[string]Copy) Verdict {
 	v := Verdict{Waits: map[string]string{}}
 	var newest *core.Config
 	for _, c := range seen {

@@ -130,6 +130,9 @@ func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
 		if id, retired := m.files.Retired(chain[0]); retired && asksForHistory(r, id) {
 			return web.Caller{ID: id, Retired: true}, nil
 		}
+		if id, newer := m.files.Successor(chain); newer && asksForHistory(r, id) {
+			return web.Caller{ID: id}, nil
+		}
 	}
 	if err != nil {
 		var re *pki.RefusedError

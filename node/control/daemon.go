@@ -521,7 +521,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	mux.Handle("GET "+api.PathStatus, web.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
 			Problems: []api.Problem{{Severity: api.HealthUninit, What: "this node belongs to no cluster", Cause: "it was neither initialised nor joined",
-				Action:  "join a cluster with clusteradm join HOST:PORT (clusteradm token create on a member prints the token), or make one",
+				Action:  "join a cluster with clusteradm join HOST:PORT (clusteradm token create on a member prints the token), restore one with clusteradm init --restore FILE, or make one",
 				Command: "clusteradm init NAME"}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))

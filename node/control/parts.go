@@ -79,8 +79,8 @@ func (m *member) makeParts() {
 	m.voting = &votes.Votes{Base: m.base, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes, Disk: m.disk, Keys: m.keys, Picture: m.picture}
 	m.halves = &halves.Halves{Base: m.base, Raft: m.raft, Lead: m.leader, Votes: m.votes, Standing: m.d.standing, Rules: m.rules,
 		Signers: func() []identity.Signer { return m.identity().Signers },
-		Newer: m.newer, ReadOnly: m.shut, Life: func() uint64 { return m.mux.Life() }, Asked: m.asked, Leased: m.leased,
-		Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
+		Newer:   m.newer, ReadOnly: m.shut, Life: func() uint64 { return m.mux.Life() }, Asked: m.asked, Leased: m.leased,
+		MayBeCopy: m.joins.MayBeCopy, Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
 	m.reach = &reach.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
 	m.conf = &cmanconf.Conf{Base: m.base, Raft: m.raft, Fences: m.fences, Picture: m.picture, Allows: m.mayCall}
 }

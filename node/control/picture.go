@@ -30,7 +30,7 @@ func (m *member) status(ctx context.Context) api.Status {
 // it now.
 func (m *member) picture(ctx context.Context) status.Picture {
 	p := status.Picture{Node: m.identity().Node, Version: version.String(), Profile: m.d.cfg.Profile, Stale: true}
-	if _, us := m.leaderPeer(); us {
+	if _, us := m.leaderPeer(); us && !m.isApart() { // a single voter still leads after it has stopped
 		vctx, cancel := context.WithTimeout(ctx, m.d.cfg.Times().TTL)
 		p.Stale = m.raft.VerifyLeader(vctx) != nil
 		cancel()

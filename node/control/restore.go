@@ -96,7 +96,12 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 		}
 	}
 	slices.Sort(p.Lost)
-	s.state.Read(func(v machines.View) { p.Reserved, p.HostDisks = quorum.HostAccess(v) })
+	s.state.Read(func(v machines.View) {
+		p.Reserved, p.HostDisks = quorum.HostAccess(v)
+		if quorum.Setting(v, quorum.ArbiterSetting).Value != "" {
+			p.Warning = "the arbiter is not restored: run clusteradm quorum two-node again when both nodes are back"
+		}
+	})
 	return p, nil
 }
 
@@ -120,6 +125,9 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a halves.Answer) e
 			"%s runs at %s and does not report its state, so the cluster may live there: %v", node, a.At.API, a.Refusal)
 	case a.Index == 0:
 		return nil
+	case s.wasRemoved(a.ID):
+		return api.Errorf(api.CodeRefused, "switch "+node+" off, then run the same command",
+			"%s was removed from the cluster, and runs with the log that it had then", node)
 	case a.NewKeys:
 		return api.Errorf(api.CodeExists, joinAgain(node, s.me.Name),
 			"%s still has the cluster's log, and its keys are newer than those of the file: there is nothing to restore", node)
@@ -127,8 +135,8 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a halves.Answer) e
 	if err := d.refuseReplaced(ctx, s, s.keys, a); err != nil {
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node,
-		"%s still has the cluster's log, which knows more than what was saved", node)
+	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node+"; if its log is older than the file, switch it off instead",
+		"%s still has the cluster's log, which may know more than what was saved", node)
 }
 
 // refuseReplaced returns an error if a node that has the Raft log would not accept this machine as

@@ -35,7 +35,14 @@ func (m *member) copies(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "volume %q: a UUID is needed", id)
 		}
 	}
-	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
+	copies := backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q)
+	m.cluster.Read(func(v machines.View) {
+		for id, c := range copies {
+			c.Discarded = c.Discarded && v.Settings.Format() >= fsm.FormatWithRollbacks
+			copies[id] = c
+		}
+	})
+	return copies, nil
 }
 
 // verdicts are what was found about restored volumes last, for status.
@@ -83,14 +90,14 @@ func (m *member) proveRestored(ctx context.Context) {
 	seen := m.admin.Copies(ctx, slices.Collect(maps.Values(open)))
 	left := map[string]backup.Verdict{}
 	for id, v := range open {
-		verdict := backup.Choose(v.Config.Members(), seen[id])
 		if !v.Unproven() {
 			// An unmounted disk looks like a moved replica, so only an operator may choose.
-			if verdict.Best != "" && !slices.Contains(v.Config.Members(), verdict.Best) {
-				left[id] = backup.Verdict{Best: verdict.Best, Unrecorded: true}
+			if verdict, ok := backup.Unrecorded(v.Config.Members(), seen[id]); ok {
+				left[id] = verdict
 			}
 			continue
 		}
+		verdict := backup.Choose(v.Config.Members(), seen[id])
 		err := m.settleRestored(ctx, &v, &verdict)
 		if err != nil {
 			m.log.Warn("a restored volume is not served yet", zap.String("volume", v.Name), zap.Error(err))
@@ -142,7 +149,7 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 	var format uint32
 	m.cluster.Read(func(x machines.View) { format = x.Settings.Format() })
 	switch {
-	case v.Store != "" || slices.Equal(found, slices.Sorted(slices.Values(recorded))):
+	case verdict.Unrecorded, v.Store != "", slices.Equal(found, slices.Sorted(slices.Values(recorded))):
 	case format >= fsm.FormatWithRollbacks:
 		if v, err = m.admin.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
 			return err

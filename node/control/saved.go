@@ -40,6 +40,8 @@ type saved struct {
 	others []peer
 	// own is the identity of this node in the cluster. It is nil if the node has lost it.
 	own *identity.Identity
+	// number is the node number in the certificate of this node, or 0.
+	number int
 	// keys are the keys with which the cluster is restored: the newer of the file's and this node's.
 	keys *keySet
 	// fileKeys are the keys in the file.
@@ -156,6 +158,7 @@ func (d *Daemon) remember(s *saved) error {
 	if own.files, err = pki.LoadFiles(pkiDir(d.cfg)); err != nil {
 		return err
 	}
+	s.number = own.files.ID.Number
 	if own.ca, err = pki.LoadCA(pkiDir(d.cfg)); err != nil {
 		d.log.Warn("this node cannot use its own authority, so the restore uses that of the file", zap.Error(err))
 		return nil
@@ -168,6 +171,15 @@ func (d *Daemon) remember(s *saved) error {
 		s.keys = own
 	}
 	return nil
+}
+
+// wasRemoved reports whether this node remembers the removal of the machine with that certificate.
+func (s *saved) wasRemoved(id pki.Identity) bool {
+	if s.own == nil {
+		return false
+	}
+	_, gone := s.own.Superseded(id.Name, id.Key)
+	return gone
 }
 
 // newerThan reports whether k replaced other in a key rotation. Rotations before cluster format 3
@@ -197,7 +209,10 @@ func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, er
 	s.state.Read(func(v machines.View) {
 		for _, r := range before {
 			successor, gone := s.own.Superseded(r.Name, r.Key)
-			if !gone {
+			replacedByMe := r.Name == s.me.Name && s.number != 0 && s.number != r.Index
+			if replacedByMe {
+				successor = identity.Signer{Key: s.keys.files.ID.Key}
+			} else if !gone {
 				continue
 			}
 			v.Members.Rebind(r.Name, cmp.Or(successor.Key, noMachine))

@@ -92,7 +92,8 @@ func (ha *Halves) credible(id pki.Identity) (yes bool) {
 	}
 	ha.Cluster().Read(func(v machines.View) {
 		rec, member := v.Members.Get(id.Name)
-		_, removed := v.Members.Tombstone(id.Name)
+		tomb, removed := v.Members.Tombstone(id.Name)
+		removed = removed && id.Number <= tomb.Index // a higher number joined later, in another history
 		// Only init and init --restore issue a certificate without a node number.
 		restored := member && id.Number == 0 && keyring.Signs(rec.Roles)
 		yes = restored || !removed && !v.Members.Former(id.Name, id.Number, id.Key)

@@ -53,6 +53,17 @@ func TestRemovedNodeIsNotBelieved(t *testing.T) {
 	}
 }
 
+// A machine that took the name of a removed node in another history is not the removed one.
+func TestSuccessorOfARemovedNodeIsBelieved(t *testing.T) {
+	t.Parallel()
+	m := newHalf(t)
+	m.fence(t)
+	hosttest.Must(t, m.world.Raft, members.Remove{Node: "n2"})
+	if !m.credible(m.certificate(t, "n2", 3).ID) {
+		t.Error("it is not believed")
+	}
+}
+
 func TestMutation(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {

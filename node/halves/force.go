@@ -125,7 +125,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	up, racing := 0, own.Racing
 	for _, v := range voters {
 		s, ok := alive[v]
-		if ok || v == me {
+		if ok && s.Index > 0 || v == me { // a voter that has lost its log does not vote
 			up++
 		}
 		racing = racing || s.Racing

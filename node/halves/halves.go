@@ -37,7 +37,9 @@ type Halves struct {
 	// Asked is when the newest lease that was granted was asked for.
 	Asked  func() env.Boot
 	Leased func() bool // this process has held a lease
-	Apart  func() bool // nothing is served; see quorum.Standing.Other
+	// MayBeCopy reports whether this machine may be a copy of the member, which must not claim the arbiter.
+	MayBeCopy func() bool
+	Apart     func() bool // nothing is served; see quorum.Standing.Other
 	// Shut has nothing served any more. It tells whether that was so already.
 	Shut func() (was bool)
 	// Anew has this member opened anew.

@@ -203,6 +203,17 @@ func TestNobodyFollowsWhoDoesNotAnswer(t *testing.T) {
 	}
 }
 
+// The restore on n2 was interrupted before it wrote its log. The log of n1 may be the only one left.
+func TestNobodyFollowsANodeWithoutALog(t *testing.T) {
+	t.Parallel()
+	m := newHalf(t)
+	m.ReadOnly = true
+	m.play(t, map[string]*quorum.Log{"n2": {Life: 9, Members: []string{"n2"}}})
+	if m.follows(t.Context(), quorum.Later{Node: "n2", Life: 9}) || m.apart.Load() {
+		t.Error("n1 has set its log aside, or has stopped")
+	}
+}
+
 // All machines lost their power. Before there is a leader n1 knows nobody from its log, and asks
 // those that it knew last: who is away is given up by name, and who knows more is not passed over.
 func TestForceAsksWhomTheNodeKnew(t *testing.T) {

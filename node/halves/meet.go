@@ -161,7 +161,8 @@ func (ha *Halves) others(ctx context.Context, n quorum.Later) (other quorum.Half
 	}
 	var since time.Time
 	for node, s := range logs {
-		if s.Life != n.Life {
+		// A node without a log may be one whose restore was interrupted. It has nothing to follow.
+		if s.Life != n.Life || s.Index == 0 && !s.Quorate {
 			continue
 		}
 		if node == n.Node || !heard {

@@ -135,6 +135,10 @@ func (p *Prober) client(address string) *probeClient {
 	cfg := p.Files.ClientTLS(p.Now, pki.Want{})
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
 		c.chain.Store(&cs.PeerCertificates)
+		// A node with retired keys is not believed, but the request tells it whom to ask.
+		if _, retired := p.Files.Retired(cs.PeerCertificates[0]); retired {
+			return nil
+		}
 		_, _, err := p.verify(cs.PeerCertificates)
 		return err
 	}

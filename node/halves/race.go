@@ -107,8 +107,9 @@ func (ha *Halves) Race(ctx context.Context) {
 		now := ha.Clock.Now()
 		late := now.Sub(last) > pause+ha.Rules.MaxDrift
 		last = now
+		// A clone gets no heartbeats, so it would win the arbitration against the healthy pair.
 		in := race.Seen{Now: now, Shut: shut, Leases: leases, Touch: late || now.Sub(ha.Raft.Obeyed()) < ttl, Answer: answer, Quorate: ha.CaughtUp() && ha.LeaseLeft() > 0,
-			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, ha.Self().Node)}
+			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, ha.Self().Node) && !ha.MayBeCopy()}
 		answer = nil
 		was := r.State()
 		act := r.Step(in)

@@ -93,3 +93,13 @@ func (jo *Joins) RecordClones(ctx context.Context) {
 		}
 	}
 }
+
+// MayBeCopy reports whether the leader has refused this machine as a copy, or has not recorded its
+// address. A clone cannot tell in any other way that it is not the member.
+func (jo *Joins) MayBeCopy() bool {
+	rec, known := jo.Record(jo.Self().Node)
+	jo.adm.mu.Lock()
+	copied := jo.adm.copied
+	jo.adm.mu.Unlock()
+	return copied || known && jo.CaughtUp() && rec.Addresses.API != jo.Advertised().API
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/keys"
@@ -223,7 +224,7 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 		}
 		without[n] = rec.Index
 	}
-	if err := kr.refuseStranding(without, q.Without); err != nil {
+	if err := kr.refuseStranding(without, &q); err != nil {
 		return nil, err
 	}
 	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
@@ -255,8 +256,8 @@ func (kr *Ring) hasRemovedSigner() bool {
 
 // refuseStranding refuses to leave out nodes that have every in-sync replica of a volume between
 // them (SAFETY §1.34). A node that is left out can return only as a new node, without its replicas.
-// added are the nodes that this request leaves out.
-func (kr *Ring) refuseStranding(without map[string]int, added []string) (err error) {
+// without also has the nodes that earlier requests left out.
+func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error {
 	if fault.Off(fault.RotationKeepsReplicas) {
 		return nil
 	}
@@ -265,18 +266,24 @@ func (kr *Ring) refuseStranding(without map[string]int, added []string) (err err
 	kr.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Storage.Shared().ListVolumes() {
 			isr := x.Config.ISR
-			if !x.Reaches() && !slices.ContainsFunc(isr, stays) && slices.ContainsFunc(added, x.Config.InSync) {
+			if x.State == storage.Ready && !x.Reaches() && !slices.ContainsFunc(isr, stays) && slices.ContainsFunc(q.Without, x.Config.InSync) {
 				volumes, nodes = append(volumes, x.Name), append(nodes, isr...)
 			}
 		}
 	})
-	if len(volumes) == 0 {
+	givenUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
+	for _, name := range givenUp {
+		if !slices.Contains(volumes, name) {
+			return api.Errorf(api.CodeUsage, "the same command without it in --give-up", "cannot give up %q: the rotation strands no such volume", name)
+		}
+	}
+	if !slices.ContainsFunc(volumes, func(name string) bool { return !slices.Contains(givenUp, name) }) {
 		return nil
 	}
 	slices.Sort(nodes)
 	names := strings.Join(slices.Compact(nodes), ", ")
 	return api.Errorf(api.CodeRefused,
-		"start "+names+", then clusteradm cluster rotate-keys; if the data is lost for good, first clusteradm volume status "+volumes[0],
+		"start "+names+", then clusteradm cluster rotate-keys; if the data is lost for good, add --give-up "+strings.Join(volumes, ","),
 		"cannot leave out %s: no other node has an in-sync replica of %s, and a node that is left out cannot return with its replicas",
 		names, strings.Join(volumes, ", "))
 }

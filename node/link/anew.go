@@ -6,3 +6,7 @@ import "path/filepath"
 // its continuation. The storage worker then forgets what its copies and its promises know of
 // the old one, and removes the file.
 func AnewFile(dataDir string) string { return filepath.Join(dataDir, "begin-anew") }
+
+// DiscardedSuffix follows the UUID of a volume in the name of an empty file next to its replica. The
+// file marks a replica from a history that a rollback discarded.
+const DiscardedSuffix = ".anew"

@@ -45,9 +45,7 @@ func SoonVoters(s *api.Status) []string {
 // noQuorumProblems says why nobody leads, and what helps.
 func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 	q := s.Quorum
-	if p.Apart != nil {
-		out = append(out, *p.Apart)
-	} else if !q.Quorate {
+	if !q.Quorate {
 		cause := fmt.Sprintf("%s cannot reach a leader; %d of %d voters must be up", p.Node, q.Needed, len(q.Voters))
 		if q.Race != "" {
 			cause += ", or the arbiter must name " + p.Node + ": " + q.Race

@@ -114,6 +114,9 @@ func (out *problems) add(sev api.Health, what, cause, action, cmd string) {
 
 // problemsOf asks each noun for its problems. What explains the others comes first.
 func problemsOf(p Picture, s *api.Status) []api.Problem {
+	if p.Apart != nil { // the rest follows from it, and its advice would be wrong
+		return []api.Problem{*p.Apart}
+	}
 	out := []api.Problem{}
 	for _, l := range [][]api.Problem{
 		ownClockProblem(p),

@@ -2,8 +2,6 @@ package status
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -51,10 +49,11 @@ func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
 	}
 	copiesOf(p, v, &a)
 	if a.Health == api.HealthFaulted {
-		lacks(&p, &v.Config, &a)
-		if waits, ok := p.Restored[a.UUID]; ok {
+		if waits, ok := p.Restored[a.UUID]; ok { // the ages of its replicas mean nothing yet
+			a.Cause = restoredCause(waits)
 			_, a.Command = restoredAdvice(&a, waits)
 		} else {
+			lacks(&p, &v.Config, &a)
 			_, _, a.Command = downAdvice(p, &a)
 		}
 	}
@@ -147,14 +146,11 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 		}
 		if waits, ok := p.Restored[v.UUID]; ok {
 			act, cmd := restoredAdvice(&v, waits)
-			what, cause := " was restored, and is not served yet", "its newest copy may be one that was not seen: "+waits.String()
+			what := " was restored, and is not served yet"
 			if waits.Unrecorded {
 				what = " is down"
 			}
-			if waits.Unrecorded || waits.NeedsUpgrade {
-				cause = waits.Best + " has a replica that the cluster state does not know, because the state was rolled back"
-			}
-			out.add(api.HealthFaulted, name+what, cause, act, cmd)
+			out.add(api.HealthFaulted, name+what, restoredCause(waits), act, cmd)
 			continue
 		}
 		switch v.Health {
@@ -215,10 +211,30 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 		return "if the recorded replicas are gone for good, continue with the replica on " + waits.Best,
 			"clusteradm volume force-promote " + v.Name + " --node " + waits.Best
 	}
-	away := strings.Join(slices.Sorted(maps.Keys(waits.Waits)), " and ")
-	if waits.Best == "" {
-		return "bring " + away + " back", "clusteradm volume status " + v.Name
+	var steps []string
+	away, unreadable := waits.Waiting()
+	if len(away) > 0 {
+		steps = append(steps, "bring "+strings.Join(away, " and ")+" back")
 	}
-	return "bring " + away + " back; if that is impossible, go on with the copy on " + waits.Best +
-		", which may lack writes", "clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+	if len(unreadable) > 0 {
+		steps = append(steps, "check that the disk with the replica is mounted and current on "+strings.Join(unreadable, " and "))
+	}
+	action = strings.Join(steps, ", and ")
+	switch {
+	case waits.Best != "":
+		return action + "; if that is impossible, go on with the copy on " + waits.Best +
+			", which may lack writes", "clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+	case len(away) == 0:
+		return action + "; if the volume was deleted after the save, delete it again, and look for volumes that were created since",
+			"clusteradm volume adopt"
+	}
+	return action, "clusteradm volume status " + v.Name
+}
+
+// restoredCause says why a volume is not served after a rollback.
+func restoredCause(waits backup.Verdict) string {
+	if waits.Unrecorded || waits.NeedsUpgrade {
+		return waits.Best + " has a replica that the cluster state does not know, because the state was rolled back"
+	}
+	return "its newest copy may be one that was not seen: " + waits.String()
 }

@@ -87,7 +87,7 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 // suspectPath is a file beside a copy that lived in a history that is over, of a volume that was
 // deleted when this was found. It may be taken back.
 func (w *worker) suspectPath(uuid string) string {
-	return filepath.Join(w.cfg.VolumeDir(), uuid+".anew")
+	return filepath.Join(w.cfg.VolumeDir(), uuid+link.DiscardedSuffix)
 }
 
 // suspectOthers marks the copies of volumes that the state does not have.

@@ -117,6 +117,9 @@ func TestRestoreKeepsRotatedKeys(t *testing.T) {
 	}
 	w.eventually("the certificate works", remote)
 	w.save()
+	if _, err := w.run(n, "cluster save %s/passphrase --passphrase-file %s/./passphrase", w.dir, w.dir); err == nil {
+		t.Fatal("the save has overwritten its passphrase")
+	}
 	w.must(n, "cluster rotate-keys --yes")
 	if said := w.restoreAlone(""); !strings.Contains(said, "new keys of this node stay") || remote() == nil {
 		t.Errorf("the revoked certificate works again, or the restore does not mention the keys:\n%s", said)

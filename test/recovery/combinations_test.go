@@ -92,14 +92,20 @@ func (w *world) dispensable() []*cluster.Node {
 	return []*cluster.Node{victim}
 }
 
-// replace removes a node, and joins a new machine under its name.
-func (w *world) replace() {
-	old := w.dispensable()[0]
+// replaceNode removes a node, and returns the new machine that has joined under its name.
+func (w *world) replaceNode(old *cluster.Node) *cluster.Node {
+	w.t.Helper()
+	w.powerOff(old)
 	w.remove(running(w.members)[0], old.Name)
 	n := old.Replacement()
 	w.members[slices.Index(w.members, old)] = n
 	n.Start()
 	w.join(n)
+	return n
+}
+
+func (w *world) replace() {
+	n := w.replaceNode(w.dispensable()[0])
 	w.must(n, "volume replica add v %s", n.Name)
 	w.eventually("the new replica is in sync", func() error { return w.inSync("v", n.Name) })
 }

@@ -199,14 +199,8 @@ func pausedOwner(w *world) error {
 }
 
 func replacedMachine(w *world) error {
-	old := w.Nodes[2]
 	w.addPowerSwitch("n3")
-	w.powerOff(old)
-	w.remove(w.Nodes[0], "n3")
-	n := old.Replacement()
-	w.members[2] = n
-	n.Start()
-	w.join(n)
+	n := w.replaceNode(w.Nodes[2])
 	if methods := w.must(n, "fence method list"); strings.Contains(methods, "pdu") {
 		return fmt.Errorf("the new n3 has the power switch of the old one:\n%s", methods)
 	}
@@ -254,5 +248,6 @@ func rotateWithoutTheOnlyReplica(w *world) error {
 	if err == nil {
 		return errors.New("the only replica of v is stranded on n3")
 	}
+	w.must(n1, "cluster rotate-keys --yes --without n3 --give-up v")
 	return nil
 }

@@ -1,13 +1,16 @@
 package recovery
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -32,8 +35,39 @@ func grow(t *testing.T) *world {
 // asks first. After a false confirmation, the two histories find each other and stop.
 func TestRestoreNextToLaterMembers(t *testing.T) {
 	t.Parallel()
-	w := grow(t)
-	n1 := w.Nodes[0]
+	t.Run("with the same keys", func(t *testing.T) {
+		t.Parallel()
+		w := grow(t)
+		w.restoreBlank()
+		w.stopped("cluster force-quorum", w.Nodes...)
+	})
+	t.Run("with newer keys", func(t *testing.T) {
+		t.Parallel()
+		w := grow(t)
+		w.must(w.Nodes[0], "cluster rotate-keys --yes")
+		w.restoreBlank()
+		w.stopped("leave --force", w.Nodes[0])
+		w.must(w.Nodes[1], "token create") // old keys stop no cluster
+	})
+}
+
+// stopped waits until the nodes have stopped and suggest command.
+func (w *world) stopped(command string, nodes ...*cluster.Node) {
+	w.t.Helper()
+	w.eventually("the nodes stop", func() error {
+		for _, n := range nodes {
+			if q, err := n.Quorum(); err != nil || q.Quorate || !suggests(n, command) {
+				return fmt.Errorf("%s has not stopped", n.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// restoreBlank restores the saved cluster on an empty n1.
+func (w *world) restoreBlank() {
+	t, n1 := w.t, w.Nodes[0]
+	t.Helper()
 	w.powerOff(n1)
 	w.lose(n1, ".")
 	n1.Start()
@@ -44,14 +78,6 @@ func TestRestoreNextToLaterMembers(t *testing.T) {
 	if out, err := w.run(n1, "%s --yes-i-reset-them n1", w.restoreCommand()); err != nil && !strings.Contains(out, "has met another history") {
 		t.Fatal(err)
 	}
-	w.eventually("both histories stop", func() error {
-		for _, n := range w.Nodes {
-			if !suggests(n, "cluster force-quorum") {
-				return fmt.Errorf("%s has not stopped", n.Name)
-			}
-		}
-		return nil
-	})
 }
 
 // A node that lost only its log knows the later members, and names them. They cannot rejoin a state
@@ -134,4 +160,88 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 	}
 	w.must(n3, "%s --confirm v", advice)
 	w.rewrite("v")
+}
+
+// The majority moves a volume to n2, and the quorum is forced on n3, which has the older replica.
+// What hosts write to that replica afterwards survives a restore.
+func TestDiscardedReplicaLosesARestore(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	w.addLUN("n3")
+	w.must(n1, "volume replica add v n1")
+	w.eventually("n3 knows that n1 is in sync", func() error { return w.inSync("v", "n1") })
+	w.must(n3, "token create") // a later entry commits that one
+	w.powerOff(n3)
+	w.must(n1, "volume replica add v n2")
+	w.eventually("n2 is in sync", func() error { return w.inSync("v", "n2") })
+	w.must(n1, "volume replica remove v n3 --yes")
+	for _, to := range []string{"n2", "n1", "n2"} { // each handover raises the epoch
+		w.must(n1, "volume handover v --to %s", to)
+	}
+	w.must(n1, "volume replica remove v n1 --yes")
+	w.powerOff(w.Nodes...)
+
+	n3.Start()
+	w.confirmed(n3, "cluster force-quorum")
+	w.powerOn(w.Nodes...)
+	w.eventually("every node votes", w.allVote)
+	w.rewrite("v")
+	w.save()
+	w.restore()
+	w.powerOn(w.Nodes...)
+	w.rewrite("v")
+}
+
+// The cluster is restored on a machine that replaced n3 after the save.
+func TestRestoreOnAReplacement(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	w.addPowerSwitch("n3")
+	w.save()
+	n := w.replaceNode(w.Nodes[2])
+	w.eventually("every node votes", w.allVote)
+	w.powerOff(w.members...)
+	w.lose(n, "raft")
+	n.Start()
+	w.confirmed(n, w.restoreCommand())
+	if methods := w.must(n, "fence method list"); strings.Contains(methods, "pdu") {
+		t.Errorf("the new n3 has the power switch of the old one:\n%s", methods)
+	}
+}
+
+// A removed node runs with its old log while the members have lost theirs. Each refusal names a step
+// that works.
+func TestRestoreNextToARemovedNode(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	w.save()
+	w.eventually("n3 has stored that the others have logs", func() error { // or it would count their votes
+		b, err := os.ReadFile(filepath.Join(n3.Dir, "data/raft/voters.json"))
+		if err == nil && (!bytes.Contains(b, []byte(`"n1"`)) || !bytes.Contains(b, []byte(`"n2"`))) {
+			err = fmt.Errorf("it has %s", b)
+		}
+		return err
+	})
+	w.powerOff(n3)
+	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
+	w.remove(n1, "n3")
+	w.eventually("n1 has stored the removal", func() error {
+		id, _, err := identity.Load(filepath.Join(n1.Dir, "data"))
+		if err == nil && len(id.Peers) != 1 {
+			err = fmt.Errorf("its peers are %v", id.Peers)
+		}
+		return err
+	})
+	w.powerOff(w.Nodes...)
+	w.lose(n1, "raft")
+	w.lose(w.Nodes[1], "raft")
+	w.powerOn(w.Nodes...)
+	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "next: switch n3 off") {
+		t.Errorf("the restore does not say that n3 must be off: %v\n%s", err, out)
+	}
+	if _, err := api.Get[api.ForcePlan](t.Context(), n3.API(), api.PathForce); err != nil {
+		t.Errorf("nodes without a log count as a majority: %v", err)
+	}
 }

@@ -42,6 +42,8 @@ func (c *Cluster) RollBack(r Rollback, lastIndex uint64) error {
 			c.v.Members.Resume()
 			c.v.Storage.ResumeAbove(raise)
 			c.v.Settings.Forget(arbiterSetting)
+		} else {
+			c.v.Storage.RollBack(index, raise)
 		}
 		c.v.Members.RollBack(raise)
 		c.v.Settings.RollBack(raise)

@@ -61,6 +61,22 @@ func (v *Volume) markUnproven() {
 	}
 }
 
+// RollBack raises the epoch of every volume after a forced quorum. A later restore takes the replica
+// with the highest epoch for the newest, and that must not be one of the discarded history.
+func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
+	defer m.changed()
+	for _, v := range m.s.Volumes {
+		if v.State != Ready {
+			continue
+		}
+		v = m.s.renewVolume(v)
+		v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
+		if v.Unproven() {
+			v.markUnproven()
+		}
+	}
+}
+
 // DetachHosts takes their disks from all hosts that are not nodes, in a state that is rolled back.
 // The discarded history may have given these disks to other hosts. A node needs no such step,
 // because it is admitted only without sessions and mounts of its earlier incarnation.
