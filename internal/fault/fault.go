@@ -98,6 +98,8 @@ const (
 	MethodsBelongToMachine Rule = "methods-belong-to-machine"
 	// CloneGetsNoLease: a second machine with the boot ID of a member gets no lease (SAFETY §3.23).
 	CloneGetsNoLease Rule = "clone-gets-no-lease"
+	// ReplicaBeginsLineage: the first primary after a forced quorum compares every other replica in full (SAFETY §1.35).
+	ReplicaBeginsLineage Rule = "replica-begins-lineage"
 	// RotationKeepsReplicas: a key rotation does not leave out every in-sync replica of a volume (SAFETY §1.34).
 	RotationKeepsReplicas Rule = "rotation-keeps-replicas"
 	// LockspaceStopsFirst: a lockspace starts with other members when every one of them has stopped it (SAFETY §5).

@@ -47,6 +47,7 @@ var elsewhere = map[string]string{
 	"MethodsBelongToMachine": "../../test/recovery/rules_test.go",
 	"CloneGetsNoLease":       "../../test/recovery/rules_test.go",
 	"RotationKeepsReplicas":  "../../test/recovery/rules_test.go",
+	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/halves/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/quorum/rollback_test.go",
 	// What a leader answers, on a clock that the test moves.

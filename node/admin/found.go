@@ -21,13 +21,16 @@ const PathCopies = "/v1/cluster/copies"
 
 // Copies asks every active storage node what its replicas of volumes remember. The result is by
 // volume UUID and then by node. It omits nodes that neither have a replica nor should have one.
-func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) map[string]map[string]backup.Copy {
+// silent are the nodes that did not answer.
+func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Copy, silent []string) {
 	own := map[string]bool{}
 	for _, v := range volumes {
 		own[v.Config.UUID] = v.Store == ""
 	}
 	var ask []host.Peer
+	var format uint32
 	m.Cluster().Read(func(v machines.View) {
+		format = v.Settings.Format()
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
 				ask = append(ask, host.PeerOf(r.Name, r.Addresses))
@@ -41,18 +44,24 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) map[string
 		boot, err := env.BootID()
 		return backup.Look(m.Config.VolumeDir(), boot, own), err
 	})
+	for _, p := range ask {
+		if _, ok := answers[p.Name]; !ok {
+			silent = append(silent, p.Name)
+		}
+	}
 
-	out := map[string]map[string]backup.Copy{}
+	out = map[string]map[string]backup.Copy{}
 	for _, v := range volumes {
 		id := v.Config.UUID
 		out[id] = map[string]backup.Copy{}
 		for node, copies := range answers {
 			if c, ok := copies[id]; ok && (c.Error == "" || slices.Contains(v.Config.Members(), node)) {
+				c.Discarded = c.Discarded && format >= fsm.FormatWithRollbacks // as the other nodes report it
 				out[id][node] = c
 			}
 		}
 	}
-	return out
+	return out, silent
 }
 
 // RecordReplicas makes nodes the members of a volume that no node serves, and returns the new record.
@@ -72,7 +81,8 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	if slices.Contains(v.Config.Members(), node) || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
 		return nil, nil
 	}
-	found, ok := m.Copies(ctx, []storage.Volume{*v})[v.Config.UUID][node]
+	seen, _ := m.Copies(ctx, []storage.Volume{*v})
+	found, ok := seen[v.Config.UUID][node]
 	if !ok {
 		return nil, nil
 	}

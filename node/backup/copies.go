@@ -65,8 +65,8 @@ func look(dir, boot, id string, own bool) (Copy, error) {
 	if d.Config.UUID == "" || d.Boot == "" {
 		return Copy{}, errors.New("its copy was never in sync")
 	}
-	_, err = os.Stat(filepath.Join(dir, id+link.DiscardedSuffix))
-	return Copy{Discarded: err == nil, Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
+	mark, err := os.Stat(filepath.Join(dir, id+link.DiscardedSuffix))
+	return Copy{Discarded: err == nil && mark.Size() > 0, Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
 		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}, nil
 }
 
@@ -127,17 +127,36 @@ func Unrecorded(members []string, seen map[string]Copy) (Verdict, bool) {
 }
 
 // Choose finds the truth among the copies that were seen. Members are the nodes that the
-// volume's record names. A replica that the record does not know counts unless it is
-// from a discarded history. Pure.
+// volume's record names. A replica that the record does not know counts too. A replica of a discarded
+// history is only ever offered to an operator, as Best. Pure.
 func Choose(members []string, seen map[string]Copy) Verdict {
-	current := maps.Clone(seen)
-	maps.DeleteFunc(current, func(node string, c Copy) bool { return c.Discarded && !slices.Contains(members, node) })
+	current := map[string]Copy{}
+	for node, c := range seen {
+		switch {
+		case !c.Discarded:
+			current[node] = c
+		case slices.Contains(members, node):
+			current[node] = Copy{Error: "an earlier forced quorum or restore continued without its replica"}
+		}
+	}
 	v := choose(members, current)
-	allMissing := !slices.ContainsFunc(members, func(node string) bool { return seen[node].Error == "" })
-	if other, ok := Unrecorded(members, seen); ok && v.Best == "" && allMissing && len(v.Members) == 0 {
+	if away, _ := v.Waiting(); len(v.Members) > 0 || len(away) > 0 {
+		return v
+	}
+	if other, ok := Unrecorded(members, seen); ok {
 		return other
 	}
+	v.Best = choose(members, seen).Best
 	return v
+}
+
+// WaitFor makes v wait for nodes that did not answer. Any of them may have a newer replica.
+func (v *Verdict) WaitFor(nodes []string) {
+	for _, node := range nodes {
+		if v.Waits != nil && !fault.Off(fault.RestoredHearsCopies) {
+			v.Node, v.Waits[node] = "", notHeard
+		}
+	}
 }
 
 func choose(members []string, seen map[string]Copy) Verdict {

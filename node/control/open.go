@@ -169,7 +169,8 @@ func (m *member) makeOwn(agents *agent.Runner) {
 	m.votes = &quorum.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,
 		SealingKey: m.keys.SealingKey, Renew: m.workersChanged}
 	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
-		Sight: m.disk.Sight, Begin: []func(context.Context){m.beginToLead}, Beside: []func(context.Context){m.votes.Keep}})
+		Sight: m.disk.Sight, CanFence: m.fencer.Ready,
+		Begin: []func(context.Context){m.beginToLead}, Beside: []func(context.Context){m.votes.Keep}})
 }
 
 // listen has the other nodes heard, and everybody who asks the API.

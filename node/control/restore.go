@@ -214,7 +214,7 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 	if done, ok := res.(api.Done); ok {
 		done.Message = fmt.Sprintf("cluster %s is back as it was saved on %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
 		if len(s.others) > 0 {
-			done.Message += "; on each other node start clusterd, or run the same command if its data_dir is lost too"
+			done.Message += "; each other node comes back when its clusterd runs; if its data_dir is lost too, run the same command there"
 		}
 		done.Message += checkMethods(s)
 		return done, nil
@@ -241,11 +241,11 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 	return nil
 }
 
-// checkMethods returns a reminder for a node that has lost its identity and has fence methods.
-// Only the operator knows whether it is the same hardware.
+// checkMethods returns a reminder for a node that has fence methods, and another certificate than at the
+// save. Only the operator knows whether it is the same hardware.
 func checkMethods(s *saved) (reminder string) {
 	s.state.Read(func(v machines.View) {
-		if s.own == nil && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
+		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
 			reminder = "; if this is not the machine that was " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
 		}
 	})

@@ -87,7 +87,7 @@ func (m *member) proveRestored(ctx context.Context) {
 		return
 	}
 
-	seen := m.admin.Copies(ctx, slices.Collect(maps.Values(open)))
+	seen, silent := m.admin.Copies(ctx, slices.Collect(maps.Values(open)))
 	left := map[string]backup.Verdict{}
 	for id, v := range open {
 		if !v.Unproven() {
@@ -98,6 +98,7 @@ func (m *member) proveRestored(ctx context.Context) {
 			continue
 		}
 		verdict := backup.Choose(v.Config.Members(), seen[id])
+		verdict.WaitFor(silent)
 		err := m.settleRestored(ctx, &v, &verdict)
 		if err != nil {
 			m.log.Warn("a restored volume is not served yet", zap.String("volume", v.Name), zap.Error(err))

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -32,7 +33,8 @@ type Fencer struct {
 	// SealingKey is the one with an id; it may ask other nodes for it.
 	SealingKey func(ctx context.Context, id string) (seal.Key, error)
 
-	unfencing sync.Mutex // one at a time
+	executing atomic.Bool // Execute has set aside the attempts of earlier processes
+	unfencing sync.Mutex  // one at a time
 	mu        struct {
 		sync.Mutex
 		unfenced unfenced
@@ -47,7 +49,6 @@ const PathEnd = "/v1/cluster/fence-end"
 // is left to its deadline: what that process had started may still act.
 func (f *Fencer) Execute(ctx context.Context) {
 	began := map[uint64]bool{}
-	first := true
 	for {
 		_, _, next := f.Cluster().Changed()
 		if f.CaughtUp() {
@@ -57,13 +58,13 @@ func (f *Fencer) Execute(ctx context.Context) {
 					continue
 				}
 				began[a.ID] = true
-				if first {
+				if !f.executing.Load() {
 					f.Log.Warn("a fence attempt was begun before this process: it is left to its deadline", zap.Uint64("attempt", a.ID), zap.String("victim", a.Node))
 					continue
 				}
 				f.Go(func() { f.attempt(ctx, a) })
 			}
-			first = false
+			f.executing.Store(true)
 			select {
 			case <-next:
 				continue
@@ -76,6 +77,10 @@ func (f *Fencer) Execute(ctx context.Context) {
 		}
 	}
 }
+
+// Ready reports whether this node would run an attempt that the log gave to it now. It leaves an
+// earlier one to its deadline.
+func (f *Fencer) Ready() bool { return f.executing.Load() && f.LeaseLeft() > 0 }
 
 // Attempts are those that run now, on whichever node.
 func (f *Fencer) Attempts() (out []fencing.Attempt) {

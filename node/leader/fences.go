@@ -47,6 +47,10 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 			why[d.Open.Node] = "its own proof that nothing is left on it"
 			continue
 		}
+		if d.Act.Start != nil && d.Act.Start.Executor == seen.Leader && !ld.CanFence() {
+			why[d.Open.Node] = "a lease for " + seen.Leader + ", which executes the fence"
+			continue
+		}
 		if err := ld.carryOut(ctx, d.Open, d.Act); err != nil && ctx.Err() == nil {
 			ld.Log.Warn("cannot take the fence further", zap.String("victim", d.Open.Node), zap.Error(err))
 		}

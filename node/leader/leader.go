@@ -45,6 +45,8 @@ type Needs struct {
 	Votes Votes
 	// Sight is what the quorum disk tells of a node, nil without one.
 	Sight func(node string, incarnation uint64) *api.QuorumDisk
+	// CanFence reports whether this node is ready to execute a fence attempt.
+	CanFence func() bool
 
 	// Begin is what a leadership begins with, before anything but the leases is judged.
 	Begin []func(ctx context.Context)

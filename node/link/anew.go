@@ -7,6 +7,7 @@ import "path/filepath"
 // the old one, and removes the file.
 func AnewFile(dataDir string) string { return filepath.Join(dataDir, "begin-anew") }
 
-// DiscardedSuffix follows the UUID of a volume in the name of an empty file next to its replica. The
-// file marks a replica from a history that a rollback discarded.
+// DiscardedSuffix follows the UUID of a volume in the name of a file next to its replica. The file
+// marks a replica that the state after a rollback did not know. It is empty if that state did not know
+// the volume either. Otherwise the volume continued without this replica, which is then discarded.
 const DiscardedSuffix = ".anew"

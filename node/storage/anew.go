@@ -71,7 +71,7 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 		if _, err := os.Stat(w.replicaPath(v.Config.UUID)); err != nil {
 			return nil //nolint:nilerr // there is no replica here
 		}
-		return durable.WriteFile(w.suspectPath(v.Config.UUID), nil, 0o600)
+		return durable.WriteFile(w.suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
 	}
 	err := os.Remove(w.replicaPath(v.Config.UUID))
 	switch {
@@ -111,13 +111,26 @@ func (w *worker) suspectOthers(d *desired) error {
 // clearCopy does for a copy that is marked what forgetCopies would have done.
 func (w *worker) clearCopy(v *fsmstorage.Volume, node string) error {
 	mark := w.suspectPath(v.Config.UUID)
-	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) {
+	// The choice of the newest replica of an unproven volume needs the mark.
+	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) || v.Unproven() {
 		return nil
 	}
 	if err := w.forgetCopy(v, node); err != nil {
 		return err
 	}
 	return os.Remove(mark)
+}
+
+// unmarkWhenProven removes the mark of a replica once the newest replica of its volume is chosen.
+// This one is then either the chosen one, or is compared with it in full.
+func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
+	was := v.unproven
+	if v.unproven = rec.Unproven(); !was || v.unproven {
+		return
+	}
+	if err := os.Remove(w.suspectPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		w.log.Warn("cannot remove the mark of a discarded replica", zap.String("volume", rec.Name), zap.Error(err))
+	}
 }
 
 // givenUp is the lineage of copies whose history is over: the next primary compares all of
@@ -133,6 +146,11 @@ func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	known, err := meta.Peek(path, c.UUID)
 	if err != nil || known.UUID == "" || c.Primary == node {
 		return nil //nolint:nilerr // opening it says what is wrong
+	}
+	// A forced quorum has begun a new lineage above this replica's epochs, which has all replicas
+	// compared. Only a forced quorum of release 0.2.0 or older needs the rest.
+	if known.Lineage != c.Lineage && known.Epoch < c.Epoch {
+		return nil
 	}
 	// Both histories number their epochs from where they parted: only the very same one says
 	// that this copy did not go on.

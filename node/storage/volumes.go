@@ -73,6 +73,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			w.vols[id] = v
 		}
 		v.looked.rec, v.looked.round = rec, r.number
+		w.unmarkWhenProven(v, rec)
 		open := !rec.Reaches() || w.shares(ctx, want, v, rec)
 		if open && v.member == nil && rec.State != fsmstorage.Removing && !w.closing(v) {
 			shut = append(shut, v)

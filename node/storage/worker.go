@@ -126,6 +126,8 @@ type volume struct {
 	freed   atomic.Uint64 // epoch in which this node has given back its lock
 
 	looked looked
+	// unproven reports that the record was unproven when the worker last read it.
+	unproven bool
 }
 
 // dev is the volume for the target, nil: it cannot be shown yet.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
@@ -27,6 +28,10 @@ type living struct {
 	wg     sync.WaitGroup
 }
 
+// livingSeq numbers the answers of every living in this process. The cluster orders them by the
+// control process and this number, and one process opens its member again after a rollback.
+var livingSeq atomic.Uint64
+
 func newLiving(log *zap.Logger) *living {
 	return &living{log: log, kick: make(chan struct{}, 1)}
 }
@@ -41,7 +46,7 @@ func (t *living) get() (worker string, seq uint64, known bool) {
 func (t *living) set(worker string) {
 	t.mu.Lock()
 	t.worker, t.known = worker, true
-	t.seq++
+	t.seq = livingSeq.Add(1)
 	t.mu.Unlock()
 	select {
 	case t.kick <- struct{}{}:

@@ -189,8 +189,9 @@ func (s sequence) run(t *testing.T) {
 	}
 	t.Log("=== every machine returns")
 	w.recover(w.Nodes)
+	differ := w.replicasDiffer()
 	w.use()
-	if err := errors.Join(w.twoSides(), w.ranTwice()); err != nil {
+	if err := errors.Join(differ, w.twoSides(), w.ranTwice()); err != nil {
 		t.Fatalf("%v\n%s", err, w.report())
 	}
 }

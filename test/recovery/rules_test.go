@@ -30,6 +30,7 @@ var rules = map[fault.Rule]struct {
 	fault.PowerBeforeTargets:     {setup{nodes: 3}, pausedOwner},
 	fault.MethodsBelongToMachine: {setup{nodes: 3}, replacedMachine},
 	fault.CloneGetsNoLease:       {setup{nodes: 3}, cloneWithMemory},
+	fault.ReplicaBeginsLineage:   {setup{nodes: 3}, divergedReplicas},
 	fault.RotationKeepsReplicas:  {setup{nodes: 3}, rotateWithoutTheOnlyReplica},
 }
 
@@ -215,8 +216,11 @@ func cloneWithMemory(w *world) error {
 	clone.Env = n3.Env
 	clone.Start()
 	leased := func() error {
-		if _, err := api.Get[map[string]string](w.t.Context(), clone.API(), "/readyz"); err == nil || strings.Contains(n1.Logs(), clone.IP+":7421") {
-			return errors.New("the clone has a lease, or the address of n3")
+		if _, err := api.Get[map[string]string](w.t.Context(), clone.API(), "/readyz"); err == nil {
+			return errors.New("the clone has a lease")
+		}
+		if s, _ := n1.Status(); slices.ContainsFunc(s.Nodes, func(n api.Node) bool { return n.Raft == clone.IP+":7421" }) {
+			return errors.New("the cluster has recorded the address of the clone")
 		}
 		return nil
 	}

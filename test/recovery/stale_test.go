@@ -162,37 +162,6 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 	w.rewrite("v")
 }
 
-// The majority moves a volume to n2, and the quorum is forced on n3, which has the older replica.
-// What hosts write to that replica afterwards survives a restore.
-func TestDiscardedReplicaLosesARestore(t *testing.T) {
-	t.Parallel()
-	w := newCluster(t, setup{nodes: 3})
-	n1, n3 := w.Nodes[0], w.Nodes[2]
-	w.addLUN("n3")
-	w.must(n1, "volume replica add v n1")
-	w.eventually("n3 knows that n1 is in sync", func() error { return w.inSync("v", "n1") })
-	w.must(n3, "token create") // a later entry commits that one
-	w.powerOff(n3)
-	w.must(n1, "volume replica add v n2")
-	w.eventually("n2 is in sync", func() error { return w.inSync("v", "n2") })
-	w.must(n1, "volume replica remove v n3 --yes")
-	for _, to := range []string{"n2", "n1", "n2"} { // each handover raises the epoch
-		w.must(n1, "volume handover v --to %s", to)
-	}
-	w.must(n1, "volume replica remove v n1 --yes")
-	w.powerOff(w.Nodes...)
-
-	n3.Start()
-	w.confirmed(n3, "cluster force-quorum")
-	w.powerOn(w.Nodes...)
-	w.eventually("every node votes", w.allVote)
-	w.rewrite("v")
-	w.save()
-	w.restore()
-	w.powerOn(w.Nodes...)
-	w.rewrite("v")
-}
-
 // The cluster is restored on a machine that replaced n3 after the save.
 func TestRestoreOnAReplacement(t *testing.T) {
 	t.Parallel()

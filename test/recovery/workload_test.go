@@ -62,6 +62,11 @@ var lunOf = map[string]scsi.LUN{"v": 1, "solo": 2}
 // sector writes text to the first sector of a volume through one node. If text is empty, it reads
 // that sector instead.
 func (w *world) sector(n *cluster.Node, volume, text string) (string, error) {
+	return w.sectorAt(n, volume, 0, text)
+}
+
+// sectorAt is sector for the sector at an offset.
+func (w *world) sectorAt(n *cluster.Node, volume string, offset int64, text string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Second)
 	defer cancel()
 	s, err := initiator.Login(ctx, n.IP+":3260", w.iqn, initiator.Config{InitiatorName: "iqn.2026-01.test:host", Path: uint16(n.Index)})
@@ -75,9 +80,9 @@ func (w *world) sector(n *cluster.Node, volume, text string) (string, error) {
 	}
 	b := fmt.Appendf(nil, "%-512s", text)
 	if text != "" {
-		return text, errors.Join(dev.WriteAt(ctx, b, 0, 0), dev.Flush(ctx))
+		return text, errors.Join(dev.WriteAt(ctx, b, offset, 0), dev.Flush(ctx))
 	}
-	err = dev.ReadAt(ctx, b, 0)
+	err = dev.ReadAt(ctx, b, offset)
 	return strings.TrimRight(string(b), " \x00"), err
 }
 

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -181,7 +182,11 @@ func names(nodes []*cluster.Node) (out []string) {
 // powerOff cuts the power of those nodes that run.
 func (w *world) powerOff(nodes ...*cluster.Node) {
 	w.t.Helper()
-	for _, n := range running(nodes) {
+	nodes = running(nodes)
+	for _, n := range nodes {
+		n.Signal(syscall.SIGSTOP) // all at once, or the last ones would evict the first
+	}
+	for _, n := range nodes {
 		n.PowerCut()
 		n.KillServices()
 	}

@@ -17,7 +17,7 @@ type Config struct {
 	Incarnation string   `json:"incarnation,omitempty"`
 	ISR         []string `json:"isr"` // in-sync set, contains Primary, never empty
 	Others      []Other  `json:"others,omitempty"`
-	Lineage     string   `json:"lineage"` // changes only by forced promotion (r9)
+	Lineage     string   `json:"lineage"` // changes only by forced promotion and by a forced quorum
 	// Preferred is the in-sync member that shall be the primary; empty: no wish. The
 	// primary hands over to it when it can (../DESIGN.md, "Becoming the primary").
 	Preferred string `json:"preferred,omitempty"`

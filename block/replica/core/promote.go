@@ -106,6 +106,9 @@ func (m *Member) consider() {
 	default:
 		return
 	}
+	if m.beginsLineage(&m.rec) {
+		c = m.withoutOthers()
+	}
 	c.Primary, c.Incarnation = m.o.Node, m.o.Incarnation
 	if fault.Off(fault.ReplicaPromisesLate) {
 		m.promised = c.Epoch

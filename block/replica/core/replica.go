@@ -115,6 +115,9 @@ func (m *Member) keepPromise() {
 	}
 	p := &Persist{Promised: s.cfg.Epoch, Lineage: s.cfg.Lineage, Config: &s.cfg, Granted: m.holders(next), Sync: true}
 	m.remaps(&s.cfg, !s.goesOn, p)
+	if s.from == nil && m.beginsLineage(&s.cfg) {
+		m.markOthers(&s.cfg, p)
+	}
 	m.inst, m.lineage, m.promised = s.cfg.Clone(), s.cfg.Lineage, s.cfg.Epoch
 	m.persist(p, func(r Result) {
 		if r.Err != nil {

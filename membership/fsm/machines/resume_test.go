@@ -6,8 +6,10 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -77,4 +79,24 @@ func TestResume(t *testing.T) {
 func volumeOf(c *machines.Cluster, id string) (v storage.Volume, ok bool) {
 	c.Read(func(w machines.View) { v, ok = w.Storage.Volume(id) })
 	return v, ok
+}
+
+// A forced quorum raises the epoch of every volume.
+func TestRollBackOfVolumes(t *testing.T) {
+	t.Parallel()
+	l := bootstrapped(t)
+	v := newVolume(t, "one", 1, "n1")
+	must[storage.Volume](l, storage.VolumeCreate{Request: "v", Volume: v})
+	before := must[storage.Volume](l, storage.VolumeReady{UUID: v.Config.UUID, Node: "n1", Epoch: 1})
+	now := time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
+	if err := l.c.RollBack(machines.Rollback{Now: now}, 0); err != nil {
+		t.Fatal(err)
+	}
+	after, _ := volumeOf(l.c, v.Config.UUID)
+	if after.Config.Epoch != fsm.Raise(before.Config.Epoch, now) || after.Unproven() || after.Config.Lineage != before.Config.Lineage {
+		t.Errorf("a volume with one replica was %+v and is %+v", before.Config, after.Config)
+	}
+	if l.c.Index() != fsm.Raise(l.n, now) {
+		t.Errorf("the log continues at index %d", l.c.Index())
+	}
 }

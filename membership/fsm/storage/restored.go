@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
@@ -63,6 +64,9 @@ func (v *Volume) markUnproven() {
 
 // RollBack raises the epoch of every volume after a forced quorum. A later restore takes the replica
 // with the highest epoch for the newest, and that must not be one of the discarded history.
+//
+// A volume with several in-sync replicas also gets a new lineage, because the discarded history may
+// have continued without some of them (SAFETY §1.35).
 func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 	defer m.changed()
 	for _, v := range m.s.Volumes {
@@ -73,6 +77,8 @@ func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 		v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
 		if v.Unproven() {
 			v.markUnproven()
+		} else if len(v.Config.ISR) > 1 {
+			v.Config.Lineage, v.Config.Incarnation = fmt.Sprint("rollback-", index), ""
 		}
 	}
 }

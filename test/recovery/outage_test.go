@@ -1,0 +1,69 @@
+package recovery
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+)
+
+// A survivor whose clusterd keeps running through a forced quorum on another node serves its volume again.
+func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 5})
+	w.addLUN("n4")
+	w.must(w.Nodes[0], "lun create solo --target disks --size 4M --lun 2 --replicas 1 --node n5")
+	w.rewrite("solo")
+	w.powerOff(w.Nodes[:3]...)
+	w.confirmed(w.forceable(), "cluster force-quorum")
+	w.rewrite("v")
+	w.rewrite("solo")
+}
+
+// forceable returns a running node on which a quorum can be forced: one with the longest log.
+func (w *world) forceable() (found *cluster.Node) {
+	w.t.Helper()
+	w.eventually("a node accepts a forced quorum", func() (err error) {
+		for _, found = range running(w.Nodes) {
+			if _, err = api.Get[api.ForcePlan](w.t.Context(), found.API(), api.PathForce); err == nil {
+				break
+			}
+		}
+		return err
+	})
+	return found
+}
+
+// The node of a pair that wins at the arbiter powers the other off as soon as it has a lease. It would
+// abandon an attempt that it gave itself earlier, and the service would wait for that attempt's deadline.
+func TestWinnerOfAPairPowersTheLoserOff(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 2})
+	n1, n2 := w.Nodes[0], w.Nodes[1]
+	record := w.addPowerSwitch("n2")
+	w.addService("--nodes n2,n1")
+	w.must(n1, "service move app n2")
+	w.awaitService("n2")
+	w.powerOff(n2)
+	w.awaitService("n1")
+	if b, _ := os.ReadFile(record); string(b) != "off\n" {
+		t.Errorf("the power switch of n2 has done %q", b)
+	}
+	if strings.Contains(n1.Logs(), "left to its deadline") {
+		t.Error("n1 has abandoned a fence attempt")
+	}
+}
+
+// awaitService waits until the service is started on a node.
+func (w *world) awaitService(node string) {
+	w.t.Helper()
+	w.eventually("the service runs on "+node, func() error {
+		if !w.serviceOn(node) {
+			return errors.New("it is not started there")
+		}
+		return nil
+	})
+}
