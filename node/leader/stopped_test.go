@@ -25,7 +25,9 @@ func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 	power := fencing.Way{Name: "power", Uses: []fencing.Use{{Device: bmc.Name}}}
 	hosttest.Must(t, h.Raft, fencing.DeviceSet{Device: bmc})
 	hosttest.Must(t, h.Raft, fencing.WaysSet{Ways: fencing.Ways{Node: "n2", Ways: []fencing.Way{power}}})
-	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
+	ready := true
+	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock),
+		CanFence: func() bool { return ready }})
 	m.Table.Lead()
 
 	rec, _ := m.Record("n2")
@@ -43,7 +45,10 @@ func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 			t.Fatalf("a fence agent was sent to it after %v", clock.Now().Sub(began))
 		}
 	}
-	if attempts() == 0 {
+	if ready = false; attempts() > 0 {
+		t.Fatal("the leader gave itself an attempt that it is not ready to execute")
+	}
+	if ready = true; attempts() == 0 {
 		t.Error("it proved nothing, and is not fenced")
 	}
 }
