@@ -121,10 +121,10 @@ func TestMove(t *testing.T) {
 	if !strings.HasPrefix(got, "heard") {
 		t.Errorf("when %s announces, a neighbour hears %q", b.IP(), got)
 	}
+	do(b, "drop", moving, "") // or its kernel may answer a neighbour that checks its ARP entry
 	if got = hears(a); !strings.HasPrefix(got, "silence") {
 		t.Errorf("when %s announces, which has not got the address, a neighbour hears %q", a.IP(), got)
 	}
-	do(b, "drop", moving, "")
 
 	// The address of a lost machine, which a third one talked to, resets connections.
 	if l, err := a.Node().Listen("tcp", a.IP()+":3260"); err != nil {
