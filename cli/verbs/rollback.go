@@ -63,6 +63,12 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 	if len(p.Silent) > 0 {
 		risks = append(risks, "these nodes must be off too, because the lost nodes may have admitted them again: "+strings.Join(p.Silent, ", "))
 	}
+	which := "a replicated volume"
+	if len(p.Outdated) > 0 {
+		which += " (" + strings.Join(p.Outdated, ", ") + ")"
+	}
+	risks = append(risks, "if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
+		"an older replica, and the newer ones are overwritten when their nodes return. To keep those writes, force the quorum on such a node instead")
 	risks = append(risks, "changes that only the lost nodes knew are undone. Nodes that they added must be off too, "+
 		"and nodes, accounts, access rules and tokens that they removed are valid again")
 	return append(risks, accessRisks(p, o, false)...)

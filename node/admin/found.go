@@ -28,9 +28,7 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[s
 		own[v.Config.UUID] = v.Store == ""
 	}
 	var ask []host.Peer
-	var format uint32
 	m.Cluster().Read(func(v machines.View) {
-		format = v.Settings.Format()
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
 				ask = append(ask, host.PeerOf(r.Name, r.Addresses))
@@ -55,8 +53,7 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[s
 		id := v.Config.UUID
 		out[id] = map[string]backup.Copy{}
 		for node, copies := range answers {
-			if c, ok := copies[id]; ok && (c.Error == "" || slices.Contains(v.Config.Members(), node)) {
-				c.Discarded = c.Discarded && format >= fsm.FormatWithRollbacks // as the other nodes report it
+			if c, ok := copies[id]; ok && (c.Readable() || slices.Contains(v.Config.Members(), node)) {
 				out[id][node] = c
 			}
 		}
@@ -74,16 +71,17 @@ func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []s
 }
 
 // recordUnrecorded prepares force-promote for a replica on node that the record does not know,
-// because a forced quorum discarded the history in which it was created. It returns nil if node
-// has no such replica, or if a recorded replica may still serve.
+// because a forced quorum discarded the history in which it was created or completed. It returns nil
+// if node has no such replica, or if a recorded replica may still serve.
 func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
 	p := m.plightOf(v)
-	if slices.Contains(v.Config.Members(), node) || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
+	other := v.Config.Other(node)
+	if v.Config.InSync(node) || other != nil && !v.Config.RolledBack() || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
 		return nil, nil
 	}
 	seen, _ := m.Copies(ctx, []storage.Volume{*v})
 	found, ok := seen[v.Config.UUID][node]
-	if !ok {
+	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil
 	}
 	var format uint32
@@ -101,6 +99,6 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 		v = &grown
 	}
 	// A recorded replica that the found one does not remember was removed in that history.
-	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return !slices.Contains(found.Config.Members(), n) })
+	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !slices.Contains(found.Config.Members(), n) })
 	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
 }

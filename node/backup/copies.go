@@ -30,12 +30,19 @@ type Copy struct {
 	Ages   map[string]uint64 `json:"ages,omitempty"` // of the others
 	// Suspect: it may have lost writes with the power that were not flushed.
 	Suspect bool `json:"suspect,omitempty"`
-	// Discarded reports that the replica belongs to a history that an earlier rollback discarded
-	// (since cluster format 3).
-	Discarded bool `json:"discarded,omitempty"`
 	// Error says why there is no copy that counts.
 	Error string `json:"error,omitempty"`
 }
+
+// errDiscarded is the Error of a replica that belongs to a history that an earlier rollback discarded.
+// The other fields stay valid. It travels as an error so that a leader of any release passes it over.
+const errDiscarded = "an earlier forced quorum or restore continued without its replica"
+
+// Discarded reports whether the replica belongs to a history that an earlier rollback discarded.
+func (c Copy) Discarded() bool { return c.Error == errDiscarded }
+
+// Readable reports whether the node has a replica, discarded or not.
+func (c Copy) Readable() bool { return c.Error == "" || c.Discarded() }
 
 // Look reads what the copies in dir, the folder of a node's volumes, remember. Given are the
 // volumes that should be there, and whether their bytes lie there, too. Boot is the kernel's.
@@ -65,9 +72,11 @@ func look(dir, boot, id string, own bool) (Copy, error) {
 	if d.Config.UUID == "" || d.Boot == "" {
 		return Copy{}, errors.New("its copy was never in sync")
 	}
-	mark, err := os.Stat(filepath.Join(dir, id+link.DiscardedSuffix))
-	return Copy{Discarded: err == nil && mark.Size() > 0, Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
-		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}, nil
+	c := Copy{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages, Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}
+	if mark, err := os.Stat(filepath.Join(dir, id+link.DiscardedSuffix)); err == nil && mark.Size() > 0 {
+		c.Error = errDiscarded
+	}
+	return c, nil
 }
 
 func missing(path string, err error) error {
@@ -92,6 +101,8 @@ type Verdict struct {
 	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a discarded
 	// history.
 	Unrecorded bool
+	// Discarded reports that Best has a replica that an earlier rollback discarded.
+	Discarded bool
 }
 
 // String is what Waits says, for people.
@@ -122,31 +133,41 @@ func (v Verdict) Waiting() (away, unreadable []string) {
 // Unrecorded returns the verdict for a volume of which no recorded member has a replica. It names
 // the newest replica that another node has, if there is one, and leaves the choice to an operator.
 func Unrecorded(members []string, seen map[string]Copy) (Verdict, bool) {
-	best := choose(members, seen).Best
+	best := chooseAny(members, seen)
 	return Verdict{Best: best, Unrecorded: true}, best != "" && !slices.Contains(members, best)
+}
+
+// Recorded returns the members of c whose replicas are as c describes them. It omits a member that c
+// has out of sync, and whose replica a discarded history has brought in sync since.
+func Recorded(c *core.Config, seen map[string]Copy) []string {
+	return slices.DeleteFunc(c.Members(), func(node string) bool {
+		known := seen[node].Config
+		return c.CompletedIn(&known, node)
+	})
+}
+
+// chooseAny returns the node with the newest replica, even if that replica is discarded.
+func chooseAny(members []string, seen map[string]Copy) string {
+	all := maps.Clone(seen)
+	for node, c := range all {
+		if c.Discarded() {
+			c.Error = ""
+			all[node] = c
+		}
+	}
+	return choose(members, all).Best
 }
 
 // Choose finds the truth among the copies that were seen. Members are the nodes that the
 // volume's record names. A replica that the record does not know counts too. A replica of a discarded
 // history is only ever offered to an operator, as Best. Pure.
 func Choose(members []string, seen map[string]Copy) Verdict {
-	current := map[string]Copy{}
-	for node, c := range seen {
-		switch {
-		case !c.Discarded:
-			current[node] = c
-		case slices.Contains(members, node):
-			current[node] = Copy{Error: "an earlier forced quorum or restore continued without its replica"}
-		}
-	}
-	v := choose(members, current)
+	v := choose(members, seen)
 	if away, _ := v.Waiting(); len(v.Members) > 0 || len(away) > 0 {
 		return v
 	}
-	if other, ok := Unrecorded(members, seen); ok {
-		return other
-	}
-	v.Best = choose(members, seen).Best
+	other, unrecorded := Unrecorded(members, seen)
+	v.Best, v.Unrecorded, v.Discarded = other.Best, unrecorded, other.Best != ""
 	return v
 }
 
@@ -199,7 +220,7 @@ func choose(members []string, seen map[string]Copy) Verdict {
 // reverted tells whether the others remember a copy to have been newer than it is.
 func reverted(node string, c Copy, seen map[string]Copy) bool {
 	for _, o := range seen {
-		if o.Ages[node] > c.Age {
+		if !o.Discarded() && o.Ages[node] > c.Age {
 			return true
 		}
 	}

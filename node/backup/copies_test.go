@@ -52,13 +52,13 @@ func TestChoose(t *testing.T) {
 		"a copy that the record does not know": {map[string]Copy{"n1": copyOf(5, "n1", "n1"), "n4": copyOf(7, "n4", "n4")},
 			"n4", "", "n4"},
 		"a copy of a discarded history": {map[string]Copy{"n1": copyOf(5, "n1", "n1"),
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Discarded = true })}, "n1", "", "n1"},
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "n1", "", "n1"},
 		"the only member is of a discarded history": {map[string]Copy{"n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n1": with(copyOf(7, "n1", "n1"), func(c *Copy) { c.Discarded = true })}, "", "n1,n2,n3", "n1"},
+			"n1": with(copyOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
 		"a copy of a discarded history is seen first": {map[string]Copy{
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Discarded = true })}, "", "n1,n2,n3", ""},
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
 		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Discarded = true })}, "", "", "n4"},
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
 	} {
 		v := Choose(all, c.seen)
 		var waits []string

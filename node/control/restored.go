@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/backup"
 	"github.com/blockhouse-san/blockhouse/node/host"
@@ -35,14 +36,7 @@ func (m *member) copies(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "volume %q: a UUID is needed", id)
 		}
 	}
-	copies := backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q)
-	m.cluster.Read(func(v machines.View) {
-		for id, c := range copies {
-			c.Discarded = c.Discarded && v.Settings.Format() >= fsm.FormatWithRollbacks
-			copies[id] = c
-		}
-	})
-	return copies, nil
+	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
 }
 
 // verdicts are what was found about restored volumes last, for status.
@@ -92,13 +86,16 @@ func (m *member) proveRestored(ctx context.Context) {
 	for id, v := range open {
 		if !v.Unproven() {
 			// An unmounted disk looks like a moved replica, so only an operator may choose.
-			if verdict, ok := backup.Unrecorded(v.Config.Members(), seen[id]); ok {
+			if verdict, ok := backup.Unrecorded(backup.Recorded(&v.Config, seen[id]), seen[id]); ok {
 				left[id] = verdict
 			}
 			continue
 		}
 		verdict := backup.Choose(v.Config.Members(), seen[id])
 		verdict.WaitFor(silent)
+		if verdict.Discarded { // the replica that continued is elsewhere, and the restore has fenced its node
+			verdict.WaitFor(m.absentStorageNodes())
+		}
 		err := m.settleRestored(ctx, &v, &verdict)
 		if err != nil {
 			m.log.Warn("a restored volume is not served yet", zap.String("volume", v.Name), zap.Error(err))
@@ -108,6 +105,18 @@ func (m *member) proveRestored(ctx context.Context) {
 		}
 	}
 	m.restored.set(left)
+}
+
+// absentStorageNodes returns the members with the storage role that are lost or fenced.
+func (m *member) absentStorageNodes() (out []string) {
+	m.cluster.Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Roles.Storage && !r.Active() && r.Status != members.Left {
+				out = append(out, r.Name)
+			}
+		}
+	})
+	return out
 }
 
 // withoutReplica returns the UUIDs of the volumes of which a node cannot open its in-sync replica,

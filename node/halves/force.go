@@ -109,7 +109,10 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 		return p, 0, err
 	}
 	p.Silent = silent
-	ha.Cluster().Read(func(v machines.View) { p.Reserved, p.HostDisks = quorum.HostAccess(v) })
+	ha.Cluster().Read(func(v machines.View) {
+		p.Reserved, p.HostDisks = quorum.HostAccess(v)
+		p.Outdated = quorum.Outdated(v, slices.Concat(lost, silent))
+	})
 	if o := ha.Standing.Get().Other; o != nil { // the other half is no part of this one
 		maps.DeleteFunc(alive, func(_ string, s quorum.Log) bool { return s.Life == o.Life })
 	}
@@ -146,7 +149,8 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	}
 	if o := ha.Standing.Get().Other; o != nil {
 		life = max(life, o.Life)
-		p.Warning = fmt.Sprintf("what was written and changed in the other half (%s) since the two parted is lost", o)
+		p.Warning = fmt.Sprintf("what was written and changed in the other half (%s) since the two parted is lost, "+
+			"except in volumes whose only in-sync replicas are there", o)
 		return p, life, nil
 	}
 	if st := ha.Standing.Get(); st.Arbiter.Address != "" {

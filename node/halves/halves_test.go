@@ -47,7 +47,7 @@ func TestStatusOfTwoHalves(t *testing.T) {
 			t.Fatalf("older %v: %+v", older, st.Problems)
 		}
 		p := st.Problems[0]
-		ours := "this one is n3: incarnation 7, entry 2/30, last changed 2026-01-02 03:04:05Z"
+		ours := "this one is n3: incarnation 7, entry 2/30, configuration last changed 2026-01-02 03:04:05Z"
 		if !strings.Contains(p.What, want) || p.Command != "clusteradm cluster force-quorum" ||
 			strings.Contains(p.Action, "n1 is older") != older ||
 			!strings.Contains(p.Cause, "n1") || !strings.Contains(p.Cause, ours) {

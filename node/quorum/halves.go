@@ -34,7 +34,7 @@ func (h Half) String() string {
 		s += fmt.Sprintf(", entry %d/%d", h.Term, h.Index)
 	}
 	if !h.Changed.IsZero() {
-		s += ", last changed " + h.Changed.UTC().Format(time.DateTime) + "Z"
+		s += ", configuration last changed " + h.Changed.UTC().Format(time.DateTime) + "Z"
 	}
 	return s
 }

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -25,6 +26,17 @@ func RollbackLife(life uint64, now time.Time) uint64 {
 // for a restore. A saved state is usually hours old, so a restore revokes reservations by default.
 func RollbackOf(o api.RollbackOptions, saved bool, now time.Time) machines.Rollback {
 	return machines.Rollback{Now: now, Saved: saved, RevokeReservations: o.Revokes(saved), DetachDisks: o.DetachDisks}
+}
+
+// Outdated returns api.ForcePlan.Outdated for a state that is to be rolled back without some nodes.
+func Outdated(v machines.View, absent []string) (volumes []string) {
+	for _, x := range v.Storage.Shared().ListVolumes() {
+		on := x.Config.Members()
+		if len(on) > 1 && slices.ContainsFunc(on, func(node string) bool { return slices.Contains(absent, node) }) {
+			volumes = append(volumes, x.Name)
+		}
+	}
+	return volumes
 }
 
 // HostAccess returns api.ForcePlan.Reserved and HostDisks for a state that is to be rolled back.

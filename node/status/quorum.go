@@ -71,19 +71,21 @@ func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 // withoutLog is for a member that does not even know who votes. Where another member has the log
 // it comes by itself; a cluster of which no node has it never begins to vote again.
 func withoutLog(p Picture) (cause, action, command string) {
-	cause = p.Node + " has no log of the cluster: it is new, or data_dir/raft was lost"
+	cause = p.Node + " has no log of the cluster: it is new, data_dir/raft was lost, " +
+		"or it has moved its log to data_dir/raft-aside to follow a forced quorum or a restore"
 	if p.Keys.Stranger != "" {
 		return cause + "; " + p.Keys.Stranger + " has other keys than this node",
 			"if the cluster was restored, run the same restore here, which gives this node the restored keys; " +
 				"otherwise remove this node on a member, run clusteradm leave --force here, and join again",
 			"clusteradm init --restore FILE"
 	}
-	action = "start the other members: one that has the log sends it"
+	action = "start the other members: one that has the log sends it when it has a quorum. " +
+		"If it cannot get one, run clusteradm cluster force-quorum there"
 	if p.Tried != "" {
 		cause += "; " + p.Tried
 	}
 	return cause, action + ". If no node has it, bring back what clusteradm cluster save wrote. If nothing was saved, on every node: " +
-			"stop clusterd, delete all in data_dir but the volumes, start it; then clusteradm init NAME, and clusteradm volume adopt for each volume",
+			"stop clusterd, move everything but the volumes out of data_dir, start it; then clusteradm init NAME, and clusteradm volume adopt for each volume",
 		"clusteradm init --restore FILE"
 }
 

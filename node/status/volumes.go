@@ -194,6 +194,8 @@ func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 	switch r := p.Members.Members[v.Primary]; {
 	case r != nil && r.Active():
 		action = "read the log of clusterd on " + v.Primary
+	case c != nil && len(c.ISR) > 1:
+		action = "bring back one of " + strings.Join(c.ISR, ", ") + ": their replicas are in sync" + lastResort(&p, c, v.Name)
 	case c != nil && len(v.Replicas) > 1:
 		action = "bring " + v.Primary + " back: only its copy has all of the data" + lastResort(&p, c, v.Name)
 	default:
@@ -204,15 +206,18 @@ func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 
 // restoredAdvice says how the truth about a restored volume is found.
 func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string) {
+	away, unreadable := waits.Waiting()
 	switch {
+	case waits.Discarded && len(away) > 0:
+		return "bring " + strings.Join(away, " and ") + " back, because the current replica may be there; " +
+			"only if they are gone for good, force-promote the replica on " + waits.Best, "clusteradm node list"
 	case waits.NeedsUpgrade:
 		return "raise the cluster format, so that the cluster can record that replica", "clusteradm upgrade run"
-	case waits.Unrecorded:
-		return "if the recorded replicas are gone for good, continue with the replica on " + waits.Best,
+	case waits.Unrecorded, waits.Discarded:
+		return "if the other replicas are gone for good, continue with the replica on " + waits.Best,
 			"clusteradm volume force-promote " + v.Name + " --node " + waits.Best
 	}
 	var steps []string
-	away, unreadable := waits.Waiting()
 	if len(away) > 0 {
 		steps = append(steps, "bring "+strings.Join(away, " and ")+" back")
 	}
@@ -233,6 +238,9 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 
 // restoredCause says why a volume is not served after a rollback.
 func restoredCause(waits backup.Verdict) string {
+	if waits.Discarded {
+		return "only the replica on " + waits.Best + " was found, and it lacks every write since an earlier forced quorum or restore"
+	}
 	if waits.Unrecorded || waits.NeedsUpgrade {
 		return waits.Best + " has a replica that the cluster state does not know, because the state was rolled back"
 	}

@@ -60,9 +60,16 @@ func (w *worker) forgetCopies(d *desired) error {
 
 // forgetCopy is forgetCopies for one volume.
 func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
+	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
+	known, err := meta.Peek(w.replicaPath(v.Config.UUID), v.Config.UUID)
+	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
 	switch {
 	case v.Unproven():
 		return nil // what the copies know says which one is the truth
+	case compared && (v.Config.InSync(node) && known.InSync(node) || v.Config.CompletedIn(&known, node)):
+		return nil // the metadata shows that this replica is complete, and it may be the only one
+	case v.Config.InSync(node) && compared:
+		// The discarded history was resynchronizing this replica. Without its metadata it does not serve.
 	case v.Config.InSync(node):
 		return w.disown(v, node)
 	case !slices.Contains(v.Config.Members(), node):
@@ -73,7 +80,7 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 		}
 		return durable.WriteFile(w.suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
 	}
-	err := os.Remove(w.replicaPath(v.Config.UUID))
+	err = os.Remove(w.replicaPath(v.Config.UUID))
 	switch {
 	case err == nil:
 		w.log.Info("this copy lived in a history that is over: it is compared as a whole",
@@ -139,18 +146,14 @@ const givenUp = "given-up"
 
 // disown deals with a copy that is in sync in the cluster's state, and has gone on in the
 // history that is over. So may the others have, each in its own way: the primary's counts.
-// Nothing is forgotten that would keep this one from serving if it is the last.
+// Nothing is forgotten that would keep this one from serving if it is the last. It is needed after an
+// arbitration and after a forced quorum of release 0.2.0 or older, which begin no new lineage.
 func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	c := &v.Config
 	path := w.replicaPath(c.UUID)
 	known, err := meta.Peek(path, c.UUID)
 	if err != nil || known.UUID == "" || c.Primary == node {
 		return nil //nolint:nilerr // opening it says what is wrong
-	}
-	// A forced quorum has begun a new lineage above this replica's epochs, which has all replicas
-	// compared. Only a forced quorum of release 0.2.0 or older needs the rest.
-	if known.Lineage != c.Lineage && known.Epoch < c.Epoch {
-		return nil
 	}
 	// Both histories number their epochs from where they parted: only the very same one says
 	// that this copy did not go on.

@@ -132,6 +132,46 @@ func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 	}
 }
 
+// After a forced quorum a replica keeps its metadata only if that proves it complete.
+func TestMetadataAfterAForcedQuorum(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name             string
+		recorded, inSync bool   // in sync by the record, and by the replica's metadata
+		epoch            uint64 // of the metadata; the record dropped the replica in epoch 5
+		kept             bool
+	}{
+		{"in sync in both histories", true, true, 9, true},
+		{"half resynchronized in the discarded history", true, false, 9, false},
+		{"completed in the discarded history", false, true, 9, true},
+		{"stale in both histories", false, true, 4, false},
+		{"never completed", false, false, 9, false},
+	} {
+		config := func(inSync bool, epoch uint64, lineage string) replica.Config {
+			x := record(theID, fsmstorage.Ready, 1<<20).Config
+			x.Epoch, x.Lineage, x.Primary, x.ISR = epoch, lineage, "n2", []string{"n2", "n1"}
+			if !inSync {
+				x.ISR, x.Others = x.ISR[:1], []replica.Other{{Node: "n1", State: "stale", Since: 5}}
+			}
+			return x
+		}
+		w := testWorker(t)
+		f, err := meta.Create(w.replicaPath(theID), theID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		known := config(c.inSync, c.epoch, "l1")
+		rec := &fsmstorage.Volume{Config: config(c.recorded, 100, core.RollbackLineage(100))}
+		if err := errors.Join(f.Apply(&core.Persist{Promised: c.epoch, Lineage: "l1", Config: &known, Sync: true}),
+			f.Close(true), w.forgetCopy(rec, "n1")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(w.replicaPath(theID)); (err == nil) != c.kept {
+			t.Errorf("%s: the metadata should be kept: %v; stat: %v", c.name, c.kept, err)
+		}
+	}
+}
+
 // A volume that was deleted when its node began anew, and is taken back later, is no exception: what
 // its copy knew is of the history that is over.
 func TestDeletedCopiesBeginAnew(t *testing.T) {

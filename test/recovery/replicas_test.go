@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -48,35 +50,58 @@ func (w *world) replicasDiffer() error {
 	return nil
 }
 
-// divergedReplicas writes to a volume while n3 is off, and then forces the quorum on n3. Its log
-// still has every replica in sync.
-func divergedReplicas(w *world) error {
-	n1, n3 := w.Nodes[0], w.Nodes[2]
+// threeReplicas creates volume v with two extents and a replica on each node, and writes to the second.
+func (w *world) threeReplicas() {
+	w.t.Helper()
+	n1 := w.Nodes[0]
 	w.iqn = n1.OpenTarget(w.t.Context(), "disks")
 	w.must(n1, "lun create v --target disks --size %dM --lun 1 --replicas 1 --node n1", 2*core.ExtentSize>>20)
 	for _, n := range w.Nodes[1:] {
 		w.must(n1, "volume replica add v %s", n.Name)
 		w.eventually("the replica is in sync", func() error { return w.inSync("v", n.Name) })
 	}
-	write := func(extent int64, text string) {
-		w.eventually("a write succeeds", func() error {
-			_, err := w.sectorAt(n1, "v", extent*core.ExtentSize, text)
-			return err
-		})
-	}
-	write(1, "old")
-	w.must(n3, "token create") // a later entry commits the last change
-	w.powerOff(n3)
-	write(0, "not on n3")
-	w.eventually("the activity logs no longer have that write", func() error {
-		return errors.Join(activeExtents(n1), activeExtents(w.Nodes[1]))
+	w.writeExtent(1, "old")
+}
+
+// writeExtent writes to the first sector of an extent of volume v, through n1.
+func (w *world) writeExtent(extent int64, text string) {
+	w.t.Helper()
+	w.eventually("a write succeeds", func() error {
+		_, err := w.sectorAt(w.Nodes[0], "v", extent*core.ExtentSize, text)
+		return err
 	})
-	write(1, "new")
+}
+
+// loseN3 cuts the power of n3 once it knows that every earlier change is committed.
+func (w *world) loseN3() {
+	w.t.Helper()
+	w.must(w.Nodes[2], "token create") // a later entry commits the last change
+	w.powerOff(w.Nodes[2])
+}
+
+// writeWithoutN3 makes a write of which no activity log keeps a trace.
+func (w *world) writeWithoutN3() {
+	w.t.Helper()
+	w.writeExtent(0, "not on n3")
+	w.eventually("the activity logs no longer have that write", func() error {
+		return errors.Join(activeExtents(w.Nodes[0]), activeExtents(w.Nodes[1]))
+	})
+	w.writeExtent(1, "new")
+}
+
+// forceOnN3 cuts the power of all nodes, forces the quorum on n3, and starts the others again.
+func (w *world) forceOnN3() {
+	w.t.Helper()
 	w.powerOff(w.Nodes...)
-	n3.Start()
-	w.confirmed(n3, "cluster force-quorum")
+	w.Nodes[2].Start()
+	w.confirmed(w.Nodes[2], "cluster force-quorum")
 	w.powerOn(w.Nodes...)
 	w.eventually("every node votes", w.allVote)
+}
+
+// servedReplicasDiffer is replicasDiffer once a node serves the volume.
+func (w *world) servedReplicasDiffer() error {
+	w.t.Helper()
 	w.eventually("the volume is served", func() error {
 		n, err := w.primary("v")
 		if err == nil {
@@ -85,6 +110,109 @@ func divergedReplicas(w *world) error {
 		return err
 	})
 	return w.replicasDiffer()
+}
+
+// divergedReplicas writes to a volume while n3 is off, and then forces the quorum on n3. Its log
+// still has every replica in sync.
+func divergedReplicas(w *world) error {
+	w.threeReplicas()
+	w.loseN3()
+	w.writeWithoutN3()
+	w.forceOnN3()
+	return w.servedReplicasDiffer()
+}
+
+// During a rolling upgrade, the first primary after the forced quorum may run release 0.2.0.
+func TestOldPrimaryAfterAForcedQuorum(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3, oldFormat: true, oldNode: true})
+	w.threeReplicas()
+	w.loseN3()
+	w.writeWithoutN3()
+	w.Nodes[1].Signal(syscall.SIGSTOP)
+	w.Nodes[0].Kill() // it keeps its page cache, so its replica is preferred to those that lost power
+	w.forceOnN3()
+	if err := w.servedReplicasDiffer(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The log of n3 has a volume as deleted that the discarded history undeleted and wrote to.
+func TestUndeleteAfterAForcedQuorum(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n3 := w.Nodes[0], w.Nodes[2]
+	undelete := func(n *cluster.Node) {
+		w.must(n, "volume undelete v")
+		w.must(n, "lun create v --target disks --lun 1")
+	}
+	w.threeReplicas()
+	w.must(n1, "lun delete v --yes")
+	w.must(n1, "volume delete v --yes")
+	dates := regexp.MustCompile(`[0-9]{4}-[0-9]{2}-[0-9]{2}`)
+	expires := func(n *cluster.Node) bool {
+		return len(dates.FindAllString(w.must(n, "volume list --deleted"), -1)) > 1
+	}
+	w.eventually("the deleted volume has an expiry", func() error {
+		if !expires(n1) {
+			return errors.New("it has none")
+		}
+		return nil
+	})
+	w.loseN3()
+	undelete(n1)
+	w.writeWithoutN3()
+	w.forceOnN3()
+	if expires(n3) {
+		t.Error("a volume that was in use will be erased automatically")
+	}
+	undelete(n3)
+	if err := w.servedReplicasDiffer(); err != nil {
+		t.Error(err)
+	}
+}
+
+// n3 is lost while the only replica moves from n1 to n2, so its log has n2 as a new replica.
+func TestForcedQuorumDuringAMove(t *testing.T) {
+	t.Parallel()
+	w := newCluster(t, setup{nodes: 3})
+	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+	w.addLUN("n1")
+	images, _ := filepath.Glob(filepath.Join(n1.Dir, "data/volumes/*.img"))
+	obstacle := filepath.Join(n2.Dir, "data/volumes", filepath.Base(images[0])) // stands for a long synchronization
+	if err := os.MkdirAll(filepath.Join(obstacle, "x"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	w.must(n1, "volume replica add v n2")
+	w.loseN3()
+	if err := os.RemoveAll(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	w.eventually("n2 is in sync", func() error { return w.inSync("v", "n2") })
+	w.must(n1, "volume handover v --to n2")
+	w.must(n1, "volume replica remove v n1 --yes")
+	w.eventually("the old replica is erased", func() error {
+		if _, err := os.Stat(images[0]); err == nil {
+			return errors.New("it is still there")
+		}
+		return nil
+	})
+	w.rewrite("v")
+	w.forceOnN3()
+	w.awaitSuggestion(n3, "volume force-promote v --node n2")
+	w.must(n3, "volume force-promote v --node n2 --confirm v")
+	w.rewrite("v")
+}
+
+// awaitSuggestion waits until status on a node suggests a command.
+func (w *world) awaitSuggestion(n *cluster.Node, command string) {
+	w.t.Helper()
+	w.eventually("status suggests "+command, func() error {
+		if !suggests(n, command) {
+			return errors.New("it does not")
+		}
+		return nil
+	})
 }
 
 // activeExtents returns an error while the activity log of the only replica on a node is not empty.
@@ -104,19 +232,19 @@ func activeExtents(n *cluster.Node) error {
 // What hosts write to that replica afterwards survives a restore, whichever history the file is from.
 func TestDiscardedReplicaLosesARestore(t *testing.T) {
 	t.Parallel()
-	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, true) })
-	t.Run("saved after it", func(t *testing.T) { discardedReplica(t, false) })
+	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, true) })
+	t.Run("saved in cluster format 2", func(t *testing.T) { discardedReplica(t, setup{nodes: 3, oldFormat: true}, true) })
+	t.Run("saved after it", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, false) })
 }
 
-func discardedReplica(t *testing.T, savedBefore bool) {
+func discardedReplica(t *testing.T, s setup, savedBefore bool) {
 	t.Parallel()
-	w := newCluster(t, setup{nodes: 3})
-	n1, n2, n3 := w.Nodes[0], w.Nodes[1], w.Nodes[2]
+	w := newCluster(t, s)
+	n1, n2 := w.Nodes[0], w.Nodes[1]
 	w.addLUN("n3")
 	w.must(n1, "volume replica add v n1")
 	w.eventually("n3 knows that n1 is in sync", func() error { return w.inSync("v", "n1") })
-	w.must(n3, "token create") // a later entry commits that one
-	w.powerOff(n3)
+	w.loseN3()
 	w.must(n1, "volume replica add v n2")
 	w.eventually("n2 is in sync", func() error { return w.inSync("v", "n2") })
 	w.must(n1, "volume replica remove v n3 --yes")
@@ -125,12 +253,7 @@ func discardedReplica(t *testing.T, savedBefore bool) {
 	}
 	w.must(n1, "volume replica remove v n1 --yes")
 	w.save()
-	w.powerOff(w.Nodes...)
-
-	n3.Start()
-	w.confirmed(n3, "cluster force-quorum")
-	w.powerOn(w.Nodes...)
-	w.eventually("every node votes", w.allVote)
+	w.forceOnN3()
 	w.rewrite("v")
 	w.eventually("n2 has marked its replica", func() error {
 		if files, _ := filepath.Glob(filepath.Join(n2.Dir, "data/volumes/*.anew")); len(files) == 0 {
@@ -147,6 +270,18 @@ func discardedReplica(t *testing.T, savedBefore bool) {
 	}
 	n2.Start() // the discarded replica is the first that the restored cluster sees
 	w.confirmed(n2, w.restoreCommand())
+	if savedBefore { // the file names n2 alone, and status must still ask for the other nodes first
+		w.eventually("status asks for n1 and n3", func() error {
+			if _, text := n2.Told(t.Context()); !strings.Contains(text, "bring n1 and n3 back") {
+				return errors.New("it does not")
+			}
+			return nil
+		})
+	}
 	w.powerOn(w.Nodes...)
+	if s.oldFormat {
+		w.awaitSuggestion(n2, "upgrade run")
+		w.confirmed(n2, "upgrade run")
+	}
 	w.rewrite("v")
 }

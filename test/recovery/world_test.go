@@ -57,6 +57,8 @@ type setup struct {
 	nodes int
 	// oldFormat makes release 0.2.0 create the cluster, so that it has cluster format 2.
 	oldFormat bool
+	// oldNode leaves n1 on that release.
+	oldNode bool
 	// off is a safety rule that is switched off in every node.
 	off string
 }
@@ -82,7 +84,7 @@ func newCluster(t *testing.T, s setup) *world {
 	}
 	w.Start()
 	w.Found()
-	if s.oldFormat {
+	if s.oldFormat && !s.oldNode {
 		first.Programs = ""
 		first.Replace()
 		first.Start()

@@ -263,9 +263,9 @@ func (m *Member) revert(from uint64) {
 }
 
 // chosen: an operator has made this very copy the truth, as old as it is, and whatever it
-// remembers. A new lineage with several replicas in sync comes from a forced quorum, and chooses none.
+// remembers. The lineage of a forced quorum chooses no replica.
 func (m *Member) chosen(old *Config) {
-	if m.blank && old.UUID != "" && m.rec.Lineage != old.Lineage && m.rec.Primary == m.o.Node && len(m.rec.ISR) == 1 {
+	if m.blank && old.UUID != "" && m.rec.Lineage != old.Lineage && m.rec.Primary == m.o.Node && !m.rec.RolledBack() {
 		m.blank, m.ages.old = false, false
 		m.persist(&Persist{Boot: m.o.Boot, Sync: true}, nil)
 	}

@@ -1,7 +1,9 @@
 package core
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
@@ -10,6 +12,31 @@ import (
 // replicas in sync that diverged in the discarded history, and no dirty map says where. The first
 // primary of the new lineage therefore serves alone, and compares every other replica in full
 // (SAFETY §1.35).
+
+const rollbackPrefix = "rollback-"
+
+// RollbackLineage returns the lineage that a forced quorum begins at a Raft index.
+func RollbackLineage(index uint64) string { return fmt.Sprint(rollbackPrefix, index) }
+
+// RolledBack reports whether a forced quorum began the lineage of c.
+func (c *Config) RolledBack() bool { return strings.HasPrefix(c.Lineage, rollbackPrefix) }
+
+// CompletedIn reports whether the history that a forced quorum discarded brought the replica on node in
+// sync, which c has out of sync. known is the configuration that this replica remembers.
+func (c *Config) CompletedIn(known *Config, node string) bool {
+	o := c.Other(node)
+	return o != nil && c.RolledBack() && known.Lineage != c.Lineage && known.InSync(node) && known.Epoch >= o.Since
+}
+
+// lineageAfter returns the lineage that this replica has once it has kept the promise s. A follower of
+// another lineage keeps its own until the primary has taken it out of the in-sync set. It therefore
+// reports itself blank again, which makes even a primary of release 0.2.0 compare it in full.
+func (m *Member) lineageAfter(s *promise) string {
+	if s.from != nil && s.cfg.InSync(m.o.Node) && m.beginsLineage(&s.cfg) {
+		return m.lineage
+	}
+	return s.cfg.Lineage
+}
 
 // beginsLineage reports whether this replica has not yet taken part in the lineage of c.
 func (m *Member) beginsLineage(c *Config) bool {

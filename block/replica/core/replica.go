@@ -113,12 +113,12 @@ func (m *Member) keepPromise() {
 	if s.from != nil {
 		next = Holder{s.from.node, s.from.inc}
 	}
-	p := &Persist{Promised: s.cfg.Epoch, Lineage: s.cfg.Lineage, Config: &s.cfg, Granted: m.holders(next), Sync: true}
+	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.holders(next), Sync: true}
 	m.remaps(&s.cfg, !s.goesOn, p)
 	if s.from == nil && m.beginsLineage(&s.cfg) {
 		m.markOthers(&s.cfg, p)
 	}
-	m.inst, m.lineage, m.promised = s.cfg.Clone(), s.cfg.Lineage, s.cfg.Epoch
+	m.inst, m.lineage, m.promised = s.cfg.Clone(), p.Lineage, s.cfg.Epoch
 	m.persist(p, func(r Result) {
 		if r.Err != nil {
 			m.fail("its promise cannot be written", r.Err)

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
@@ -65,21 +64,30 @@ func (v *Volume) markUnproven() {
 // RollBack raises the epoch of every volume after a forced quorum. A later restore takes the replica
 // with the highest epoch for the newest, and that must not be one of the discarded history.
 //
-// A volume with several in-sync replicas also gets a new lineage, because the discarded history may
-// have continued without some of them (SAFETY §1.35).
+// A volume with several replicas also gets a new lineage, because the discarded history may have
+// continued without some of them (SAFETY §1.35). That history may also have undeleted a volume, so
+// deleted volumes get the same treatment and no longer expire.
 func (m *Machine) RollBack(index uint64, raise func(epoch uint64) uint64) {
 	defer m.changed()
 	for _, v := range m.s.Volumes {
-		if v.State != Ready {
-			continue
+		if v.State != Removing {
+			m.s.renewVolume(v).rollBack(index, raise)
 		}
-		v = m.s.renewVolume(v)
-		v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
-		if v.Unproven() {
-			v.markUnproven()
-		} else if len(v.Config.ISR) > 1 {
-			v.Config.Lineage, v.Config.Incarnation = fmt.Sprint("rollback-", index), ""
-		}
+	}
+	for id, old := range m.s.Deleted {
+		v := old.Clone()
+		v.rollBack(index, raise)
+		v.State, v.Kept.Until = Deleted, time.Time{}
+		m.s.Deleted[id] = &v
+	}
+}
+
+func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
+	v.Config.Epoch, v.Changed = raise(v.Config.Epoch), index
+	if v.Unproven() {
+		v.markUnproven()
+	} else if len(v.Config.Members()) > 1 {
+		v.Config.Lineage, v.Config.Incarnation = core.RollbackLineage(index), ""
 	}
 }
 
