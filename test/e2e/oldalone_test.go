@@ -62,7 +62,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	old.Start()
 	inSync()
 	put(2)
-	time.Sleep(3 * time.Second) // the log remembers it soon, not at once
+	time.Sleep(13 * time.Second) // the Raft log records the age of a replica at most every 10 s (core.Options.AgeEvery)
 
 	// They are gone together, the primary first: none is taken out of the set.
 	v := volume()
