@@ -107,13 +107,16 @@ func forRoot(err error, uid int, command []string) error {
 		next = "sudo"
 		for _, w := range command {
 			if strings.ContainsFunc(w, special) || w == "" {
-				w = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+				w = shellQuoted(w)
 			}
 			next += " " + w
 		}
 	}
 	return api.Errorf(api.CodeDenied, next, "%v", err)
 }
+
+// shellQuoted returns text as one word of a shell command.
+func shellQuoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // special tells whether a shell may take a character for something else.
 func special(r rune) bool {

@@ -51,7 +51,7 @@ for ever: clusteradm fence history.`
 		warning := a.warnOf(forceRisks(p, options))
 		again := name + rollbackFlags(options)
 		if reason != "" {
-			again += " --reason '" + strings.ReplaceAll(reason, "'", `'\''`) + "'"
+			again += " --reason " + shellQuoted(reason)
 		}
 		confirm, err := a.askForce(ctx, again, reset, p.Names(), p)
 		if err != nil {

@@ -98,7 +98,7 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 		}
 		d := Decision{Open: o}
 		ways := v.Fencing.Ways(o.Node)
-		if power := powerMethods(ways, devices); len(power.Ways) > 0 {
+		if power := v.Fencing.PowerWays(o.Node); len(power.Ways) > 0 {
 			if in.NeedsPower = needsPower(v, o.Node); in.NeedsPower != "" {
 				ways = power
 			}

@@ -1,11 +1,7 @@
 package drive
 
 import (
-	"slices"
-
-	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/internal/fault"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
@@ -27,17 +23,4 @@ func needsPower(v machines.View, node string) string {
 		}
 	}
 	return ""
-}
-
-// powerMethods returns those methods of a node whose success proves that the node lost power.
-func powerMethods(w fencing.Ways, devices []fencing.Device) fencing.Ways {
-	switchesPower := func(u fencing.Use) bool {
-		return slices.ContainsFunc(devices, func(d fencing.Device) bool {
-			return d.Name == u.Device && slices.Contains(d.Actions, string(agent.Reboot))
-		})
-	}
-	w.Ways = slices.DeleteFunc(slices.Clone(w.Ways), func(x fencing.Way) bool {
-		return !slices.ContainsFunc(x.Uses, switchesPower)
-	})
-	return w
 }

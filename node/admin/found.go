@@ -70,6 +70,17 @@ func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []s
 	return &nv, err
 }
 
+// RecordSize raises the size in the record of a volume to the size that a replica remembers, if the
+// volume grew in a discarded history. It returns the current record.
+func (m *Admin) RecordSize(ctx context.Context, v *storage.Volume, size int64) (*storage.Volume, error) {
+	if size <= v.Config.Size {
+		return v, nil
+	}
+	res, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: size})
+	nv, err := web.Value[storage.Volume](res, err)
+	return &nv, err
+}
+
 // recordUnrecorded prepares force-promote for a replica on node that the record does not know,
 // because a forced quorum discarded the history in which it was created or completed. It returns nil
 // if node has no such replica, or if a recorded replica may still serve.
@@ -84,19 +95,13 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil
 	}
-	var format uint32
-	m.Cluster().Read(func(x machines.View) { format = x.Settings.Format() })
-	if format < fsm.FormatWithRollbacks {
+	if m.Format() < fsm.FormatWithRollbacks {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name, node, fsm.FormatWithRollbacks)
 	}
-	if found.Config.Size > v.Config.Size {
-		res, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: found.Config.Size})
-		grown, err := web.Value[storage.Volume](res, err)
-		if err != nil {
-			return nil, err
-		}
-		v = &grown
+	v, err := m.RecordSize(ctx, v, found.Config.Size)
+	if err != nil {
+		return nil, err
 	}
 	// A recorded replica that the found one does not remember was removed in that history.
 	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !slices.Contains(found.Config.Members(), n) })

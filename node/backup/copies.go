@@ -171,12 +171,13 @@ func Choose(members []string, seen map[string]Copy) Verdict {
 	return v
 }
 
-// WaitFor makes v wait for nodes that did not answer. Any of them may have a newer replica.
+// WaitFor makes v, a result of Choose, wait for nodes that did not answer. Any of them may have a newer replica.
 func (v *Verdict) WaitFor(nodes []string) {
+	if fault.Off(fault.RestoredHearsCopies) {
+		return
+	}
 	for _, node := range nodes {
-		if v.Waits != nil && !fault.Off(fault.RestoredHearsCopies) {
-			v.Node, v.Waits[node] = "", notHeard
-		}
+		v.Node, v.Waits[node] = "", notHeard
 	}
 }
 

@@ -156,11 +156,9 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 	}
 	found = slices.Compact(slices.Sorted(slices.Values(found)))
 
-	var format uint32
-	m.cluster.Read(func(x machines.View) { format = x.Settings.Format() })
 	switch {
 	case verdict.Unrecorded, v.Store != "", slices.Equal(found, slices.Sorted(slices.Values(recorded))):
-	case format >= fsm.FormatWithRollbacks:
+	case m.base.Format() >= fsm.FormatWithRollbacks:
 		if v, err = m.admin.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
 			return err
 		}
@@ -176,16 +174,12 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 // trust makes one copy of a restored volume the truth. The others are compared with it as a
 // whole: nothing else knows what they lack.
 func (m *member) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
-	if found.Size > v.Config.Size { // it has grown since
-		res, err := m.apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: found.Size})
-		nv, err := web.Value[storage.Volume](res, err)
-		if err != nil {
-			return err
-		}
-		v = &nv
+	v, err := m.admin.RecordSize(ctx, v, found.Size)
+	if err != nil {
+		return err
 	}
 	v = m.admin.StandAlone(ctx, v, found.Node)
-	_, err := m.apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
+	_, err = m.apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
 		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + m.identity().Node,
 		Reason: "the cluster was restored, and this copy is the newest", Now: m.d.clock.Wall()})
 	if err != nil {

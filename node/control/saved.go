@@ -132,10 +132,7 @@ func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) 
 
 func (s *saved) keyChange() (keys.Change, error) {
 	var text string
-	s.state.Read(func(v machines.View) {
-		x, _ := v.Settings.Get(keys.Setting)
-		text = x.Value
-	})
+	s.state.Read(func(v machines.View) { text = quorum.Setting(v, keys.Setting).Value })
 	return keys.ParseChange(text)
 }
 

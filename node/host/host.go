@@ -71,6 +71,12 @@ func (b *Base) Record(node string) (rec members.Record, known bool) {
 	return rec, known
 }
 
+// Format returns the cluster format that is in force.
+func (b *Base) Format() (format uint32) {
+	b.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
+	return format
+}
+
 // Peer is where another member is looked for now.
 func (b *Base) Peer(node string) (Peer, error) {
 	for _, p := range b.Peers() {

@@ -138,7 +138,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	if err != nil {
 		return admitted{}, err
 	}
-	if admit.Secret, err = jo.Accounts.NextSecret(ctx, q.Node, max(admit.From, admit.Above)+1); err != nil {
+	if admit.Secret, err = jo.Accounts.NextSecret(ctx, q.Node, admit.Next()); err != nil {
 		return admitted{}, err
 	}
 	res, err := jo.Apply(ctx, admit)

@@ -67,7 +67,7 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 	if !isClone && jo.knownCopy(&rec) != id {
 		return original.restarts || min(jo.Clock.Now().Sub(original.last), jo.Table.Led()) >= silence, nil
 	}
-	if jo.format() < fsm.FormatWithRollbacks {
+	if jo.Format() < fsm.FormatWithRollbacks {
 		return false, nil
 	}
 	return false, &lease.Denial{Seq: r.Seq, Code: lease.Clone, Why: fmt.Sprintf(

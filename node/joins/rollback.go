@@ -7,7 +7,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
@@ -28,7 +27,7 @@ func (jo *Joins) reconcile(ctx context.Context, rec *members.Record, q *admissio
 			return err
 		}
 	}
-	if jo.format() < fsm.FormatWithRollbacks {
+	if jo.Format() < fsm.FormatWithRollbacks {
 		return nil
 	}
 	if q.Incarnation > rec.Incarnation {
@@ -38,11 +37,6 @@ func (jo *Joins) reconcile(ctx context.Context, rec *members.Record, q *admissio
 		admit.Key = q.caller.Key
 	}
 	return nil
-}
-
-func (jo *Joins) format() (format uint32) {
-	jo.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
-	return format
 }
 
 // RefusedAsUnknown records that peer refused a stream because it does not know this node.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -48,10 +47,8 @@ func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "%v", err)
 		}
 	}
-	var format uint32
-	jo.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
 	now := jo.Clock.Wall()
-	c := members.TokenCreate{Now: now, ID: t.ID, SHA256: members.StoredProof(format, t.SecretSHA256()),
+	c := members.TokenCreate{Now: now, ID: t.ID, SHA256: members.StoredProof(jo.Format(), t.SecretSHA256()),
 		Expires: now.Add(q.TTL), Uses: q.Uses, Roles: roles}
 	if _, err := jo.Apply(r.Context(), c); err != nil {
 		return nil, err

@@ -197,8 +197,7 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var format uint32
-	kr.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
+	format := kr.Format()
 	if format < keysFormat {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"new keys need cluster format %d, %d is in force", keysFormat, format)

@@ -175,9 +175,7 @@ func (kr *Ring) begin(ctx context.Context, last keys.Change, x settings.Value, w
 
 // succession returns keys.Change.Succession for the change next, which follows last.
 func (kr *Ring) succession(last, next keys.Change) (string, error) {
-	var format uint32
-	kr.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
-	if format < fsm.FormatWithRollbacks {
+	if kr.Format() < fsm.FormatWithRollbacks {
 		return "", nil
 	}
 	ca, err := kr.Authority()

@@ -149,10 +149,7 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 		return nil
 	})
 	w.rewrite("v")
-	w.powerOff(w.Nodes...)
-	n3.Start()
-	w.confirmed(n3, "cluster force-quorum")
-	w.powerOn(w.Nodes...)
+	w.forceOnN3()
 
 	const advice = "volume force-promote v --node n2"
 	if err := w.either("status names the replica on n2", func() bool { return suggests(n3, advice) }, w.twoSides); err != nil {

@@ -550,6 +550,14 @@ func (m *Machine) provesDead(c *Fenced) bool {
 	return false
 }
 
+// PowerWays returns those methods of a node whose success proves that the node lost power. Call it
+// inside fsm.FSM.View.
+func (m *Machine) PowerWays(node string) Ways {
+	w := m.Ways(node)
+	w.Ways = slices.DeleteFunc(w.Ways, func(x Way) bool { return !m.switchesOff(node, x.Name) })
+	return w
+}
+
 // switchesOff tells whether a configured method of a node has a device that can
 // reboot it. Agents that only cut storage or the network off cannot.
 func (m *Machine) switchesOff(node, way string) bool {

@@ -116,8 +116,8 @@ func (c Admit) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Members, kindAdmit, 1
 }
 
-// next returns the incarnation that the command gives to the node.
-func (c *Admit) next() uint64 { return max(c.From, c.Above) + 1 }
+// Next returns the incarnation that the command gives to the node.
+func (c *Admit) Next() uint64 { return max(c.From, c.Above) + 1 }
 
 // Evict ends the membership of an incarnation: state evicted, epoch+1, a fence
 // is opened in machine 2. It is a compare-and-set on incarnation and boot id

@@ -423,7 +423,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Status == Member && r.Incarnation == c.next() && r.BootID == c.BootID {
+	if r.Status == Member && r.Incarnation == c.Next() && r.BootID == c.BootID {
 		return r.Clone(), nil // repeated
 	}
 	if r.Incarnation != c.From {
@@ -467,7 +467,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Incarnation = c.next()
+	r.Incarnation = c.Next()
 	r.Lease = 0
 	r.Secret, r.Key = secret, cmp.Or(c.Key, r.Key)
 	r.BootID, r.Status, r.Changed = c.BootID, Member, index

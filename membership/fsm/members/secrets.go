@@ -94,7 +94,7 @@ func (m *Machine) admitSecret(r *Record, c *Admit) (*Secret, error) {
 	if !m.s.NeedsSecret(r) {
 		return nil, nil
 	}
-	if c.Secret == nil || c.Secret.Incarnation != c.next() || r.Secret != nil && slices.Equal(r.Secret.Sealed, c.Secret.Sealed) {
+	if c.Secret == nil || c.Secret.Incarnation != c.Next() || r.Secret != nil && slices.Equal(r.Secret.Sealed, c.Secret.Sealed) {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "admit", Object: c.Node, Why: "it logs in with a secret of its own, and there is no new one for its next incarnation", Next: "try again"}
 	}
 	return c.Secret.clone(), nil
