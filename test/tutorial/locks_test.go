@@ -72,13 +72,19 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 		}()
 	}
 	first, second := <-ended, <-ended
+	// The others can give up before the winner has started the report.
+	reports := filepath.Join(dir, "reports")
+	c.Wait("the winner has written its report", time.Minute, func() (bool, string) {
+		b, err := os.ReadFile(reports)
+		return len(b) > 0, fmt.Sprint(err)
+	})
 	for _, cmd := range all {
 		if cmd != first && cmd != second {
 			must(t, cmd.Process.Signal(syscall.SIGTERM)) // it waits for late clocks
 		}
 	}
 	<-ended
-	if b, err := os.ReadFile(filepath.Join(dir, "reports")); string(b) != "report\n" {
+	if b, err := os.ReadFile(reports); string(b) != "report\n" {
 		t.Errorf("of three nodes these have made a report: %q, %v", b, err)
 	}
 }
