@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"os/exec"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,11 +17,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// TestSlowLink: libiscsi reads 32 MiB at a time over 10 MB/s, and keeps its session.
+// libiscsi keeps its session while one read takes longer than the ping timeout. The ping waits
+// behind the data of that read, so only the moving data shows that the initiator is alive.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsi-perf")
-	r := serve(t, unit{target: func(g *target.Target) { g.NopInterval = time.Second }})
+	const (
+		// The timeout is long, because the link also stands still while a busy machine does not
+		// run the proxy.
+		timeout = 10 * time.Second
+		rate    = 200e3   // bytes per second
+		size    = 4 << 20 // one read takes two timeouts
+	)
+	r := serve(t, unit{target: func(g *target.Target) { g.NopInterval, g.NopTimeout = time.Second, timeout }})
 	to, path, _ := strings.Cut(strings.TrimPrefix(r.URL, "iscsi://"), "/")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -31,14 +40,14 @@ func TestSlowLink(t *testing.T) {
 		connections.Add(1)
 		return new(net.Dialer).DialContext(ctx, "tcp", to)
 	})
-	p.SetRate(10e6)
+	p.SetRate(rate)
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "iscsi-perf", "-b", "65536", "-m", "1", "iscsi://"+p.Addr()+"/"+path)
+	cmd := exec.CommandContext(ctx, "iscsi-perf", "-b", strconv.Itoa(size/512), "-m", "1", "iscsi://"+p.Addr()+"/"+path)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // it reads until then
 	cmd.WaitDelay = 5 * time.Second
-	out := &reads{begin: func() { time.AfterFunc(6*time.Second, cancel) }}
+	out := &reads{begin: func() { time.AfterFunc(2*timeout, cancel) }}
 	cmd.Stdout, cmd.Stderr = out, out
 	_ = cmd.Run() // the error is the signal
 	if n := connections.Load(); n != 1 || !out.begun {
