@@ -19,8 +19,8 @@ TOOL    := $(GO) tool -modfile=tools/go.mod
 TESTSUM := bin/tools/testsum
 # Assertions that cost too much in production are on in every test.
 TAGS    := invariants
-# `make vet` is a step of its own.
-GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1
+# `make vet` is a step of its own. newsession gives each test binary a fair share of the CPU.
+GOTEST  := $(GO) test -json -vet=off -tags $(TAGS) -count=1 -exec '"$(CURDIR)/bin/tools/newsession"'
 LDFLAGS := -s -w -X github.com/blockhouse-san/blockhouse/internal/version.Version=$(VERSION)
 
 .PHONY: help
@@ -107,7 +107,7 @@ stress: testsum ## repeat tests on a busy machine until one fails: make stress P
 # Built first, because `go run` would write its own word after the closing line.
 .PHONY: testsum
 testsum:
-	@$(GO) build -o $(TESTSUM) ./internal/cmd/testsum
+	@$(GO) build -o bin/tools/ ./internal/cmd/testsum ./internal/cmd/newsession
 
 .PHONY: vet
 vet: ## go vet, with and without the assertions
