@@ -15,7 +15,7 @@ import (
 
 // whole waits until all nodes are members and their storage serves, as via sees it.
 func whole(c *cluster.Cluster, via *cluster.Node, want int) {
-	c.Wait(fmt.Sprintf("%d nodes that serve", want), 40*time.Second, func() (bool, string) {
+	c.Wait(fmt.Sprintf("%d nodes that serve", want), 2*time.Minute, func() (bool, string) {
 		s, err := via.Status()
 		if err != nil {
 			return false, err.Error()
@@ -97,7 +97,7 @@ func TestACopyIsNoReboot(t *testing.T) {
 	x.Start()
 	says := func(n *cluster.Node, words ...string) {
 		t.Helper()
-		c.Wait(n.IP+" tells of the copy", 20*time.Second, func() (bool, string) {
+		c.Wait(n.IP+" tells of the copy", time.Minute, func() (bool, string) {
 			s, err := n.Status()
 			for _, p := range s.Problems {
 				ok := true
@@ -133,7 +133,7 @@ func TestACopyIsNoReboot(t *testing.T) {
 		t.Fatal(out)
 	}
 	whole(c, n1, 3)
-	c.Wait("n3 has the address of the copy", 20*time.Second, func() (bool, string) {
+	c.Wait("n3 has the address of the copy", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && s.Nodes[2].API == x.IP+":7420", cluster.JSON(s.Nodes)
 	})
@@ -157,9 +157,7 @@ func neverBack(t *testing.T, away int) {
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[1].Status()
 		return err == nil && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 3 && s.Volumes[0].Health == api.HealthOK, cluster.JSON(s.Volumes)

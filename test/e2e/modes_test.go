@@ -119,7 +119,7 @@ func TestModesFollowTheVolume(t *testing.T) {
 	if page.Body[0]&wce == 0 || !page.Saveable {
 		t.Fatalf("the page at first: %+v", page)
 	}
-	c.Wait("a write is cached", 10*time.Second, func() (bool, string) { return write(p) > 0, "all was durable" })
+	c.Wait("a write is cached", time.Minute, func() (bool, string) { return write(p) > 0, "all was durable" })
 	other := newPath(t, c, p.node, "iqn.2026-11.test:b", iqn)
 	other.ready()
 	other.told = nil

@@ -33,7 +33,7 @@ func TestMachinesMove(t *testing.T) {
 		}
 	}
 	whole(c, n2, 3)
-	c.Wait("every node at its new address in the log", 20*time.Second, func() (bool, string) {
+	c.Wait("every node at its new address in the log", time.Minute, func() (bool, string) {
 		s, err := n2.Status()
 		right := err == nil
 		for i, n := range s.Nodes {

@@ -24,9 +24,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 2, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 2, Node: "n1", LUN: 1})
 	volume := func() (v api.Volume) {
 		for _, n := range c.Nodes {
 			if !n.Running() {
@@ -38,18 +36,19 @@ func TestOldDiskStartsAlone(t *testing.T) {
 		}
 		return v
 	}
-	inSync := func() {
+	inSync := func() (v api.Volume) {
 		t.Helper()
 		c.Wait("both copies in sync", 90*time.Second, func() (bool, string) {
-			v := volume()
+			v = volume()
 			return v.State == "ready" && len(v.ISR) == 2, cluster.JSON(v)
 		})
+		return v
 	}
 	inSync()
 
 	put := func(b byte) {
 		t.Helper()
-		p := newPath(t, c, c.Node(volume().Primary), "iqn.2026-11.test:a", iqn)
+		p := primaryPath(t, c, "v1", iqn)
 		if res := p.exec(scsi.Write(0, block/512, true), bytes.Repeat([]byte{b}, block), nil); res.Err() != nil {
 			t.Fatal(res.Err())
 		}
@@ -65,7 +64,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	time.Sleep(13 * time.Second) // the Raft log records the age of a replica at most every 10 s (core.Options.AgeEvery)
 
 	// They are gone together, the primary first: none is taken out of the set.
-	v := volume()
+	v := inSync()
 	other := c.Node(v.ISR[0])
 	if other == old {
 		other = c.Node(v.ISR[1])
@@ -102,7 +101,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 
 	other.Start()
 	inSync()
-	p := newPath(t, c, c.Node(volume().Primary), "iqn.2026-11.test:a", iqn)
+	p := primaryPath(t, c, "v1", iqn)
 	got := make([]byte, block)
 	if res := p.exec(scsi.Read(0, block/512), nil, got); res.Err() != nil || got[0] != 2 {
 		t.Errorf("a host reads % x, and wrote 02: %v", got[:4], fmt.Sprint(res.Err()))

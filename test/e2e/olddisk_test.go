@@ -33,9 +33,7 @@ func TestMachineWithAnOldDisk(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	inSync := func(n int) {
 		t.Helper()
 		c.Wait(fmt.Sprint(n, " copies in sync"), 90*time.Second, func() (bool, string) {
@@ -47,12 +45,9 @@ func TestMachineWithAnOldDisk(t *testing.T) {
 		})
 	}
 	inSync(3)
-	p := newPath(t, c, c.Nodes[0], "iqn.2026-11.test:a", iqn)
 	put := func(b byte, extent uint64) {
 		t.Helper()
-		if p.s.Err() != nil {
-			p = newPath(t, c, c.Nodes[0], "iqn.2026-11.test:a", iqn)
-		}
+		p := primaryPath(t, c, "v1", iqn)
 		if res := p.exec(scsi.Write(extent<<22/512, block/512, true), bytes.Repeat([]byte{b}, block), nil); res.Err() != nil {
 			t.Fatal(res.Err())
 		}

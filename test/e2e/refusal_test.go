@@ -129,7 +129,7 @@ type attempt struct {
 
 // dialFrom connects from the given IP address, or from any address if from is empty.
 func dialFrom(t *testing.T, from, to string) (net.Conn, error) {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}, Timeout: 10 * time.Second}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}, Timeout: time.Minute}
 	return d.DialContext(t.Context(), "tcp", to)
 }
 
@@ -154,7 +154,7 @@ func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) attempt 
 		t.Fatal(err)
 	}
 	defer mux.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, conn, err := mux.Dial(ctx, to.IP+":7421", raftlog.ALPNRaft, "")
 	if err != nil {
@@ -185,7 +185,7 @@ func dialBareFrom(t *testing.T, from string, cert *tls.Certificate, to *cluster.
 	c := tls.Client(conn, cfg)
 	mark := c.LocalAddr().String()
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	// Not even a hello: half a frame, as from a scanner.
 	_, _ = c.Write(bytes.Repeat([]byte{0}, 64))
 	b, err := io.ReadAll(c)
@@ -215,7 +215,7 @@ func getAPIFrom(t *testing.T, from string, cert *tls.Certificate, inc string, to
 	defer conn.Close()
 	mark := conn.LocalAddr().String()
 	dial := func(context.Context, string, string) (net.Conn, error) { return conn, nil }
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DialContext: dial}, Timeout: 10 * time.Second}
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DialContext: dial}, Timeout: time.Minute}
 	defer h.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+to.IP+":7420"+api.PathStatus, nil)
 	if err != nil {

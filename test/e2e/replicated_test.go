@@ -40,6 +40,41 @@ func newPath(t *testing.T, c *cluster.Cluster, n *cluster.Node, initiatorName, i
 	return p
 }
 
+// primaryPath logs in at the primary of the volume, which is LUN 1 of the target, and returns the
+// path when its port is active. The primary can move at any time, and the status names a primary
+// before its port is active.
+func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path) {
+	t.Helper()
+	c.Wait("an active port of volume "+volume, time.Minute, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		v, err := api.Get[api.Volume](ctx, c.Leader().API(), api.PathVolumes+"/"+volume)
+		if err != nil || v.Primary == "" {
+			return false, fmt.Sprint(err, cluster.JSON(v))
+		}
+		n := c.Node(v.Primary)
+		s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:a", Path: uint16(n.Index)})
+		if err != nil {
+			return false, err.Error()
+		}
+		tur := scsi.TestUnitReady()
+		for range 3 { // unit attentions
+			var res initiator.Result
+			if res, err = s.Exec(ctx, 1, tur.Bytes(), scsi.DirNone, nil, nil); err == nil {
+				err = res.Err()
+			}
+			if err == nil {
+				t.Cleanup(func() { _ = s.Close() })
+				p = &path{t: t, node: n, s: s}
+				return true, ""
+			}
+		}
+		_ = s.Close()
+		return false, fmt.Sprint(n.Name, ": ", err)
+	})
+	return p
+}
+
 // exec runs a command on LUN 1 and notes the unit attentions before it.
 func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 	p.t.Helper()
@@ -51,7 +86,7 @@ func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 		dir = scsi.DirIn
 	}
 	for {
-		ctx, cancel := context.WithTimeout(p.t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
 		res, err := p.s.Exec(ctx, 1, cdb.Bytes(), dir, out, in)
 		cancel()
 		if err != nil {
@@ -96,9 +131,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	ctx := t.Context()
 	a := c.Leader().API()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	volume := func() api.Volume {
 		for _, n := range c.Nodes {
 			if s, err := n.Status(); err == nil && !s.Stale && len(s.Volumes) == 1 {
@@ -107,12 +140,13 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		}
 		return api.Volume{}
 	}
-	whole := func() {
+	whole := func() (v api.Volume) {
 		t.Helper()
 		c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
-			v := volume()
+			v = volume()
 			return v.State == "ready" && len(v.ISR) == 3 && v.Handover == "", cluster.JSON(v)
 		})
+		return v
 	}
 	whole()
 	paths := map[string]*path{}
@@ -175,8 +209,29 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	ask("MODE SENSE (10)", nil, scsi.OpModeSense10, scsi.NoSA, room, scsi.Arg{ID: scsi.FPage, Value: 0x3F}, scsi.Arg{ID: scsi.FSubpage, Value: 0xFF})
 	ask("REPORT TARGET PORT GROUPS", nil, scsi.OpMaintenanceIn, scsi.SAReportTPG, room, scsi.Arg{ID: scsi.FDataFormat, Value: 1})
 	ask("REPORT SUPPORTED OPERATION CODES", nil, scsi.OpMaintenanceIn, scsi.SAReportSupportedOps, scsi.Arg{ID: scsi.FAlloc, Value: 4096})
+	groups, err := scsi.Build(scsi.OpMaintenanceIn, scsi.SAReportTPG, room)
+	if err != nil {
+		t.Fatal(err)
+	}
 	same := func(when string) {
 		t.Helper()
+		// The other nodes learn with Raft's next message that the record has changed.
+		c.Wait(when+": all nodes report the same port states, and every port can serve", time.Minute, func() (bool, string) {
+			var first []byte
+			for _, n := range c.Nodes {
+				in := make([]byte, 252)
+				in = in[:paths[n.Name].exec(groups, nil, in).N]
+				if first == nil {
+					first = in
+				}
+				gs, _, err := scsi.ParsePortGroups(in, false)
+				if err != nil || len(gs) != 3 || !bytes.Equal(in, first) ||
+					slices.ContainsFunc(gs, func(g scsi.PortGroup) bool { return g.State == scsi.AccessUnavailable }) {
+					return false, fmt.Sprintf("%s: %v, %v", n.Name, gs, err)
+				}
+			}
+			return true, ""
+		})
 		for _, q := range qs {
 			var first []byte
 			for _, n := range c.Nodes {
@@ -235,7 +290,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 				return in[:res.N]
 			}
 			// Who neither serves nor was asked hears of a change a moment later.
-			c.Wait(when+": "+n.Name+" knows the reservations", 10*time.Second, func() (bool, string) {
+			c.Wait(when+": "+n.Name+" knows the reservations", time.Minute, func() (bool, string) {
 				gen, keys, err := scsi.ParseReadKeys(get(scsi.SAReadKeys))
 				_, holder, ty, err2 := scsi.ParseReadReservation(get(scsi.SAReadReservation))
 				return err == nil && err2 == nil && gen == 3 && len(keys) == 3 && holder == 2 && ty == typ,
@@ -278,7 +333,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		t.Fatalf("%s serves after a handover to n3", p.node.Name)
 	}
 	for _, x := range paths {
-		c.Wait("the session at "+x.node.Name+" is told", 10*time.Second, func() (bool, string) {
+		c.Wait("the session at "+x.node.Name+" is told", time.Minute, func() (bool, string) {
 			x.ready()
 			return len(x.told) > 0 && x.told[0] == scsi.ASCAsymmetricAccessChanged, fmt.Sprint(x.told)
 		})
@@ -290,8 +345,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 
 	// The process that serves dies. Its successor is quick, and may be the next primary;
 	// with every process of the node another node is.
-	whole()
-	epoch := volume().Epoch
+	epoch := whole().Epoch
 	w, err := p.node.Worker(link.Storage)
 	if err == nil {
 		err = syscall.Kill(w.PID, syscall.SIGKILL)
@@ -320,19 +374,6 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	paths[dead] = newPath(t, c, c.Node(dead), "iqn.2026-11.test:a", iqn)
 	whole()
 	check(active(""), 2)
-	// The other nodes learn with Raft's next message that the record has changed.
-	groups, err := scsi.Build(scsi.OpMaintenanceIn, scsi.SAReportTPG, room)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range c.Nodes {
-		c.Wait(n.Name+" knows that every port can serve", 10*time.Second, func() (bool, string) {
-			in := make([]byte, 252)
-			res := paths[n.Name].exec(groups, nil, in)
-			gs, _, err := scsi.ParsePortGroups(in[:res.N], false)
-			return err == nil && len(gs) == 3 && !slices.ContainsFunc(gs, func(g scsi.PortGroup) bool { return g.State == scsi.AccessUnavailable }), fmt.Sprint(gs, err)
-		})
-	}
 	same("after a death")
 	reserved("after a death")
 }

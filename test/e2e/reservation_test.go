@@ -55,7 +55,7 @@ func (r *reserver) login() {
 		return err == nil, fmt.Sprint(err)
 	})
 	// A worker that has just started shows the LUN when its epoch is committed.
-	r.c.Wait("the LUN is ready for "+r.name, 20*time.Second, func() (bool, string) {
+	r.c.Wait("the LUN is ready for "+r.name, time.Minute, func() (bool, string) {
 		res, err := r.exec(scsi.TestUnitReady(), nil, nil)
 		if err != nil { // the gate was still opening
 			ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Second)
@@ -71,7 +71,7 @@ func (r *reserver) login() {
 }
 
 func (r *reserver) exec(cdb scsi.CDB, out, in []byte) (initiator.Result, error) {
-	ctx, cancel := context.WithTimeout(r.t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
 	defer cancel()
 	dir := scsi.DirNone
 	switch {
@@ -217,7 +217,7 @@ func TestReservations(t *testing.T) {
 	killWorker(t, n3)
 	_ = b.s.Close()
 	a.login()
-	c.Wait("the RESERVE of a lost nexus ends", 20*time.Second, func() (bool, string) {
+	c.Wait("the RESERVE of a lost nexus ends", time.Minute, func() (bool, string) {
 		res, err := a.write()
 		if err != nil {
 			a.login()
@@ -229,10 +229,8 @@ func TestReservations(t *testing.T) {
 // reservationEvents are those that each leader told, in the log's order.
 func reservationEvents(t *testing.T, c *cluster.Cluster) (out []map[string]any) {
 	t.Helper()
-	for _, n := range c.Nodes {
-		for _, e := range eventsOf(t, n, "reservation.changed") {
-			out = append(out, e.Data)
-		}
+	for _, e := range leaderEvents(t, c, "reservation.changed") {
+		out = append(out, e.Data)
 	}
 	index := func(e map[string]any) float64 { i, _ := e["index"].(float64); return i }
 	slices.SortStableFunc(out, func(a, b map[string]any) int { return cmp.Compare(index(a), index(b)) })
@@ -364,7 +362,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	seen := strings.Count(n3.Logs(), ended)
 	n3.KillControl()
 	// Before the worker knows, it cannot tell what became of a request.
-	c.Wait("the worker notices", 10*time.Second, func() (bool, string) { return strings.Count(n3.Logs(), ended) > seen, "" })
+	c.Wait("the worker notices", time.Minute, func() (bool, string) { return strings.Count(n3.Logs(), ended) > seen, "" })
 	last := <-send()
 	var se *scsi.Sense
 	if last.err != nil || !errors.As(last.res.Err(), &se) || se.Code != scsi.ASCTransition {

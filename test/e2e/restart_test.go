@@ -77,6 +77,19 @@ func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 	return l
 }
 
+// postLUN creates a LUN through the leader. It repeats the request if the leader changes.
+func postLUN(t *testing.T, c *cluster.Cluster, q api.LUNCreate) api.LUN {
+	t.Helper()
+	q.RequestID = "lun-" + q.Volume
+	l, err := again(t, func(ctx context.Context) (api.LUN, error) {
+		return api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, q)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
 // stream writes and reads back stamped blocks on one connection, which it opens
 // once: when the connection ends, so does the stream.
 type stream struct {
@@ -211,15 +224,15 @@ func TestControlStaysDown(t *testing.T) {
 	s := startStream(t, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks", 2)
 	c.Wait("I/O flows", 60*time.Second, func() (bool, string) { return s.ops.Load() > 10, "" })
 	n3.KillControl()
+	c.Wait("I/O stops", 60*time.Second, func() (bool, string) { return s.failure() != nil, fmt.Sprint(s.ops.Load()) })
+	stopped := env.Boot(s.last.Load())
+	now := env.Real{}.Now()
+	// The last renewal sets the end of the lease. The worker may read it after control has died.
 	rep, err := n3.Report(link.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Leases end where the last renewal said; control is dead, so this is the last.
 	end := rep.LeaseEnd
-	c.Wait("I/O stops", 60*time.Second, func() (bool, string) { return s.failure() != nil, fmt.Sprint(s.ops.Load()) })
-	stopped := env.Boot(s.last.Load())
-	now := env.Real{}.Now()
 	// Both ends share two busy processors with everybody else: an answer may come late,
 	// and the next operation be late. What is begun too late must not be answered at all.
 	if early := end.Add(orphan).Sub(stopped); early > orphan/2 {
@@ -252,7 +265,7 @@ func TestControlStaysDown(t *testing.T) {
 	t.Logf("n3 serves again %v after the start of its control", time.Since(back).Round(time.Millisecond))
 	// The gate is open; the target hears of it in a moment, and until then it says "service
 	// unavailable", which initiators take as "try again".
-	c.Wait("a login", 10*time.Second, func() (bool, string) {
+	c.Wait("a login", time.Minute, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks", initiator.Config{InitiatorName: "iqn.2026-11.test:late"})

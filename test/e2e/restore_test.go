@@ -26,22 +26,17 @@ func TestEveryLogIsLost(t *testing.T) {
 	began := time.Now()
 	step := func(what string) { t.Logf("%v: %s", time.Since(began).Round(10*time.Millisecond), what) }
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	l, err := api.Post[api.LUN](ctx, n1.API(), api.PathLUNs,
-		api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n2", LUN: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	inSync := func(at *cluster.Node, n int) (v api.Volume) {
+	l := postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n2", LUN: 1})
+	inSync := func(at *cluster.Node, n int) {
 		t.Helper()
 		c.Wait(fmt.Sprint(n, " copies in sync"), 90*time.Second, func() (bool, string) {
 			s, err := at.Status()
 			if err != nil || s.Stale || len(s.Volumes) != 1 {
 				return false, fmt.Sprint(err, cluster.JSON(s))
 			}
-			v = s.Volumes[0]
+			v := s.Volumes[0]
 			return len(v.ISR) == n && v.Health != api.HealthFaulted, cluster.JSON(s.Volumes) + cluster.JSON(s.Problems)
 		})
-		return v
 	}
 	inSync(n2, 3)
 	saved, err := api.Post[api.Saved](ctx, n3.API(), api.PathSave, api.Save{Passphrase: phrase})
@@ -51,9 +46,9 @@ func TestEveryLogIsLost(t *testing.T) {
 
 	step("saved")
 	data := bytes.Repeat([]byte("new"), block/3+1)[:block]
-	p := newPath(t, c, n2, "iqn.2026-11.test:a", iqn)
 	n1.Kill()
 	inSync(n2, 2)
+	p := primaryPath(t, c, "v1", iqn)
 	if res := p.exec(scsi.Write(0, block/512, true), data, nil); res.Err() != nil {
 		t.Fatal(res.Err())
 	}
@@ -124,9 +119,9 @@ func TestEveryLogIsLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	step("n2 and n3 are back")
-	v := inSync(n1, 3)
+	inSync(n1, 3)
 	step("three copies in sync")
-	p = newPath(t, c, c.Node(v.Primary), "iqn.2026-11.test:a", iqn)
+	p = primaryPath(t, c, "v1", iqn)
 	step("logged in")
 	got := make([]byte, block)
 	if res := p.exec(scsi.Read(0, block/512), nil, got); res.Err() != nil || !bytes.Equal(got, data) {

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,17 +23,19 @@ func TestSecretPerIncarnation(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	n2, n3 := c.Node("n2"), c.Node("n3")
 	l := lun(t, c, "n3", 1<<20)
-	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathNodeSecrets, api.NodeSecretSet{Nodes: []string{"n2"}, On: true}); err != nil {
 		t.Fatal(err)
 	}
-	secret := func() api.NodeSecret {
+	// The leader reports a new incarnation of n2 before n2 has applied it.
+	secret := func(after uint64) (s api.NodeSecret) {
 		t.Helper()
-		s, err := api.Get[api.NodeSecret](ctx, n2.API(), api.PathNodeSecret)
-		if err != nil {
-			t.Fatal(err)
-		}
+		c.Wait(fmt.Sprint("n2 has the secret of an incarnation after ", after), time.Minute, func() (bool, string) {
+			var err error
+			s, err = api.Get[api.NodeSecret](ctx, n2.API(), api.PathNodeSecret)
+			return err == nil && s.Incarnation > after, fmt.Sprint(err, s.Incarnation)
+		})
 		return s
 	}
 	login := func(s api.NodeSecret) (*initiator.Session, error) {
@@ -49,7 +52,7 @@ func TestSecretPerIncarnation(t *testing.T) {
 		}
 		return iscsi.StatusSuccess
 	}
-	old := secret()
+	old := secret(0)
 	if _, err := login(api.NodeSecret{Initiator: old.Initiator}); status(err) != iscsi.StatusAuthFailure {
 		t.Fatalf("by its name alone: %v", err)
 	}
@@ -97,14 +100,15 @@ func TestSecretPerIncarnation(t *testing.T) {
 		n := st.Nodes[1]
 		return n.Incarnation > old.Incarnation && n.State == api.NodeOnline, cluster.JSON(n)
 	})
-	fresh := secret()
-	if fresh.Incarnation <= old.Incarnation || fresh.Secret == old.Secret || fresh.Initiator != old.Initiator || len(fresh.Secret) != 16 {
+	fresh := secret(old.Incarnation)
+	if fresh.Secret == old.Secret || fresh.Initiator != old.Initiator || len(fresh.Secret) != 16 {
 		t.Errorf("incarnation %d after %d, the secret is new: %v", fresh.Incarnation, old.Incarnation, fresh.Secret != old.Secret)
 	}
 	time.Sleep(500 * time.Millisecond)
+	c.Wait("the old secret is refused", time.Minute, func() (bool, string) { return tries.Load() > 0, "no refusal" })
 	close(stop)
 	<-done
-	if in.Load() > 0 || tries.Load() == 0 {
+	if in.Load() > 0 {
 		t.Errorf("the old secret opened the target %d times after it had been refused, of %d", in.Load(), tries.Load())
 	}
 	c.Wait("the new secret opens the target", 30*time.Second, func() (bool, string) {

@@ -20,7 +20,7 @@ import (
 // eventsOf are the remembered events of a node of one kind.
 func eventsOf(t *testing.T, n *cluster.Node, kind string) (out []api.Event) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := n.API().RecentEvents(ctx, func(e api.Event) error {
 		if e.Kind == kind {
@@ -29,6 +29,16 @@ func eventsOf(t *testing.T, n *cluster.Node, kind string) (out []api.Event) {
 		return nil
 	}); err != nil {
 		t.Fatal(err)
+	}
+	return out
+}
+
+// leaderEvents returns the events of a kind that only the leader emits. It reads them from all
+// nodes, because the leader may have changed.
+func leaderEvents(t *testing.T, c *cluster.Cluster, kind string) (out []api.Event) {
+	t.Helper()
+	for _, n := range c.Nodes {
+		out = append(out, eventsOf(t, n, kind)...)
 	}
 	return out
 }
@@ -58,18 +68,20 @@ func TestObserved(t *testing.T) {
 		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "n2") && strings.Contains(p.Cause, holder) })
 		return i >= 0 && s.Problems[i].Severity == api.HealthFaulted, cluster.JSON(s.Problems)
 	})
-	c.Wait("an event says it, once", 10*time.Second, func() (bool, string) {
+	c.Wait("an event says it, once", time.Minute, func() (bool, string) {
 		es := eventsOf(t, n2, "portal.busy")
 		return len(es) == 1 && strings.Contains(es[0].Text, holder), cluster.JSON(es)
 	})
-	if !strings.Contains(n2.Logs(), holder) {
-		t.Error("the log does not say who holds the portal")
-	}
-	if nc, err := net.DialTimeout("tcp", n1.IP+":3260", time.Second); err != nil {
-		t.Errorf("the other portals are closed too: %v", err)
-	} else {
-		_ = nc.Close()
-	}
+	c.Wait("the log says who holds the portal", time.Minute, func() (bool, string) {
+		return strings.Contains(n2.Logs(), holder), "no such line"
+	})
+	c.Wait("the other portals are open", time.Minute, func() (bool, string) {
+		nc, err := net.DialTimeout("tcp", n1.IP+":3260", 10*time.Second)
+		if err == nil {
+			_ = nc.Close()
+		}
+		return err == nil, fmt.Sprint(err)
+	})
 	_ = foreign.Close()
 	c.Wait("the portal is opened when it is free", 30*time.Second, func() (bool, string) {
 		es := eventsOf(t, n2, "target.ok")
@@ -96,15 +108,16 @@ func TestObserved(t *testing.T) {
 	if err := d.ReadAt(ctx, buf, 0); err != nil {
 		t.Fatal(err)
 	}
-	st, err := api.Get[api.Stats](ctx, n1.API(), api.PathStats) // n1 asks n3
-	if err != nil || len(st.Nodes) != 3 {
-		t.Fatalf("%s, %v", cluster.JSON(st), err)
-	}
-	ls := st.Nodes[2].LUNs
-	if len(ls) != 1 || ls[0].Target != l.Target || ls[0].LUN != 1 || ls[0].Volume != l.Volume || ls[0].WriteBytes != 40960 || ls[0].Writes != 10 ||
-		ls[0].ReadBytes < 4096 || ls[0].Latency["write"].Count() != 10 || ls[0].Latency["write"].Quantile(0.5) <= 0 || ls[0].InProgress != 0 {
-		t.Errorf("%s", cluster.JSON(ls))
-	}
+	// The initiator can receive a response before the target has counted the command.
+	c.Wait("the statistics have every command", time.Minute, func() (bool, string) {
+		st, err := api.Get[api.Stats](ctx, n1.API(), api.PathStats) // n1 asks n3
+		if err != nil || len(st.Nodes) != 3 {
+			return false, fmt.Sprint(err, cluster.JSON(st))
+		}
+		ls := st.Nodes[2].LUNs
+		return len(ls) == 1 && ls[0].Target == l.Target && ls[0].LUN == 1 && ls[0].Volume == l.Volume && ls[0].WriteBytes == 40960 && ls[0].Writes == 10 &&
+			ls[0].ReadBytes >= 4096 && ls[0].Latency["write"].Count() == 10 && ls[0].Latency["write"].Quantile(0.5) > 0 && ls[0].InProgress == 0, cluster.JSON(ls)
+	})
 	ss, err := api.Get[api.List[api.Session]](ctx, n2.API(), api.PathSessions)
 	if err != nil || len(ss.Items) != 1 {
 		t.Fatalf("%s, %v", cluster.JSON(ss), err)
@@ -141,14 +154,15 @@ func TestObserved(t *testing.T) {
 		t.Fatal(err)
 	}
 	for kind, want := range map[string]string{"session.login": name, "session.logout": name, "login.refused": l.Target + "x"} {
-		c.Wait("event "+kind, 10*time.Second, func() (bool, string) {
+		c.Wait("event "+kind, time.Minute, func() (bool, string) {
 			es := eventsOf(t, n3, kind)
 			return len(es) == 1 && strings.Contains(es[0].Text, want) && es[0].Data["node"] == "n3", cluster.JSON(es)
 		})
 	}
-	if _, m = local(t, n3, "/metrics"); strings.Contains(m, name) {
-		t.Error("a session that has ended is in /metrics")
-	}
+	c.Wait("the session that has ended leaves /metrics", time.Minute, func() (bool, string) {
+		_, m := local(t, n3, "/metrics")
+		return strings.Contains(m, "blockhouse_storage_up 1") && !strings.Contains(m, name), m
+	})
 
 	// Who comes to n1 is sent to n3, where it is taken.
 	to := map[string]string{api.RedirectAddress: n3.IP}
@@ -201,7 +215,7 @@ func TestObserved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.Wait("the failures are told, some of them", 10*time.Second, func() (bool, string) {
+	c.Wait("the failures are told, some of them", time.Minute, func() (bool, string) {
 		es := eventsOf(t, n3, "login.auth-failed")
 		return len(es) == 5 && strings.Contains(es[0].Text, name) && strings.Contains(es[0].Text, "clyde") &&
 			strings.HasPrefix(fmt.Sprint(es[0].Data["address"]), "127."), cluster.JSON(es)
@@ -231,7 +245,7 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 			return i >= 0 && l.Items[i].From == from && l.Items[i].State == want || i < 0 && want == "", cluster.JSON(l.Items)
 		}
 	}
-	c.Wait("the file's portal is listed", 10*time.Second, state(n3.IP+":3260", "file", "open"))
+	c.Wait("the file's portal is listed", time.Minute, state(n3.IP+":3260", "file", "open"))
 	foreign, err := net.Listen("tcp", second)
 	if err != nil {
 		t.Fatal(err)
@@ -240,12 +254,13 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 	if p, err := api.Post[api.Portal](ctx, n2.API(), api.PathPortals, api.PortalAdd{Node: "n3", Address: second}); err != nil || p.Address != second || p.From != "cluster" {
 		t.Fatalf("%+v, %v", p, err)
 	}
-	c.Wait("the portal is held, and listed so", 10*time.Second, state(second, "cluster", "failed"))
-	if s, err := n1.Status(); err != nil || !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-		return strings.Contains(p.What, second) && strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) && p.Severity == api.HealthDegraded
-	}) {
-		t.Errorf("%s, %v", cluster.JSON(s.Problems), err)
-	}
+	c.Wait("the portal is held, and listed so", time.Minute, state(second, "cluster", "failed"))
+	c.Wait("status says who holds the second portal", time.Minute, func() (bool, string) {
+		s, err := n1.Status()
+		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return strings.Contains(p.What, second) && strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) && p.Severity == api.HealthDegraded
+		}), fmt.Sprint(err, cluster.JSON(s.Problems))
+	})
 	login := func(at string) *initiator.Session {
 		t.Helper()
 		s, err := initiator.Login(ctx, at, iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:portals"})
@@ -275,14 +290,14 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 	if _, err := api.Delete(ctx, n2.API(), api.PathPortals+"/n3/"+second); err != nil {
 		t.Fatal(err)
 	}
-	c.Wait("the portal is closed", 10*time.Second, func() (bool, string) {
+	c.Wait("the portal is closed", time.Minute, func() (bool, string) {
 		nc, err := net.DialTimeout("tcp", second, time.Second)
 		if err == nil {
 			_ = nc.Close()
 		}
 		return err != nil, "still open"
 	})
-	c.Wait("it is no longer listed", 10*time.Second, state(second, "", ""))
+	c.Wait("it is no longer listed", time.Minute, state(second, "", ""))
 	if err := d.ReadAt(ctx, make([]byte, 4096), 0); err != nil { // as with tgtd
 		t.Errorf("the session that came through it: %v", err)
 	}

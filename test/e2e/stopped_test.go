@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -57,17 +58,22 @@ func TestAStopInOrderWaitsForNobody(t *testing.T) {
 		began := time.Now()
 		v.Stop()
 		t.Logf("%s stopped within %v", v.Name, time.Since(began).Round(time.Millisecond))
-		if err := lockIn(t, by, "after-"+v.Name, 20*time.Second); err != nil {
+		if err := lockIn(t, by, "after-"+v.Name, time.Minute); err != nil {
 			t.Errorf("%s was stopped, and a new lockspace does not start: %v", v.Name, err)
 		}
 		f := fenceEvents(t, by, v.Name, "fenced")
 		if len(f) == 0 || !strings.Contains(f[len(f)-1].Evidence, "stopped in order, and proved clean") {
 			t.Errorf("the history has %s", cluster.JSON(f))
 		}
-		s, err := by.Status()
-		if says := cluster.JSON(s.Problems); err != nil || len(s.Fences) > 0 || strings.Contains(says, "fence_manual") ||
-			!strings.Contains(says, "node "+v.Name+" was stopped in order") {
-			t.Errorf("status says: %v %s", err, says)
+		var s api.Status
+		c.Wait("a current status that reports the stop of "+v.Name, time.Minute, func() (bool, string) {
+			var err error
+			s, err = by.Status()
+			says := cluster.JSON(s.Problems)
+			return err == nil && !s.Stale && strings.Contains(says, "node "+v.Name+" was stopped in order"), fmt.Sprint(err, says)
+		})
+		if says := cluster.JSON(s.Problems); len(s.Fences) > 0 || strings.Contains(says, "fence_manual") {
+			t.Errorf("status says: %s", says)
 		}
 		t.Logf("others go on after %v", time.Since(began).Round(time.Millisecond))
 		began = time.Now()

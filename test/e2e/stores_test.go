@@ -123,7 +123,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	}
 	exec := func(l api.LUN, c scsi.CDB, dir scsi.Direction, out, in []byte) error {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		for {
 			r, err := sess.Exec(ctx, scsi.LUN(l.LUN), c.Bytes(), dir, out, in)
@@ -156,7 +156,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	}
 	sense(t, "WRITE ATOMIC beside its alignment", write(own, lba+1), scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
 	sense(t, "WRITE ATOMIC on a store that fails", write(given, lba), scsi.MediumError, scsi.ASCWriteError)
-	s.c.Wait("the store to be failed", 20*time.Second, func() (bool, string) {
+	s.c.Wait("the store to be failed", time.Minute, func() (bool, string) {
 		v := s.volume("torn")
 		return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "could not be undone"), cluster.JSON(v)
 	})
@@ -225,7 +225,7 @@ func TestStores(t *testing.T) {
 			t.Fatal(err)
 		}
 		scrub := func(q api.VolumeScrub) error {
-			ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+			ctx, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
 			_, err := api.Post[api.Done](ctx, s.a, api.PathVolumes+"/sums/scrub", q)
 			return err
@@ -328,7 +328,7 @@ func TestStores(t *testing.T) {
 		k := server()
 		store := "nbd+unix:///?socket=" + sock
 		var l api.LUN
-		s.c.Wait("the server", 20*time.Second, func() (bool, string) {
+		s.c.Wait("the server", time.Minute, func() (bool, string) {
 			l, err = s.lun(api.LUNCreate{Volume: "nbd", Store: store, BlockSize: 512})
 			return err == nil, fmt.Sprint(err)
 		})
@@ -350,7 +350,7 @@ func TestStores(t *testing.T) {
 			t.Fatal(err)
 		}
 		server()
-		s.c.Wait("the store to be failed", 20*time.Second, func() (bool, string) {
+		s.c.Wait("the store to be failed", time.Minute, func() (bool, string) {
 			v := s.volume("nbd")
 			return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "acknowledged ones not flushed"), cluster.JSON(v)
 		})

@@ -87,9 +87,7 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	iqn := n1.OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, n1.API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 2, Node: "n1,n2", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
 	whole := func(v *api.Volume) bool { return len(v.ISR) == 2 && v.Health == api.HealthOK }
 	waitVolume(ctx, t, c, n1.API(), "v1", "two copies", whole)
 
@@ -114,10 +112,10 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	<-ended
 	n2.Start()
 
-	v := waitVolume(ctx, t, c, n1.API(), "v1", "somebody serves", func(v *api.Volume) bool {
+	waitVolume(ctx, t, c, n1.API(), "v1", "somebody serves", func(v *api.Volume) bool {
 		return slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Role == "serving" })
 	})
-	p = newPath(t, c, c.Node(v.Primary), "iqn.2026-11.test:a", iqn)
+	p = primaryPath(t, c, "v1", iqn)
 	got := make([]byte, len(data))
 	if err := p.exec(scsi.Read(0, 8), nil, got).Err(); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("what was acknowledged is gone: %v, %q", err, got[:16])

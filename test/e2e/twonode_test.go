@@ -102,9 +102,9 @@ func (d *duel) paired() (life uint64) {
 	return life
 }
 
-// change makes one change through a node and notes it if it was acknowledged.
-func (d *duel) change(ctx context.Context, n *cluster.Node) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+// change makes one change through a node and notes it if it was acknowledged within limit.
+func (d *duel) change(ctx context.Context, n *cluster.Node, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tok, err := api.Post[api.Token](ctx, n.API(), api.PathTokens, api.TokenCreate{TTL: 24 * time.Hour})
 	if err != nil {
@@ -123,7 +123,7 @@ func (d *duel) load() (stop func()) {
 	for _, n := range d.Nodes {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				d.change(ctx, n)
+				d.change(ctx, n, 2*time.Second)
 				select {
 				case <-time.After(100 * time.Millisecond):
 				case <-ctx.Done():
@@ -253,7 +253,7 @@ func TestTwoNodeRace(t *testing.T) {
 		s, now := d.survivor(round, life, among...)
 		took = append(took, time.Since(began))
 		won[s.Name]++
-		if !d.change(t.Context(), s) {
+		if !d.change(t.Context(), s, time.Minute) {
 			t.Errorf("%s: %s goes on alone and takes no change", round, s.Name)
 		}
 		if i%5 == 1 {
@@ -301,7 +301,7 @@ func (d *duel) plannedStop(life uint64) {
 	if q.Incarnation != life {
 		d.t.Fatalf("%s was stopped as planned, and %s went on by a race: %s", n.Name, o.Name, cluster.JSON(q))
 	}
-	if !d.change(d.t.Context(), o) {
+	if !d.change(d.t.Context(), o, time.Minute) {
 		d.t.Errorf("%s was stopped, and %s takes no change", n.Name, o.Name)
 	}
 	n.Start()

@@ -64,7 +64,7 @@ func TestUndelete(t *testing.T) {
 	whole := func(v *api.Volume) bool { return v.State == "ready" && len(v.ISR) == 3 }
 	v := waitVolume(ctx, t, c, n1.API(), "v1", "three copies in sync", whole)
 	data := bytes.Repeat([]byte("kept"), block/4)
-	p := newPath(t, c, n2, "iqn.2026-11.test:a", iqn)
+	p := primaryPath(t, c, "v1", iqn)
 	if res := p.exec(scsi.Write(0, block/512, false), data, nil); res.Err() != nil {
 		t.Fatal(res.Err())
 	}
@@ -86,8 +86,8 @@ func TestUndelete(t *testing.T) {
 		must(do("DELETE", api.PathVolumes+"/v1", nil))
 		must(again("v1", ""))
 		must(do("POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1}))
-		now := waitVolume(ctx, t, c, n1.API(), "v1", "three copies in sync", whole)
-		p = newPath(t, c, c.Node(now.Primary), "iqn.2026-11.test:a", iqn)
+		waitVolume(ctx, t, c, n1.API(), "v1", "three copies in sync", whole)
+		p = primaryPath(t, c, "v1", iqn)
 		read(p)
 		data[0] = byte(i)
 		must(p.exec(scsi.Write(0, block/512, false), data, nil).Err())
@@ -126,8 +126,7 @@ func TestUndelete(t *testing.T) {
 		t.Errorf("%+v came back as %+v", v, back)
 	}
 	must(do("POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v2", LUN: 1}))
-	at := c.Node(back.Primary)
-	p = newPath(t, c, at, "iqn.2026-11.test:a", iqn)
+	p = primaryPath(t, c, "v2", iqn)
 	read(p)
 	if s := show(p); s != wwid {
 		t.Errorf("WWID %q, it was %q", s, wwid)
@@ -203,7 +202,7 @@ func TestDeletedVolumesMakeRoom(t *testing.T) {
 		must(n.API().Do(ctx, "DELETE", api.PathLUNs+"/"+iqn+"/1", nil, nil))
 		must(n.API().Do(ctx, "DELETE", api.PathVolumes+"/"+v, nil, nil))
 	}
-	c.Wait("the node says what it can free", 20*time.Second, func() (bool, string) {
+	c.Wait("the node says what it can free", time.Minute, func() (bool, string) {
 		s, err := n.Status()
 		if err != nil || s.Nodes[0].Space == nil {
 			return false, fmt.Sprint(err)

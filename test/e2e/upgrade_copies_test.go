@@ -31,13 +31,11 @@ func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
 		n.Programs = old
 	}
 	c.Up()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	const size = 64 << 20
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: size, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
-		t.Fatal(err)
-	}
+	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: size, Replicas: 3, Node: "n1", LUN: 1})
 	whole := func(copies int) api.Volume {
 		t.Helper()
 		return waitVolume(ctx, t, c, c.Leader().API(), "v1", "it is served from its copies", func(v *api.Volume) bool {
@@ -49,9 +47,8 @@ func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
 	write := func(copies int) {
 		t.Helper()
 		round++
-		v := whole(copies)
-		p := newPath(t, c, c.Node(v.Primary), "iqn.2026-11.test:a", iqn)
-		c.Wait("the port is active", 30*time.Second, func() (bool, string) { return p.ready() == 0, v.Primary })
+		whole(copies)
+		p := primaryPath(t, c, "v1", iqn)
 		for off := int64(round) << 12; off < size; off += 5 << 20 {
 			b := bytes.Repeat([]byte{round}, 8192)
 			if err := p.exec(scsi.Write(uint64(off/512), 16, false), b, nil).Err(); err != nil {

@@ -35,11 +35,13 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 	c.Up()
 	newFormat := from.Format < machines.Format
 	lun(t, c, "n3", 16<<20)
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	change := func(by *cluster.Node) {
 		t.Helper()
-		if _, err := api.Post[api.Token](ctx, by.API(), api.PathTokens, api.TokenCreate{}); err != nil {
+		if _, err := again(t, func(ctx context.Context) (api.Token, error) {
+			return api.Post[api.Token](ctx, by.API(), api.PathTokens, api.TokenCreate{})
+		}); err != nil {
 			t.Fatalf("a change through %s: %v", by.Name, err)
 		}
 	}
@@ -69,14 +71,13 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 		n.Programs = ""
 		n.Start()
 		healthy(n)
-		u, err := api.Get[api.Upgrade](ctx, n.API(), api.PathUpgrade) // the leader answers for status
-		at := slices.IndexFunc(u.Nodes, func(x api.UpgradeNode) bool { return x.Name == n.Name })
-		if err != nil || at < 0 {
-			t.Fatalf("upgrade status of %s: %v, %v", n.Name, u.Nodes, err)
-		}
-		if want := map[bool][]string{true: {"storage", "locks"}}[i == 1]; !slices.Equal(u.Nodes[at].OldWorkers, want) {
-			t.Errorf("%s runs old workers %v, want %v", n.Name, u.Nodes[at].OldWorkers, want)
-		}
+		// The leader answers for status, and may do so before the node has reconnected to its workers.
+		want := map[bool][]string{true: {"storage", "locks"}}[i == 1]
+		c.Wait(fmt.Sprintf("%s runs the old workers %v", n.Name, want), time.Minute, func() (bool, string) {
+			u, err := api.Get[api.Upgrade](ctx, n.API(), api.PathUpgrade)
+			at := slices.IndexFunc(u.Nodes, func(x api.UpgradeNode) bool { return x.Name == n.Name })
+			return err == nil && at >= 0 && slices.Equal(u.Nodes[at].OldWorkers, want), fmt.Sprint(err, cluster.JSON(u.Nodes))
+		})
 		for _, by := range c.Nodes {
 			change(by)
 		}
@@ -87,7 +88,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 			locksExclude(ctx, t, c, n, c.Nodes[0])
 			locksExclude(ctx, t, c, c.Nodes[0], n)
 		}
-		err = run(n)
+		err := run(n)
 		if newFormat && (err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "n1 (")) ||
 			!newFormat && err != nil {
 			t.Errorf("upgrade run with %d of 3 nodes upgraded: %v", i+1, err)

@@ -28,7 +28,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 		victim = c.Node("n2")
 	}
 	told := func(kind, worker string) (e api.Event, ok bool) {
-		for _, e := range eventsOf(t, leader, kind) {
+		for _, e := range leaderEvents(t, c, kind) {
 			if e.Data["node"] == victim.Name && (e.Data["worker"] == worker || e.Data["was"] == worker) {
 				return e, true
 			}
@@ -36,7 +36,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 		return e, false
 	}
 	var old link.Proc
-	c.Wait("the worker is known", 10*time.Second, func() (bool, string) {
+	c.Wait("the worker is known", time.Minute, func() (bool, string) {
 		var err error
 		if old, err = victim.Worker(link.Storage); err != nil {
 			return false, err.Error()
@@ -49,12 +49,12 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 		t.Fatal(err)
 	}
 	var died api.Event
-	c.Wait("its death is known", 10*time.Second, func() (ok bool, _ string) {
+	c.Wait("its death is known", time.Minute, func() (ok bool, _ string) {
 		died, ok = told("worker.dead", old.Incarnation)
 		return ok, "nobody said that it died"
 	})
 	t.Logf("its death was committed %v after the signal", died.Time.Sub(began))
-	c.Wait("the next one is known", 10*time.Second, func() (bool, string) {
+	c.Wait("the next one is known", time.Minute, func() (bool, string) {
 		p, err := victim.Worker(link.Storage)
 		if err != nil || p.Incarnation == old.Incarnation {
 			return false, "no new worker yet"
@@ -141,8 +141,8 @@ func TestScrubMendsBothCopies(t *testing.T) {
 			}
 		}
 	}
-	c.Wait("events tell", 10*time.Second, func() (bool, string) {
-		es := eventsOf(t, c.Leader(), "volume.compared")
+	c.Wait("events tell", time.Minute, func() (bool, string) {
+		es := leaderEvents(t, c, "volume.compared")
 		return len(es) == 3, fmt.Sprint(es)
 	})
 }
@@ -220,7 +220,7 @@ func TestReplicatedVolume(t *testing.T) {
 	}
 	do("delete", func(ctx context.Context) error { return a.Do(ctx, "DELETE", api.PathVolumes+"/v1", nil, nil) })
 	var kinds []string
-	for _, e := range eventsOf(t, c.Leader(), "volume.promoted") {
+	for _, e := range leaderEvents(t, c, "volume.promoted") {
 		kinds = append(kinds, fmt.Sprint(e.Text))
 	}
 	if len(kinds) < 2 {
