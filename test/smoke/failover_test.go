@@ -44,9 +44,11 @@ func TestFailover(t *testing.T) {
 	waitForIO(t, c, client)
 
 	victim.PowerCut()
-	if v := waitInSync(c, survivor, 2); v.Primary == victim.Name {
-		t.Fatalf("%s is dead but is still the primary: %s", victim.Name, cluster.JSON(v))
-	}
+	// Two in-sync replicas do not prove a failover, because a slow replica may have been dropped earlier.
+	c.Wait("another node is the primary", patience, func() (bool, string) {
+		v := waitInSync(c, survivor, 2)
+		return v.Primary != victim.Name, cluster.JSON(v)
+	})
 	waitForIO(t, c, client)
 
 	victim.Start()
