@@ -24,7 +24,7 @@ func TestInitiatorWithoutKernel(t *testing.T) {
 	dir, err := os.MkdirTemp("", "bh-")
 	must(t, err)
 	for _, name := range []string{"iscsiadm", "iscsi-iname"} {
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\nexec clusteradm compat "+name+" \"$@\"\n"), 0o755))
+		writeScript(t, filepath.Join(dir, name), "#!/bin/sh\nexec clusteradm compat "+name+" \"$@\"\n")
 	}
 	records := filepath.Join(dir, "r")
 	must(t, os.Mkdir(records, 0o700))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
@@ -54,7 +55,14 @@ func TestLocksPage(t *testing.T) {
 // cronJob runs the job on every node at once. All but one say nothing, and leave it to that one.
 func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluster.Node) []string) {
 	t.Helper()
-	must(t, os.WriteFile(filepath.Join(dir, "report"), []byte("#!/bin/sh\necho report >>"+dir+"/reports\n"), 0o755))
+	writeScript(t, filepath.Join(dir, "report"), "#!/bin/sh\necho report >>"+dir+"/reports\n")
+	// The job has --wait 0, so it fails on a node whose lock manager has no lease yet.
+	for _, n := range c.Nodes {
+		c.Wait("the lock manager of "+n.Name+" serves", time.Minute, func() (bool, string) {
+			r, err := n.Report(link.Locks)
+			return err == nil && r.Gate == "serving", fmt.Sprint(err, r.Gate)
+		})
+	}
 	ended := make(chan *exec.Cmd)
 	var all []*exec.Cmd
 	for _, n := range c.Nodes {

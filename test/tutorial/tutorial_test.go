@@ -191,6 +191,15 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// writeScript writes an executable file. It blocks forks meanwhile, because a child that inherited
+// the open file would make running the script fail with ETXTBSY.
+func writeScript(t *testing.T, name, text string) {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	must(t, os.WriteFile(name, []byte(text), 0o755))
+}
+
 // devices makes a /dev of this process alone, with what is in the host's and disks
 // that are files.
 func devices(t *testing.T, disks map[string]int64) {
