@@ -25,6 +25,7 @@ type attack struct {
 	name  string
 	login []iscsi.Pair
 	full  bool // it logs in first
+	waits bool // only the login timeout ends it
 	send  func(*client)
 	want  func(*client)
 }
@@ -124,7 +125,7 @@ func attacks() []attack {
 		{name: "command before login", send: func(c *client) { _ = c.trySend(c.command(0, scsi.TestUnitReady(), nil, 0)) }, want: closed},
 		{name: "login of 16 MB", send: func(c *client) { raw(c, hdr(&iscsi.LoginRequest{ITT: 1, CSG: 1}, 1<<24-1), evil) }, want: closed},
 		{name: "half header, then close", send: func(c *client) { _, _ = c.nc.Write(make([]byte, 20)); _ = c.nc.(*net.TCPConn).CloseWrite() }, want: closed},
-		{name: "one byte, then silence", send: func(c *client) { _, _ = c.nc.Write([]byte{0x43}) }, want: closed},
+		{name: "one byte, then silence", waits: true, send: func(c *client) { _, _ = c.nc.Write([]byte{0x43}) }, want: closed},
 		{name: "text without NUL", send: login(nil, strings.TrimSuffix(who, "\x00")), want: status(iscsi.StatusInitiatorError)},
 		{name: "text without =", send: login(nil, who+"Nonsense\x00"), want: status(iscsi.StatusInitiatorError)},
 		{name: "key of 7000 bytes", send: login(nil, who+strings.Repeat("K", 7000)+"=1\x00"), want: status(iscsi.StatusInitiatorError)},
@@ -419,10 +420,13 @@ func attacks() []attack {
 	}
 }
 
-// run makes the attack on a portal.
-func (x *attack) run(t *testing.T, addr string) {
+// run makes the attack on the portal addr, or on hasty if it waits for the login timeout. Only the
+// server of hasty has a short one, because a correct login can take long on a busy machine.
+func (x *attack) run(t *testing.T, addr, hasty string) {
+	if x.waits {
+		addr = hasty
+	}
 	c := dial(t, addr)
-	c.limit = 5 * time.Second
 	if x.full {
 		if st := c.tryLogin(loginOpt{name: "iqn.2026-01.net.host:x", keys: x.login}); st != iscsi.StatusSuccess {
 			t.Fatal(st)
@@ -449,13 +453,13 @@ func untouched(t *testing.T, health *client) {
 // TestAdversary: each attack gets the right answer and harms nobody. Goroutines
 // and accounted memory are back afterwards.
 func TestAdversary(t *testing.T) {
-	b := newBench(t, Options{LoginTimeout: 500 * time.Millisecond}, lunOf(t, 0))
+	b, hasty := newBench(t, Options{}, lunOf(t, 0)), newBench(t, Options{LoginTimeout: 500 * time.Millisecond})
 	health := b.ready(loginOpt{name: "iqn.2026-01.net.host:health"})
 	runtime.GC()
 	goroutines := runtime.NumGoroutine()
 	for _, x := range attacks() {
 		t.Run(x.name, func(t *testing.T) {
-			x.run(t, b.addr())
+			x.run(t, b.addr(), hasty.addr())
 			untouched(t, health)
 		})
 	}
@@ -470,8 +474,8 @@ func TestAdversary(t *testing.T) {
 func TestAdversaryServer(t *testing.T) {
 	testproc.OnlyIf(t, os.Getenv("BLOCKHOUSE_VICTIM") != "", "child process of TestAdversaryLeaksNothing")
 	l := lunOf(t, 0)
-	b := newBench(t, Options{LoginTimeout: 500 * time.Millisecond}, l)
-	fmt.Println("portal", b.addr())
+	b, hasty := newBench(t, Options{}, l), newBench(t, Options{LoginTimeout: 500 * time.Millisecond})
+	fmt.Println("portals", b.addr(), hasty.addr())
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
 		time.Sleep(100 * time.Millisecond) // goroutines that have said their last word
@@ -506,7 +510,7 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 	t.Cleanup(func() { _ = w.Close() })
 	p := testproc.Start(t, testproc.Spec{Name: "victim", Args: []string{bin, "-test.run=^TestAdversaryServer$"}, Env: []string{"BLOCKHOUSE_VICTIM=1"}, Stdin: r})
 	_ = r.Close()
-	addr := p.MustWaitFor(t, `portal (\S+)`, 20*time.Second)[1]
+	portals := p.MustWaitFor(t, `portals (\S+) (\S+)`, time.Minute)
 	held := func() (goroutines, kib int) {
 		t.Helper()
 		seen := strings.Count(p.Output(), "held ")
@@ -522,7 +526,7 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 	}
 	round := func() {
 		for _, x := range attacks() {
-			x.run(t, addr)
+			x.run(t, portals[1], portals[2])
 		}
 	}
 	round() // pools and free lists have their size
@@ -548,9 +552,9 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 // TestSlowLoris: one byte now and then neither holds a login nor a session.
 func TestSlowLoris(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, Options{LoginTimeout: 300 * time.Millisecond, NopInterval: 100 * time.Millisecond, NopTimeout: 300 * time.Millisecond}, lunOf(t, 0))
-	drip := func(c *client, pdu []byte) {
+	drip := func(c *client, pdu []byte, each func()) {
 		for i := 0; ; i++ {
+			each()
 			if _, err := c.nc.Write(pdu[i%len(pdu) : i%len(pdu)+1]); err != nil {
 				return
 			}
@@ -564,11 +568,15 @@ func TestSlowLoris(t *testing.T) {
 	var h iscsi.BHS
 	(&iscsi.LoginRequest{Transit: true, CSG: iscsi.StageOperational, NSG: iscsi.StageFull, ITT: 1}).Encode(&h)
 	h.SetDataLen(8192)
-	drip(dial(t, b.addr()), append(h[:], make([]byte, 8192)...))
+	b := newBench(t, Options{LoginTimeout: 300 * time.Millisecond})
+	drip(dial(t, b.addr()), append(h[:], make([]byte, 8192)...), func() {})
+	// The test calls probe itself, so that no ping can time out before the session is ready.
+	b = newBench(t, Options{NopTimeout: 300 * time.Millisecond}, lunOf(t, 0))
 	c := b.ready(loginOpt{})
+	conn := b.srv.list()[0].connections()[0]
 	(&iscsi.NopOut{Immediate: true, ITT: 5, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN}).Encode(&h)
 	h.SetDataLen(8192)
-	drip(c, append(h[:], make([]byte, 8192)...))
+	drip(c, append(h[:], make([]byte, 8192)...), func() { conn.probe(b.srv.now()) })
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
@@ -593,9 +601,8 @@ func TestKeySplit(t *testing.T) {
 }
 
 // TestNexusCollision: an ISID belongs to the initiator that says it, and many
-// logins of one nexus leave one session.
+// logins of one nexus leave one session. It counts the goroutines of the process, so it is not parallel.
 func TestNexusCollision(t *testing.T) {
-	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
 	isid := iscsi.ISID{0x80, 1, 2, 3, 4, 5}
 	other := b.ready(loginOpt{name: "iqn.2026-01.net.host:other", isid: isid})
@@ -616,22 +623,21 @@ func TestNexusCollision(t *testing.T) {
 func TestHalfOpen(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{LoginTimeout: 200 * time.Millisecond, MaxLogins: 16}, lunOf(t, 0))
+	var silent []*client
 	for range testproc.Count(t, 64) {
-		nc, err := net.Dial("tcp", b.addr())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer nc.Close()
+		silent = append(silent, dial(t, b.addr()))
+	}
+	for _, c := range silent {
+		c.gone()
 	}
 	waitFor(t, func() bool {
-		nc, err := net.Dial("tcp", b.addr())
-		if err != nil {
-			return false
-		}
-		_ = nc.Close()
 		b.srv.mu.Lock()
 		defer b.srv.mu.Unlock()
-		return b.srv.logins.Len() == 0
+		if b.srv.logins.Len() > 0 {
+			return false
+		}
+		b.srv.opt.LoginTimeout = time.Hour // for the good login; no other login reads it now
+		return true
 	})
 	b.ready(loginOpt{})
 }
@@ -641,8 +647,8 @@ func TestPeerThatNeverReads(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
 	b := newBench(t, Options{SendTimeout: time.Second}, l)
-	c := b.ready(loginOpt{})
-	for range 64 { // 64 MiB asked for
+	c := b.login(loginOpt{})
+	for range 65 { // a unit attention, then 64 MiB asked for
 		if c.trySend(c.command(0, scsi.Read(0, 2048), nil, 1<<20)) != nil {
 			break
 		}

@@ -2,6 +2,7 @@ package target
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -31,6 +32,8 @@ func newBench(t testing.TB, o Options, luns ...LUN) *bench {
 	if o.NopInterval == 0 {
 		o.NopInterval = -1 // a test that wants pings says so
 	}
+	// These timeouts must not expire during a test, unless the test sets them.
+	o.LoginTimeout, o.SendTimeout = cmp.Or(o.LoginTimeout, time.Hour), cmp.Or(o.SendTimeout, time.Hour)
 	if o.Want.MaxRecv == 0 {
 		o.Want = DefaultWant()
 		o.Want.ErrorRecoveryLevel = MaxRecoveryLevel // a test that wants it offers it
@@ -64,6 +67,35 @@ func (b *bench) addr() string {
 		b.t.Fatal("the portal is not open")
 	}
 	return a.String()
+}
+
+// keepReader stops the target from passing the reader's role of its first connection to another
+// goroutine. The target does that after inlineLimit, which any command can take on a busy machine.
+func (b *bench) keepReader() {
+	b.t.Helper()
+	r := &b.srv.list()[0].connections()[0].role
+	waitFor(b.t, func() bool {
+		r.Lock()
+		defer r.Unlock()
+		stopped := !r.watched
+		r.watched = true // inline starts no timer if one seems to run
+		return stopped
+	})
+}
+
+// backdate makes the last read and the unanswered ping of the connection older by d.
+func (c *conn) backdate(d time.Duration) {
+	c.lastRead.Add(-int64(d))
+	if sent := c.pinged.Load(); sent != 0 {
+		c.pinged.CompareAndSwap(sent, sent-int64(d))
+	}
+}
+
+// expirePing lets a NopTimeout of one hour pass for an unanswered ping, once for each ping.
+func (c *conn) expirePing() {
+	if c.pinged.Load() > 0 {
+		c.backdate(time.Hour)
+	}
 }
 
 // lunOf makes a map entry on a fresh memory store of 1 MiB.
@@ -114,7 +146,7 @@ func dialFrom(t testing.TB, from, addr string) *client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &client{t: t, nc: nc, itt: 0x10, cmdSN: 7, limit: 10 * time.Second, p: iscsi.DefaultParams()}
+	c := &client{t: t, nc: nc, itt: 0x10, cmdSN: 7, limit: time.Minute, p: iscsi.DefaultParams()}
 	c.r = iscsi.NewReader(bufio.NewReaderSize(nc, 64<<10), iscsi.MaxDataSegment)
 	c.w = iscsi.NewWriter(nc, iscsi.MaxDataSegment)
 	t.Cleanup(func() { _ = nc.Close() })

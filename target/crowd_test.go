@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
@@ -31,6 +32,13 @@ func TestDiscoveryStorm(t *testing.T) {
 	if st := host.tryLogin(loginOpt{discovery: true}); st != iscsi.StatusSuccess {
 		t.Fatal(st)
 	}
+	// No session may end for being idle, however long the storm takes.
+	keep := func() {
+		for _, x := range b.srv.list() {
+			x.asked.Store(int64(time.Hour))
+		}
+	}
+	keep()
 	open := func() int {
 		b.srv.mu.Lock()
 		defer b.srv.mu.Unlock()
@@ -43,6 +51,7 @@ func TestDiscoveryStorm(t *testing.T) {
 				t.Fatalf("session %d of %s: %s", i, from, st)
 			}
 		}
+		keep()
 	}
 	storm("127.0.1.1", testproc.Count(t, 200))
 	waitFor(t, func() bool { return open() <= 1+maxDiscoveriesOfSource })

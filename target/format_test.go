@@ -54,7 +54,7 @@ func TestFormatUnit(t *testing.T) {
 		t.Error("no progress is told")
 	}
 	close(hold)
-	for end := time.Now().Add(20 * time.Second); c.do(0, scsi.TestUnitReady(), nil, 0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); c.do(0, scsi.TestUnitReady(), nil, 0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the format does not end")
 		}

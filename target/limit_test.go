@@ -104,33 +104,24 @@ func TestLimits(t *testing.T) {
 func TestLimitsOfWhatIsAborted(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
-	l.Limits = Limits{IOPS: 20}
-	c := newBench(t, Options{}, l).ready(loginOpt{})
-	var ps []*iscsi.ScsiCommand
-	for i := range 60 {
-		ps = append(ps, c.command(0, scsi.Read(uint64(i), 1), nil, 512))
-	}
-	c.batch(ps, nil)
+	l.Limits = crawl
+	b := newBench(t, Options{}, l)
+	c := b.ready(loginOpt{})
+	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "the first read", scsi.StatusGood, 0, 0)
+	c.held(60)
 	c.tmf(iscsi.FuncLUReset, 0, iscsi.ReservedTag, 0)
-	for {
-		h, _, err := c.recv()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if h.Opcode() == iscsi.OpTaskMgmtResp {
-			break
-		}
-	}
+	c.must(&iscsi.TaskMgmtResponse{})
 
-	began := time.Now()
+	// The time of the first read passes. The time of the aborted reads would be hours.
+	r := &b.srv.list()[0].tgt.entry(0).lu.limit
+	r.mu.Lock()
+	r.next[1] -= crawl.costs(512)[1]
+	r.mu.Unlock()
 	if res := c.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusCheckCondition {
 		t.Errorf("the reset is not told: %+v", res)
 	}
 	if res := c.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusGood {
 		t.Errorf("the read that is sent again: %+v", res)
-	}
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("a read waited %v behind commands that were given up", took)
 	}
 }
 

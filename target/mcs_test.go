@@ -469,8 +469,14 @@ func TestTaskManagementSparesWhatFollows(t *testing.T) {
 // another one. A cut closes them all.
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, Options{NopInterval: 100 * time.Millisecond, NopTimeout: 300 * time.Millisecond}, lunOf(t, 0))
+	b := newBench(t, Options{NopInterval: 100 * time.Millisecond, NopTimeout: time.Hour}, lunOf(t, 0))
 	m := b.multi(2, loginOpt{})
+	x := b.srv.list()[0]
+	silent := x.connections()[1]
+	waitFor(t, func() bool {
+		silent.expirePing()
+		return len(x.connections()) == 1
+	})
 	for seen := false; !seen; {
 		bh, _, err := m.c[0].recv()
 		if err != nil {
@@ -548,13 +554,17 @@ func TestDrain(t *testing.T) {
 	other := b.ready(loginOpt{name: "iqn.2026-01.net.host:other"})
 	type result struct{ drained, reset int }
 	done := make(chan result, 1)
+	match := func(i SessionInfo) bool { return i.Initiator != "iqn.2026-01.net.host:other" }
+	x := b.srv.list()[0]
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	go func() {
-		n, k := b.srv.Drain(context.Background(), func(i SessionInfo) bool { return i.Initiator != "iqn.2026-01.net.host:other" }, 500*time.Millisecond)
+		n, k := b.srv.Drain(ctx, match, time.Hour-500*time.Millisecond) // the request rounds up to seconds
 		done <- result{n, k}
 	}()
 	for i, c := range m.c {
 		var a iscsi.Async
-		if c.must(&a); a.Event != iscsi.AsyncLogoutRequest || a.Param1 != uint16(i+1) || a.Param3 != 1 {
+		if c.must(&a); a.Event != iscsi.AsyncLogoutRequest || a.Param1 != uint16(i+1) || a.Param3 != 3600 {
 			t.Errorf("%+v", a)
 		}
 	}
@@ -562,8 +572,16 @@ func TestDrain(t *testing.T) {
 	var r iscsi.LogoutResponse
 	m.c[1].must(&r)
 	m.c[0].gone()
+	<-x.drained
+	cancel()
 	if got := <-done; got != (result{2, 1}) {
 		t.Errorf("%+v", got)
+	}
+	deaf.gone()
+	// The time limit ends the wait as the context does.
+	deaf = b.ready(loginOpt{name: "iqn.2026-01.net.host:deaf"})
+	if n, k := b.srv.Drain(t.Context(), match, 50*time.Millisecond); n != 1 || k != 1 {
+		t.Errorf("%d drained and %d reset at the time limit", n, k)
 	}
 	deaf.gone()
 	other.do(0, scsi.TestUnitReady(), nil, 0).want(t, "another session", scsi.StatusGood, 0, 0)

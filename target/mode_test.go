@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ type shared struct {
 	state *pr.State
 	keeps bool
 	modes chan struct{} // not nil: what a MODE SELECT waits for
+	waits atomic.Bool   // waits is set when a MODE SELECT has begun to wait.
 }
 
 func (r *shared) Conflicts(n pr.Nexus, c scsi.Conflict) bool { return r.Snapshot().Conflicts(n, c) }
@@ -35,6 +37,7 @@ func (r *shared) Snapshot() *pr.State {
 
 func (r *shared) Apply(_ context.Context, q pr.Request) (pr.Result, error) {
 	if q.Kind == pr.KindModes && r.modes != nil {
+		r.waits.Store(true)
 		<-r.modes
 	}
 	r.mu.Lock()
@@ -271,14 +274,7 @@ func TestModeSelectOfAPreemptedNexus(t *testing.T) {
 	c.pout(scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, 2, 0).want(t, "reserve", scsi.StatusGood, 0, 0)
 	cdb, list := c.selecting(scsi.ModeCaching, 0, cachingWCE, false, false)
 	got := c.start(cdb, list)
-	waitFor(t, func() bool {
-		for _, s := range b.srv.Sessions() {
-			if s.Tasks > 0 {
-				return true
-			}
-		}
-		return false
-	})
+	waitFor(t, r.waits.Load)
 	a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly, 1, 2).want(t, "preempt and abort", scsi.StatusGood, 0, 0)
 	close(r.modes)
 	(<-got).want(t, "mode select", scsi.StatusReservationConflict, 0, 0)

@@ -196,14 +196,16 @@ func TestQErr(t *testing.T) {
 		other := d.command(0, scsi.Read(2, 1), nil, 512)
 		d.send(other)
 		d.nop(nil)
+		b.keepReader()
 		c.do(0, scsi.Read(1<<40, 1), nil, 512).want(t, "past the end", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLBAOutOfRange)
+		c.nop(nil) // the reader aborts the tasks after it has queued the status
 		close(hold)
 		f.Set()
+		waitFor(t, func() bool { s := b.srv.Sessions(); return s[0].Tasks+s[1].Tasks == 0 })
 		// What was not aborted answers before what comes now.
 		ends := func(c *client, itt uint32) bool {
 			p := c.command(0, scsi.InquiryCDB(96), nil, 96)
 			p.Attr = iscsi.AttrSimple
-			time.Sleep(20 * time.Millisecond)
 			c.send(p)
 			got := c.statuses(1)
 			if got[0] == itt {

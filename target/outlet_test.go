@@ -92,7 +92,7 @@ func TestSNACKHoldsNoDeviceUp(t *testing.T) {
 	close(hold)
 	select {
 	case <-told:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the device waits for an initiator that does not read")
 	}
 	c.dataIn(data)
@@ -122,7 +122,7 @@ func TestSocketTakesLessThanItSays(t *testing.T) {
 				}()
 				select {
 				case <-done:
-				case <-time.After(10 * time.Second):
+				case <-time.After(time.Minute):
 					t.Fatal("it waits for an initiator that does not read")
 				}
 			}

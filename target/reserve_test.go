@@ -68,10 +68,12 @@ func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second 
 // the backend, and what waits in the range queue is judged again when it leaves it.
 func TestReservationWaitsForTrespassers(t *testing.T) {
 	t.Parallel()
-	_, a, c, free, first, second := trespass(t)
+	b, a, c, free, first, second := trespass(t)
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAReserve, scsi.PRWriteExclusive, 24)
 	list := (&scsi.PROut{Key: 1}).Bytes(scsi.SAReserve)
 	got := a.start(cdb, list)
+	x, write := b.srv.list()[1], scsi.Write(0, 1, false)
+	waitFor(t, func() bool { return x.tgt.entry(0).lu.res.Conflicts(x.nexus, write.Conflict()) })
 	select {
 	case r := <-got:
 		t.Fatalf("answered %v with a trespasser's write in the backend", r.status)
@@ -118,6 +120,17 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 24)
 	list := (&scsi.PROut{Key: 1, NewKey: 2}).Bytes(scsi.SAPreemptAndAbort)
 	got := a.start(cdb, list)
+	victim := b.srv.list()[1]
+	waitFor(t, func() bool {
+		victim.mu.Lock()
+		defer victim.mu.Unlock()
+		for _, x := range victim.tasks {
+			if !x.aborted {
+				return false
+			}
+		}
+		return true
+	})
 	select {
 	case r := <-got:
 		t.Fatalf("answered %v with a victim's write in the backend", r.status)

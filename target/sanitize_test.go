@@ -3,6 +3,7 @@ package target
 import (
 	"bytes"
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -107,10 +108,17 @@ func TestSanitizeGoesOn(t *testing.T) {
 	running(o)
 
 	// The initiator that asked for it is fenced: it must not write on.
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	var stopped atomic.Bool
+	z := &b.srv.list()[0].tgt.entry(0).lu.sanitizer
+	z.mu.Lock()
+	stop := z.cancel
+	z.cancel = func() { stop(); stopped.Store(true) }
+	z.mu.Unlock()
 	done := make(chan error, 1)
 	go func() { done <- b.srv.CutInitiator(ctx, []string{"iqn.2026-01.net.host:a"}, 1) }()
+	waitFor(t, func() bool { return stopped.Load() || len(done) > 0 })
 	select {
 	case err := <-done:
 		t.Fatalf("cut acknowledged with a write in the backend: %v", err)

@@ -157,11 +157,11 @@ func TestStartedWritesArePushed(t *testing.T) {
 		conn.out.pending += n
 		conn.out.Unlock()
 	}
-	s.set(how{begun: func() { once.Do(func() { crowd(maxPending + 1) }) }, told: func() { close(told) }})
+	s.set(how{begun: func() { once.Do(func() { crowd(maxPending + 1) }) }, told: sync.OnceFunc(func() { close(told) })})
 	c.batch([]*iscsi.ScsiCommand{w(0, 1), w(0, 2)}, data)
 	select {
 	case <-told:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("a write waits for the initiator to take answers")
 	}
 	s.set(how{})
@@ -177,7 +177,9 @@ func TestStartedWritesArePushed(t *testing.T) {
 func TestStartedOneByOne(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
-	c := newBench(t, Options{}, l).ready(loginOpt{})
+	b := newBench(t, Options{}, l)
+	c := b.ready(loginOpt{})
+	b.keepReader()
 	data := make([]byte, 512)
 	for _, x := range []struct{ writes, most int }{{5, 1}, {mostStarted + 1, 2}} {
 		var pushes atomic.Int64
@@ -273,7 +275,9 @@ func TestStartedWritesShareTheTime(t *testing.T) {
 	l1, s1 := startLUN(t, 1)
 	g := &countGate{}
 	l0.Gate = g
-	c := newBench(t, Options{}, l0, l1).ready(loginOpt{})
+	b := newBench(t, Options{}, l0, l1)
+	c := b.ready(loginOpt{})
+	b.keepReader()
 	g.clock.Store(1)
 	s1.set(how{local: func() { g.clock.Store(2) }})
 	data := make([]byte, 512)
@@ -359,7 +363,7 @@ func TestStartedWritesHoldNobodyUp(t *testing.T) {
 	close(hold)
 	select {
 	case <-told:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the device waits for an initiator that does not read")
 	}
 }
@@ -371,6 +375,7 @@ func TestStartedWritesDrain(t *testing.T) {
 	l, s := startLUN(t, 0)
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
+	b.keepReader()
 	hold := make(chan struct{})
 	s.set(how{remote: func() { <-hold }})
 	w := func(lba uint64) *iscsi.ScsiCommand {
@@ -414,6 +419,7 @@ func TestStartedReads(t *testing.T) {
 	l.Device, l.Gate = s, g
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
+	b.keepReader()
 	data := bytes.Repeat([]byte{7}, 512)
 	var ps []*iscsi.ScsiCommand
 	for i := range 16 {

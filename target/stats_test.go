@@ -23,6 +23,7 @@ func TestStats(t *testing.T) {
 	c := b.ready(loginOpt{name: "iqn.2026-01.net.host:c"})
 	a.clearUA(3)
 	c.clearUA(3)
+	began := time.Now() // no write can take longer than the time since then
 	zero := b.srv.Stats().LUNs[0].IOStats
 	a.do(3, scsi.Write(0, 8, false), make([]byte, 4096), 0).want(t, "write", scsi.StatusGood, 0, 0)
 	a.do(3, scsi.Read(0, 2), nil, 1024)
@@ -64,7 +65,6 @@ func TestStats(t *testing.T) {
 	run := a.command(3, scsi.Write(0, 1, false), make([]byte, 512), 0)
 	a.send(run, make([]byte, 512))
 	waitFor(t, func() bool { return f.Hits() == hits+1 })
-	held := time.Now()
 	if g := b.srv.Stats().LUNs[0]; g.InProgress != 1 || b.srv.Sessions()[0].InProgress != 1 {
 		t.Errorf("in progress: %d", g.InProgress)
 	}
@@ -73,7 +73,7 @@ func TestStats(t *testing.T) {
 	if r, err := a.finish(run, nil); err != nil || r.status != scsi.StatusGood {
 		t.Fatal(r, err)
 	}
-	limit := time.Since(held)
+	limit := time.Since(began)
 	// Sub compares by count: the long one is the largest.
 	if w := b.srv.Stats().LUNs[0].Latency[IOWrite]; w.Quantile(1) < 15*time.Millisecond || w.Quantile(1) > 2*limit+time.Second {
 		t.Errorf("the held write took %v", w.Quantile(1))

@@ -42,7 +42,7 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var told []Event
-	b := newBench(t, Options{NopTimeout: 300 * time.Millisecond, OnEvent: func(e Event) {
+	b := newBench(t, Options{NopTimeout: time.Hour, OnEvent: func(e Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		told = append(told, e)
@@ -68,6 +68,10 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 		e := told[len(told)-1]
 		return e.Kind == EventRefused && strings.Contains(e.Cause, `"bob"`) && strings.Contains(e.Cause, `"eve"`)
 	})
+
+	// Only the next session has to run into the ping timeout.
+	b.conf.Targets[0].NopTimeout = 300 * time.Millisecond
+	b.apply()
 
 	// The same account takes its session over, as after a lost cable.
 	again, err := b.loginAs(bob)

@@ -378,7 +378,7 @@ func TestApplyDrains(t *testing.T) {
 
 func waitFor(t testing.TB, f func() bool) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !f(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !f(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("it does not come about")
 		}
@@ -453,8 +453,9 @@ type countGate struct {
 	inside, entered atomic.Int64
 	in              atomic.Int64
 	enter, leave    atomic.Pointer[error]
-	inquire         atomic.Bool  // OpInquire passes
-	clock, at       atomic.Int64 // now, and when the last command entered
+	verdicts        atomic.Pointer[chan error] // if set, Enter waits for its result from this channel
+	inquire         atomic.Bool                // OpInquire passes
+	clock, at       atomic.Int64               // now, and when the last command entered
 }
 
 func (g *countGate) Now() env.Boot { return env.Boot(g.clock.Load()) }
@@ -468,6 +469,11 @@ func (g *countGate) set(enter, leave error) {
 
 func (g *countGate) Enter(in Incarnation, op Op, now env.Boot) error {
 	g.at.Store(int64(now))
+	if v := g.verdicts.Load(); v != nil {
+		if err := <-*v; err != nil {
+			return err
+		}
+	}
 	if e := g.enter.Load(); e != nil && *e != nil && op != OpLogin && (op != OpInquire || !g.inquire.Load()) {
 		return *e
 	}
@@ -511,26 +517,27 @@ func TestGate(t *testing.T) {
 			}
 		}
 	}
-	// Unsure, then sure: the command is held and runs.
-	g.set(ErrUnsure, nil)
-	c.send(c.command(0, scsi.Read(0, 1), nil, 512))
-	time.Sleep(20 * time.Millisecond)
+	// Unsure, then sure: the command is held and runs. Nobody waits for a gate that is unsure but
+	// who asked it. The second verdict blocks, so holdLimit cannot expire meanwhile.
 	g.set(nil, nil)
-	var in iscsi.DataIn
-	if d := c.must(&in); len(d) != 512 || !in.HasStatus {
-		t.Error("held command", in)
+	for _, x := range []struct {
+		cdb scsi.CDB
+		in  uint32
+	}{{scsi.Read(0, 1), 512}, {scsi.TestUnitReady(), 0}} {
+		verdicts := make(chan error, 1)
+		sure := sync.OnceFunc(func() { close(verdicts) })
+		t.Cleanup(sure)
+		verdicts <- ErrUnsure
+		g.verdicts.Store(&verdicts)
+		p := c.command(0, x.cdb, nil, x.in)
+		c.send(p)
+		waitFor(t, func() bool { return len(verdicts) == 0 })
+		c.nop(nil)
+		sure()
+		if r, err := c.finish(p, nil); err != nil || r.status != scsi.StatusGood || len(r.data) != int(x.in) {
+			t.Errorf("held %s: %s (%v) with %d bytes, %v", x.cdb.Cmd, r.status, r.sense, len(r.data), err)
+		}
 	}
-	// Nobody waits for a gate that is unsure but who asked it.
-	g.set(ErrUnsure, nil)
-	c.send(c.command(0, scsi.TestUnitReady(), nil, 0))
-	begin := time.Now()
-	c.nop(nil)
-	if d := time.Since(begin); d > holdLimit*4/5 {
-		t.Errorf("NOP was held up for %s", d)
-	}
-	g.set(nil, nil)
-	var sr iscsi.ScsiResponse
-	c.must(&sr)
 	// READ CAPACITY is answered in every state.
 	g.set(ErrStandby, nil)
 	g.inquire.Store(true)
@@ -572,12 +579,8 @@ func TestStalledDisk(t *testing.T) {
 		c.send(c.command(0, scsi.Read(uint64(i), 1), nil, 512))
 	}
 	c.send(c.command(0, scsi.SynchronizeCache(0, 0), nil, 0))
-	begin := time.Now()
-	if got := c.nop([]byte("ping")); string(got) != "ping" {
+	if got := c.nop([]byte("ping")); string(got) != "ping" { // the disk hangs until after the answer
 		t.Errorf("%q", got)
-	}
-	if d := time.Since(begin); d > time.Second {
-		t.Errorf("NOP took %s", d)
 	}
 	r, err := c.tryDo(c.command(1, scsi.Read(0, 1), nil, 512), nil)
 	if err != nil || r.status != scsi.StatusGood {
@@ -622,7 +625,7 @@ func TestTaskManagement(t *testing.T) {
 				t.Fatalf("%s before the write has left the backend", bh.Opcode())
 			}
 			close(hold)
-			c.limit = 10 * time.Second
+			c.limit = time.Minute
 			var r iscsi.TaskMgmtResponse
 			c.must(&r)
 			if r.Response != iscsi.TaskComplete {
@@ -731,9 +734,9 @@ func TestCmdSN(t *testing.T) {
 
 func TestPing(t *testing.T) {
 	t.Parallel()
-	b := newBench(t, Options{NopInterval: 100 * time.Millisecond, NopTimeout: 300 * time.Millisecond}, lunOf(t, 0))
-	c := b.ready(loginOpt{})
-	for range 3 {
+	b := newBench(t, Options{NopInterval: 100 * time.Millisecond, NopTimeout: time.Hour}, lunOf(t, 0))
+	c := b.login(loginOpt{})
+	for range 3 { // the next ping comes only if the target has accepted the answer
 		var p iscsi.NopIn
 		c.must(&p)
 		if p.ITT != iscsi.ReservedTag || p.TTT == iscsi.ReservedTag {
@@ -741,9 +744,13 @@ func TestPing(t *testing.T) {
 		}
 		c.send(&iscsi.NopOut{Immediate: true, LUN: p.LUN, ITT: iscsi.ReservedTag, TTT: p.TTT, CmdSN: c.cmdSN, ExpStatSN: c.expSN})
 	}
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "alive", scsi.StatusGood, 0, 0)
-	c.gone() // and silent from here
-	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
+	c.clearUA(0) // the session is alive, and silent from here
+	conn := b.srv.list()[0].connections()[0]
+	waitFor(t, func() bool {
+		conn.expirePing()
+		return len(b.srv.Sessions()) == 0
+	})
+	c.gone()
 }
 
 // TestCut: CutInitiator returns when the victim's write has left the backend,
@@ -791,7 +798,7 @@ func TestCut(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("a stuck disk holds the configuration up")
 	}
 	ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -858,7 +865,7 @@ func TestEndSessions(t *testing.T) {
 			t.Errorf("%d sessions ended", n)
 		}
 		c.gone()
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("it waits for the disk")
 	}
 	close(hold)

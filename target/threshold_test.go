@@ -63,10 +63,14 @@ func TestThinThreshold(t *testing.T) {
 			t.Error("told below the threshold")
 		}
 		write(2)
-		if !told(c, 20*time.Second) {
+		if !told(c, time.Minute) {
 			t.Error("not told")
 		}
-		if told(d, 100*time.Millisecond) == single {
+		within := time.Minute
+		if single {
+			within = 100 * time.Millisecond
+		}
+		if told(d, within) == single {
 			t.Errorf("SITUA %v: the other nexus was told: %v", single, !single)
 		}
 		write(3)
