@@ -192,7 +192,7 @@ func TestConnectionLoss(t *testing.T) {
 
 func waitUntil(t *testing.T, f func() bool) {
 	t.Helper()
-	for range 2000 {
+	for range 12000 { // a minute
 		if f() {
 			return
 		}

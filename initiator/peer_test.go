@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"syscall"
 	"testing"
 	"time"
 
@@ -50,17 +51,22 @@ func servePeer(t *testing.T, o peerOptions, script func(*peer)) string {
 			if err != nil {
 				return
 			}
-			p := &peer{t: t, conn: c, r: iscsi.NewReader(bufio.NewReader(c), iscsi.DefaultMaxRecv), w: iscsi.NewWriter(c, iscsi.DefaultMaxRecv)}
-			// A script that waits for what never comes fails instead of hanging.
-			_ = c.SetDeadline(time.Now().Add(30 * time.Second))
-			if p.login(o) {
-				script(p)
-			}
-			_ = c.Close()
+			playPeer(t, c, o, script)
 		}
 	}()
 	t.Cleanup(func() { _ = l.Close(); <-done })
 	return l.Addr().String()
+}
+
+// playPeer plays script on c after the login, and closes c.
+func playPeer(t *testing.T, c net.Conn, o peerOptions, script func(*peer)) {
+	p := &peer{t: t, conn: c, r: iscsi.NewReader(bufio.NewReader(c), iscsi.DefaultMaxRecv), w: iscsi.NewWriter(c, iscsi.DefaultMaxRecv)}
+	// A script that waits for what never comes fails instead of hanging.
+	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
+	if p.login(o) {
+		script(p)
+	}
+	_ = c.Close()
 }
 
 func (p *peer) login(o peerOptions) bool {
@@ -119,7 +125,7 @@ func (p *peer) next() bool {
 		return false
 	}
 	p.h = *h
-	if p.data, err = p.r.AppendData(p.data[:0]); errors.Is(err, io.ErrUnexpectedEOF) {
+	if p.data, err = p.r.AppendData(p.data[:0]); errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
 		return false // the initiator gave the connection up while it was sending
 	} else if err != nil {
 		p.t.Errorf("peer: %v", err)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -430,9 +431,7 @@ func TestTaskManagement(t *testing.T) {
 		for p.next() { // ABORT TASK: silence
 		}
 	})
-	cfg := testConfig()
-	cfg.AbortTimeout = 200 * time.Millisecond
-	s := mustLogin(t, portal, cfg)
+	s := mustLogin(t, portal, testConfig())
 	out := make(chan error, 1)
 	exec := func(ctx context.Context) {
 		_, err := s.Exec(ctx, 1, readCDB, scsi.DirIn, nil, make([]byte, 512))
@@ -452,6 +451,7 @@ func TestTaskManagement(t *testing.T) {
 	}
 	wantErr(t, "command under a reset", <-out, ErrAborted)
 	wantErr(t, "refused function", s.TaskManagement(t.Context(), iscsi.FuncClearTaskSet, 1), ErrTaskManagement)
+	s.cfg.AbortTimeout = 200 * time.Millisecond // only for the request that gets no answer
 	ctx, cancel := context.WithCancel(t.Context())
 	go exec(ctx)
 	inFlight()
@@ -480,8 +480,13 @@ func TestReject(t *testing.T) {
 // Pings both ways (§11.18, §11.19), and a target that falls silent.
 func TestNop(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, testNop) // with the real clock, a slow peer would count as silent
+}
+
+func testNop(t *testing.T) {
 	var pings atomic.Int32
-	portal := servePeer(t, peerOptions{}, func(p *peer) {
+	ours, theirs := net.Pipe()
+	go playPeer(t, theirs, peerOptions{}, func(p *peer) {
 		p.send(&iscsi.NopIn{LUN: iscsi.LUNOf(9), ITT: iscsi.ReservedTag, TTT: 0x77})
 		answered := false
 		for p.next() {
@@ -511,7 +516,8 @@ func TestNop(t *testing.T) {
 	})
 	cfg := testConfig()
 	cfg.NopInterval, cfg.NopTimeout = 60*time.Millisecond, 300*time.Millisecond
-	s := mustLogin(t, portal, cfg)
+	cfg.Dial = func(context.Context, string, string) (net.Conn, error) { return ours, nil }
+	s := mustLogin(t, "127.0.0.1", cfg)
 	if err := s.Ping(t.Context(), randomBytes(1, 1001)); err != nil {
 		t.Error(err)
 	}
@@ -551,13 +557,13 @@ func TestAsyncLogout(t *testing.T) {
 	if a := <-asked; a.Param3 != 60 {
 		t.Errorf("%+v", a)
 	}
-	for {
-		_, err := s.Exec(t.Context(), 0, readCDB, scsi.DirIn, nil, make([]byte, 512))
-		if errors.Is(err, ErrClosed) {
-			break
-		}
-		t.Errorf("new command after a logout request: %v", err)
-	}
+	waitUntil(t, func() bool { // OnAsync runs before the session acts on the message
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.mu.closing != nil
+	})
+	_, err := s.Exec(t.Context(), 0, readCDB, scsi.DirIn, nil, make([]byte, 512))
+	wantErr(t, "new command after a logout request", err, ErrClosed)
 	close(goOn)
 	if err := <-out; err != nil {
 		t.Errorf("command in flight: %v", err)
@@ -720,7 +726,7 @@ func FuzzSession(f *testing.F) {
 		})
 		cfg := testConfig()
 		cfg.LogoutTimeout = time.Second
-		dog := time.AfterFunc(8*time.Second, func() {
+		dog := time.AfterFunc(time.Minute, func() {
 			debug.SetTraceback("all")
 			panic(fmt.Sprintf("hang with %x", in))
 		})
@@ -738,8 +744,10 @@ func FuzzSession(f *testing.F) {
 // Logout waits for what is in flight.
 func TestLogoutDrains(t *testing.T) {
 	t.Parallel()
+	received := make(chan struct{})
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
 		c, ok := p.command()
+		received <- struct{}{}
 		if !ok {
 			return
 		}
@@ -753,11 +761,7 @@ func TestLogoutDrains(t *testing.T) {
 		_, err := s.Exec(t.Context(), 0, readCDB, scsi.DirIn, nil, make([]byte, 512))
 		out <- err
 	}()
-	for sent := false; !sent; time.Sleep(time.Millisecond) {
-		s.mu.Lock()
-		sent = s.mu.inFlight == 1
-		s.mu.Unlock()
-	}
+	<-received
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}

@@ -22,7 +22,8 @@ import (
 )
 
 func testConfig() Config {
-	return Config{InitiatorName: testIQN, LoginTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Minute}
+	return Config{InitiatorName: testIQN, LoginTimeout: time.Minute, LogoutTimeout: time.Minute, AbortTimeout: time.Minute,
+		NopInterval: time.Minute, NopTimeout: time.Minute}
 }
 
 func open(t *testing.T, portal, iqn string, lun scsi.LUN, cfg Config) (*Session, block.Device) {
