@@ -8,7 +8,6 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
@@ -55,7 +54,7 @@ func (p *partitionDialer) dial(ctx context.Context, network, address string) (ne
 			return nil, ctx.Err()
 		}
 	}
-	c, err := (&net.Dialer{}).DialContext(ctx, network, address)
+	c, err := dial(ctx, network, address)
 	if err == nil && address == p.portal {
 		p.conn.Store(&c)
 	}
@@ -80,10 +79,6 @@ func staleWriteLands(t *testing.T, fences bool) bool {
 	a := newArray(t, dev, scsi.AccessOptimized)
 	defer a.end()
 	n := a.nodes[0]
-	n.conf.Targets[0].NopInterval = -1
-	if err := n.srv.Apply(n.conf); err != nil {
-		t.Fatal(err)
-	}
 	holds := func(v byte) bool {
 		got := make([]byte, 4096)
 		if err := dev.ReadAt(t.Context(), got, 0); err != nil {
@@ -96,7 +91,6 @@ func staleWriteLands(t *testing.T, fences bool) bool {
 	dialer := &partitionDialer{portal: r.addr(), admit: make(chan struct{})}
 	o := options(r.addr())
 	o.Session.Dial = dialer.dial
-	o.Session.NopInterval, o.Session.NopTimeout, o.Silence = time.Hour, time.Hour, time.Hour
 	if !fences {
 		multipath.Careless(&o)
 	}
