@@ -40,7 +40,7 @@ func volume(t *testing.T, d block.Device) (dir string, o Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := target.New(target.Options{})
+	s, err := target.New(target.Options{NopInterval: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,8 +57,13 @@ func volume(t *testing.T, d block.Device) (dir string, o Options) {
 	at, _ := s.Addr(portal)
 	return dir, Options{Name: "v", Socket: filepath.Join(dir, "nbd"), Disk: multipath.Options{
 		// Tests of one machine serve one volume each: their hosts differ.
-		Session: initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-01.org.example:%d", at.Port())},
-		Paths:   []multipath.Target{{Portal: at.String(), IQN: iqn, LUN: 1}},
+		Session: initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-01.org.example:%d", at.Port()),
+			// The defaults of a path are a few seconds, which a busy machine can exceed.
+			LoginTimeout: time.Minute, LogoutTimeout: time.Minute, NopInterval: time.Minute, NopTimeout: time.Minute,
+			Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+				return (&net.Dialer{}).DialContext(context.WithoutCancel(ctx), network, address)
+			}},
+		Paths: []multipath.Target{{Portal: at.String(), IQN: iqn, LUN: 1}},
 	}}
 }
 
@@ -157,9 +162,9 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestSocket: what a killed process has left is replaced, and nothing else.
+// TestSocket: what a killed process has left is replaced, and nothing else. The test is not parallel,
+// because a child that another test forks keeps the closed listener open until it calls exec.
 func TestSocket(t *testing.T) {
-	t.Parallel()
 	_, o := volume(t, memory(t))
 	l, err := net.Listen("unix", o.Socket)
 	if err != nil {
@@ -226,11 +231,11 @@ func TestLook(t *testing.T) {
 func TestLost(t *testing.T) {
 	t.Parallel()
 	dir, o := volume(t, memory(t))
-	dial := (&net.Dialer{}).DialContext
+	dial := o.Disk.Session.Dial
 	var lost atomic.Bool
 	var mu sync.Mutex
 	var conns []net.Conn
-	o.Disk.NoPathTimeout = -1
+	o.Disk.NoPathTimeout, o.Disk.Session.LogoutTimeout = -1, 200*time.Millisecond
 	o.Disk.Session.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if lost.Load() {
 			return nil, errors.New("the network is gone")
