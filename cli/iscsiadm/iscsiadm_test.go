@@ -138,7 +138,7 @@ func serveGated(t *testing.T, secret string, g target.Gate) (portal string, read
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := target.New(target.Options{})
+	s, err := target.New(target.Options{NopInterval: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,6 +224,11 @@ func TestSession(t *testing.T) {
 	var none syscall.WaitStatus
 	if _, err := syscall.Wait4(pid, &none, 0, nil); err != nil { // it is the test's child
 		t.Fatal(err)
+	}
+	// Its fusermount3 has inherited the lock, and exits only after it has unmounted the disk.
+	records := &tool{IO: IO{Dir: h.dir}}
+	for end := time.Now().Add(time.Minute); records.held(2) && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
 	}
 	h.does("-m session", "iscsiadm: No active sessions.\n(exit status 21)\n")
 	_ = os.RemoveAll(filepath.Join(h.dir, "disks", "2"))
