@@ -277,7 +277,7 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 				return fmt.Errorf("%s, %d sessions, digests %v: %w", c.Server, c.Sessions, c.Digests, err)
 			}
 			if r.IOs == 0 {
-				return fmt.Errorf("%s, %d sessions, digests %v: no command ended in %v", c.Server, c.Sessions, c.Digests, o.time)
+				return fmt.Errorf("%s, %d sessions, digests %v: no command ended in %v", c.Server, c.Sessions, c.Digests, r.Took)
 			}
 			c.add(&r, cpu1-cpu0)
 		}

@@ -42,7 +42,8 @@ func serve(args []string) error {
 	}
 	storage.TuneRuntime()
 	cfg := config.Default()
-	srv, err := target.New(target.Options{NopInterval: cfg.ISCSI.NopInterval.D(), NopTimeout: cfg.ISCSI.NopTimeout.D(), StallLimit: time.Second})
+	// The checks run as often as in clusterd, but a busy machine must not make them reset a session.
+	srv, err := target.New(target.Options{NopInterval: cfg.ISCSI.NopInterval.D(), NopTimeout: time.Minute, StallLimit: time.Minute})
 	if err != nil {
 		return err
 	}

@@ -147,7 +147,8 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 		defer func() { _ = c.client.Close() }()
-		if err := c.client.Fill(ctx); err != nil {
+		fill := func(*cell, context.Context, *options, *series) error { return c.client.Fill(ctx) }
+		if err := c.patiently(ctx, o, nil, fill); err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
@@ -234,7 +235,7 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 		return err
 	}
 	if r.IOs == 0 {
-		return fmt.Errorf("no command ended in %v", o.time)
+		return fmt.Errorf("no command ended in %v", r.Took)
 	}
 	s.add(&r, after-before)
 	return nil
@@ -366,7 +367,7 @@ func (c *cluster) start(i int) error {
 		return err
 	}
 	c.cmds = append(c.cmds, cmd)
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		_, err := c.adm(i, "status")
 		var x *exec.ExitError
 		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8: nobody answers
@@ -395,7 +396,7 @@ func (c *cluster) volume(name string, copies int, size int64) (load.Target, erro
 	nodes := []string{"n1", "n1,n2", "n1,n2,n3"}[copies-1]
 	_, err := c.adm(1, "lun", "create", name, "--target", c.iqn(), "--size", strconv.FormatInt(size, 10), "--replicas", strconv.Itoa(copies), "--node", nodes, "--lun", strconv.Itoa(copies))
 	t := load.Target{Portal: c.net + ".1:3260", IQN: c.iqn(), LUN: scsi.LUN(copies), Size: size, Path: uint16(copies * 10)}
-	for end := time.Now().Add(20 * time.Second); err == nil; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); err == nil; time.Sleep(100 * time.Millisecond) {
 		var x *load.Client
 		t.Sessions = 1
 		if x, err = load.Open(context.Background(), t); err == nil {

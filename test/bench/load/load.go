@@ -135,13 +135,15 @@ func (c *Client) Fill(ctx context.Context) error {
 }
 
 // Run warms up and then measures. begin and end are called at the edges of the
-// measured time, for what the caller measures itself.
+// measured time, for what the caller measures itself. If no command completes within
+// that time, Run measures until one does, for at most another minute.
 func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration, begin, end func()) (Result, error) {
 	if p.Size <= 0 || p.Size%block != 0 || int64(p.Size) > c.t.Size || p.Depth < 1 {
 		return Result{}, fmt.Errorf("pattern %+v on %d bytes: size and depth must be positive, the size a multiple of %d", p, c.t.Size, block)
 	}
 	const idle, on, stop = 0, 1, 2
 	var phase atomic.Int32
+	var counted atomic.Bool
 	n := len(c.sessions) * p.Depth
 	lats := make([][]time.Duration, n)
 	errs := make([]error, n)
@@ -196,7 +198,9 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 					}
 					// Only what lies in the measured time as a whole counts.
 					if was == on && phase.Load() == on {
-						lat = append(lat, time.Since(t0))
+						if lat = append(lat, time.Since(t0)); len(lat) == 1 {
+							counted.Store(true)
+						}
 					}
 				}
 				lats[i] = lat
@@ -208,6 +212,9 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 	t0 := time.Now()
 	phase.CompareAndSwap(idle, on)
 	time.Sleep(measure)
+	for limit := time.Now().Add(time.Minute); !counted.Load() && phase.Load() == on && time.Now().Before(limit); {
+		time.Sleep(10 * time.Millisecond)
+	}
 	took := time.Since(t0)
 	end()
 	phase.Store(stop)
