@@ -116,10 +116,7 @@ func TestCopiesAreEqual(t *testing.T) {
 // compare is `clusteradm volume verify`: all copies are good afterwards.
 func (r *rig) compare() {
 	r.t.Helper()
-	before, err := r.volume()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	before := r.whole(60 * time.Second)
 	ctx, cancel := context.WithTimeout(r.t.Context(), 60*time.Second)
 	defer cancel()
 	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/verify", api.VolumeScrub{}); err != nil {

@@ -83,30 +83,56 @@ func (r *rig) handover(to string) {
 func TestFailover(t *testing.T) {
 	runs := testproc.Count(t, 4*len(kinds))
 	r := newRig(t, 3, 3)
-	gaps := map[string][]time.Duration{}
+	gaps, judged := map[string][]time.Duration{}, map[string][]time.Duration{}
 	for i := range runs {
 		k := kinds[i%len(kinds)]
 		r.led.Load(4, 2, 2*time.Millisecond)
 		time.Sleep(200 * time.Millisecond)
+		// Until the first I/O completes, the ledger's gap includes the idle time since the last run.
+		r.Wait("the load has begun", 60*time.Second, func() (bool, string) {
+			_, ops := r.led.Since()
+			return ops > 0, r.paths()
+		})
 		p := r.primary()
+		stalled := watchStalls(t)
 		r.led.Mark()
 		began := time.Now()
 		undo := k.do(r, p, i/len(kinds))
 		gap := r.flows(60 * time.Second)
 		gaps[k.name] = append(gaps[k.name], gap)
+		judged[k.name] = append(judged[k.name], gap-stalled())
 		if undo != nil {
 			undo()
 		}
 		r.healthy(120 * time.Second)
 		r.settle()
-		v := r.whole(time.Second)
+		v := r.whole(60 * time.Second)
 		t.Logf("%s of %s: the client stood still for %v; all is well after %v; %s serves, epoch %d", k.name, p.Name, gap.Round(time.Millisecond),
 			time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 		if t.Failed() {
 			t.FailNow()
 		}
 	}
-	report(t, gaps)
+	report(t, gaps, judged)
+}
+
+// watchStalls measures the longest time for which this process, and so the client, is not
+// scheduled. The returned function ends the measurement.
+func watchStalls(t *testing.T) (longest func() time.Duration) {
+	const interval = 20 * time.Millisecond
+	ctx, cancel := context.WithCancel(t.Context())
+	result := make(chan time.Duration, 1)
+	last := time.Now()
+	go func() {
+		var worst time.Duration
+		for ctx.Err() == nil {
+			time.Sleep(interval)
+			now := time.Now()
+			worst, last = max(worst, now.Sub(last)-interval), now
+		}
+		result <- worst
+	}()
+	return func() time.Duration { cancel(); return <-result }
 }
 
 // TestSingleCopy: a volume with one copy has nobody who takes over. Its client waits for the
@@ -138,8 +164,9 @@ func TestSingleCopy(t *testing.T) {
 	}
 }
 
-// report prints the gaps and judges them.
-func report(t *testing.T, gaps map[string][]time.Duration) {
+// report prints the gaps. It applies the limits to judged, which has the same gaps without the
+// stalls of the client itself.
+func report(t *testing.T, gaps, judged map[string][]time.Duration) {
 	type line struct {
 		Kind     string `json:"kind"`
 		Faults   int    `json:"faults"`
@@ -155,7 +182,7 @@ func report(t *testing.T, gaps map[string][]time.Duration) {
 		out = append(out, line{k.name, len(ds), p50.Milliseconds(), p99.Milliseconds()})
 		t.Logf("PROOF %-14s %4d faults: gap p50 %6v (goal %v), p99 %6v (goal %v)", k.name, len(ds), p50.Round(time.Millisecond), k.p50, p99.Round(time.Millisecond), k.p99)
 		// A machine that others share is slow: five times the goal is a defect anywhere.
-		if p50 > 5*k.p50 || p99 > 5*k.p99 {
+		if percentile(judged[k.name], 50) > 5*k.p50 || percentile(judged[k.name], 99) > 5*k.p99 {
 			t.Errorf("%s: the client stands still for too long", k.name)
 		}
 	}

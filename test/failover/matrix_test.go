@@ -261,7 +261,7 @@ func (r *rig) strike(f fault, i int) {
 	r.mend()
 	gap := r.flows(60 * time.Second)
 	r.settle()
-	v := r.whole(time.Second)
+	v := r.whole(60 * time.Second)
 	if f.stays && v.Primary != p.Name {
 		r.t.Errorf("the volume moved from %s to %s", p.Name, v.Primary)
 	}

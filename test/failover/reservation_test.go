@@ -26,7 +26,7 @@ type nexus struct {
 // host logs in to every node as a host does, with one ISID for all of them.
 func (r *rig) host(name string) (out []*nexus) {
 	for _, n := range r.Nodes {
-		out = append(out, &nexus{r: r, node: n, cfg: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, NopInterval: time.Second, NopTimeout: time.Second,
+		out = append(out, &nexus{r: r, node: n, cfg: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, NopTimeout: time.Minute,
 			Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 				return r.client.Node().Dial(ctx, network, address)
 			}}})
@@ -45,13 +45,28 @@ func (r *rig) host(name string) (out []*nexus) {
 // attention or a transition, logging in again where it must.
 func (x *nexus) do(c scsi.CDB, out, in []byte) (n int, status scsi.Status) {
 	x.r.t.Helper()
+	return x.r.exec(x.node.Name, func() *nexus { return x }, c, out, in)
+}
+
+// writeAtPrimary writes a block over the host's path to the primary, even if the primary moves.
+func (r *rig) writeAtPrimary(host []*nexus) scsi.Status {
+	r.t.Helper()
+	path := func() *nexus { return host[slices.Index(r.Nodes, r.primary())] }
+	_, status := r.exec("the primary", path, scsi.Write(0, 1, false), make([]byte, 4096), nil)
+	return status
+}
+
+// exec implements do. It calls path before each attempt.
+func (r *rig) exec(through string, path func() *nexus, c scsi.CDB, out, in []byte) (n int, status scsi.Status) {
+	r.t.Helper()
 	dir := scsi.DirNone
 	if out != nil {
 		dir = scsi.DirOut
 	} else if in != nil {
 		dir = scsi.DirIn
 	}
-	x.r.Wait(fmt.Sprintf("%s through %s", c.Cmd.Name, x.node.Name), 30*time.Second, func() (bool, string) {
+	r.Wait(fmt.Sprintf("%s through %s", c.Cmd.Name, through), 60*time.Second, func() (bool, string) {
+		x := path()
 		ctx, cancel := context.WithTimeout(x.r.t.Context(), 20*time.Second)
 		defer cancel()
 		if x.s == nil || x.s.Err() != nil {
@@ -137,12 +152,10 @@ func TestReservations(t *testing.T) {
 		}
 		r.whole(60 * time.Second)
 		// The ledger's client is not registered: it must not write.
-		q := slices.Index(r.Nodes, r.primary())
-		c := r.host("stranger")[q]
-		if _, st := c.do(scsi.Write(0, 1, false), make([]byte, 4096), nil); st != scsi.StatusReservationConflict {
+		if st := r.writeAtPrimary(r.host("stranger")); st != scsi.StatusReservationConflict {
 			t.Errorf("a write of somebody who is not registered: %s", st)
 		}
-		if _, st := b[q].do(scsi.Write(0, 1, false), make([]byte, 4096), nil); st != scsi.StatusGood {
+		if st := r.writeAtPrimary(b); st != scsi.StatusGood {
 			t.Errorf("a write of a registrant: %s", st)
 		}
 		if st := a[standby].prout(scsi.SARelease, scsi.PRWriteExclusiveRegOnly, 0xa, 0); st != scsi.StatusGood {
