@@ -53,11 +53,7 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	disk := f.Nodes[5]
 	iqn := f.lun(disk)
 	f.healthy(60 * time.Second)
-	s, err := f.Leader().Status()
-	if err != nil {
-		t.Fatal(err)
-	}
-	f.since = s.Index
+	f.since = f.status().Index
 
 	self, err := os.Executable()
 	if err != nil {

@@ -79,8 +79,7 @@ func (f *field) row(t *testing.T, name string, fn func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		f.For(t)
 		f.healthy(60 * time.Second)
-		s, _ := f.Leader().Status()
-		f.since = s.Index
+		f.since = f.status().Index
 		defer f.heal()
 		began := time.Now()
 		fn(t)
@@ -159,6 +158,26 @@ func (f *field) healthy(limit time.Duration) {
 		want := min(5, len(f.Nodes)-(len(f.Nodes)+1)%2)
 		return on == len(f.Nodes) && len(s.Quorum.Online) == want, fmt.Sprintf("%d of %d online, votes %v, online %v", on, len(f.Nodes), s.Quorum.Voters, s.Quorum.Online)
 	})
+}
+
+// status waits for a status that a leader has confirmed, and returns it.
+func (f *field) status() (s api.Status) {
+	f.Wait("the leader's status", 60*time.Second, func() (bool, string) {
+		var err error
+		s, err = f.Leader().Status()
+		return err == nil && !s.Stale, fmt.Sprint(err)
+	})
+	return s
+}
+
+// quorum waits until a node responds, and returns its view of the quorum.
+func (f *field) quorum(n *cluster.Node) (q api.Quorum) {
+	f.Wait("the quorum as "+n.Name+" sees it", 60*time.Second, func() (bool, string) {
+		var err error
+		q, err = n.Quorum()
+		return err == nil, fmt.Sprint(err)
+	})
+	return q
 }
 
 // others are the nodes but those.

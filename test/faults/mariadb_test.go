@@ -199,6 +199,7 @@ func survives(t *testing.T, kind string, losses int) {
 	step("it runs on " + d.owner)
 	for range losses {
 		d.inSync()
+		d.runs("") // the service may have moved meanwhile
 		d.rows.Mark()
 		lost := d.owner
 		lose(t, d.Node(lost))

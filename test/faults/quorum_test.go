@@ -63,15 +63,12 @@ func TestRestarts(t *testing.T) {
 		old := f.Leader()
 		old.Kill()
 		now := f.Leader()
-		q, err := now.Quorum()
-		if err != nil {
-			t.Fatal(err)
-		}
+		q := f.quorum(now)
 		old.Start()
 		f.healthy(60 * time.Second)
 		time.Sleep(time.Second)
-		if after, err := now.Quorum(); err != nil || after.Leader != now.Name || after.Term != q.Term {
-			t.Errorf("%s led in term %d, and when %s was back %s did in term %d (%v)", now.Name, q.Term, old.Name, after.Leader, after.Term, err)
+		if after := f.quorum(now); after.Leader != now.Name || after.Term != q.Term {
+			t.Errorf("%s led in term %d, and when %s was back %s did in term %d", now.Name, q.Term, old.Name, after.Leader, after.Term)
 		}
 	})
 
@@ -106,8 +103,8 @@ func TestRestarts(t *testing.T) {
 			for _, n := range f.Nodes {
 				n.Stop()
 				f.decides(t, f.others(n)[0], settle*busy)
-				if q, err := f.Leader().Quorum(); err != nil || len(q.Voters) != 3 {
-					t.Fatalf("%s is down and the voters are %v (%v)", n.Name, q.Voters, err)
+				if q := f.quorum(f.Leader()); len(q.Voters) != 3 {
+					t.Fatalf("%s is down and the voters are %v", n.Name, q.Voters)
 				}
 				n.Start()
 				f.healthy(60 * time.Second)
@@ -135,9 +132,9 @@ func TestRestarts(t *testing.T) {
 
 func (f *field) wwid(t *testing.T) string {
 	t.Helper()
-	s, err := f.Leader().Status()
-	if err != nil || len(s.LUNs) != 1 {
-		t.Fatalf("%v: %s", err, cluster.JSON(s.LUNs))
+	s := f.status()
+	if len(s.LUNs) != 1 {
+		t.Fatalf("want one LUN: %s", cluster.JSON(s.LUNs))
 	}
 	return s.LUNs[0].WWID
 }
@@ -265,13 +262,10 @@ func TestQuorum(t *testing.T) {
 		// nothing of the log reaches it again.
 		time.Sleep(5 * time.Second)
 		f.heal()
-		q, err := by.Quorum()
-		if err != nil {
-			t.Fatal(err)
-		}
+		q := f.quorum(by)
 		time.Sleep(3 * time.Second)
-		if after, err := by.Quorum(); err != nil || after.Term != q.Term || after.Leader != q.Leader {
-			t.Errorf("the removed node is back on the network, and the term went from %d to %d, the leader from %s to %s (%v)", q.Term, after.Term, q.Leader, after.Leader, err)
+		if after := f.quorum(by); after.Term != q.Term || after.Leader != q.Leader {
+			t.Errorf("the removed node is back on the network, and the term went from %d to %d, the leader from %s to %s", q.Term, after.Term, q.Leader, after.Leader)
 		}
 		f.Wait(n.Name+" knows that it was removed", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
