@@ -18,7 +18,8 @@ import (
 func (w *world) exec(host string, cdb scsi.CDB, data []byte) (status scsi.Status) {
 	w.t.Helper()
 	w.eventually("host "+host+" gets a status", func() error {
-		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+		// The timeout is long, because a registration that is sent twice conflicts with itself.
+		ctx, cancel := context.WithTimeout(w.t.Context(), patience/2)
 		defer cancel()
 		s, err := initiator.Login(ctx, w.Nodes[0].IP+":3260", w.iqn, initiator.Config{InitiatorName: "iqn.2026-01.test:" + host})
 		if err != nil {

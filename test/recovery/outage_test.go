@@ -19,6 +19,7 @@ func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	w.rewrite("solo")
 	w.must(w.Nodes[0], "volume create shared --size 1M --replicas 2 --node n1,n5")
 	w.must(w.Nodes[0], "token create") // a later entry commits that one
+	w.awaitApplied(w.Nodes[3:]...)
 	w.powerOff(w.Nodes[:3]...)
 	if out := w.confirmed(w.forceable(), "cluster force-quorum"); !strings.Contains(out, "(shared) may lose acknowledged writes") {
 		t.Errorf("the command does not name the volume that has a replica on a lost node:\n%s", out)

@@ -63,11 +63,14 @@ func (w *world) threeReplicas() {
 	w.writeExtent(1, "old")
 }
 
-// writeExtent writes to the first sector of an extent of volume v, through n1.
+// writeExtent writes to the first sector of an extent of volume v, through its primary.
 func (w *world) writeExtent(extent int64, text string) {
 	w.t.Helper()
 	w.eventually("a write succeeds", func() error {
-		_, err := w.sectorAt(w.Nodes[0], "v", extent*core.ExtentSize, text)
+		n, err := w.primary("v")
+		if err == nil {
+			_, err = w.sectorAt(n, "v", extent*core.ExtentSize, text)
+		}
 		return err
 	})
 }
@@ -76,6 +79,7 @@ func (w *world) writeExtent(extent int64, text string) {
 func (w *world) loseN3() {
 	w.t.Helper()
 	w.must(w.Nodes[2], "token create") // a later entry commits the last change
+	w.awaitApplied(w.Nodes[2])
 	w.powerOff(w.Nodes[2])
 }
 

@@ -139,6 +139,7 @@ func TestReplicaMovedBeforeAForcedQuorum(t *testing.T) {
 	w := newCluster(t, setup{nodes: 3})
 	n1, n3 := w.Nodes[0], w.Nodes[2]
 	w.addLUN("n1")
+	w.awaitApplied(n3)
 	w.powerOff(n3)
 	w.must(n1, "fence_manual n3 --yes-i-reset-it n3")
 	w.must(n1, "volume replica replace v n1 n2 --yes")

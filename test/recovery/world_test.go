@@ -115,6 +115,9 @@ func newWorld(t *testing.T, s setup) *world {
 func (w *world) write(name, text string, mode os.FileMode) string {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
+	// A child that another test forks meanwhile would keep the file open, and executing it would fail.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
 		w.t.Fatal(err)
 	}
@@ -220,6 +223,26 @@ func (w *world) status() (api.Status, error) {
 		}
 	}
 	return api.Status{}, fmt.Errorf("none of %v has a quorum", names(running(w.members)))
+}
+
+// awaitApplied waits until the nodes have applied every change that the leader has applied by now.
+// A command succeeds as soon as a majority has its change.
+func (w *world) awaitApplied(nodes ...*cluster.Node) {
+	w.t.Helper()
+	var leader api.Status
+	w.eventually("a member has a quorum", func() (err error) { leader, err = w.status(); return err })
+	for _, n := range nodes {
+		own := api.Dial(filepath.Join(n.Run, "clusterd.sock"))
+		w.t.Cleanup(own.Close)
+		own.SetHeader(api.HeaderForwarded, "host") // the node responds itself
+		w.eventually(n.Name+" has applied every change", func() error {
+			s, err := api.Get[api.Status](w.t.Context(), own, api.PathStatus)
+			if err == nil && s.Index < leader.Index {
+				err = fmt.Errorf("it is at index %d of %d", s.Index, leader.Index)
+			}
+			return err
+		})
+	}
 }
 
 // allVote returns an error unless every member is online and votes, and the arbiter is ready.
