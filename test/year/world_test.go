@@ -135,7 +135,12 @@ func (w *world) forward(d time.Duration, nodes ...*cluster.Node) {
 	w.t.Helper()
 	for _, n := range nodes {
 		w.clock[n.Name] += d
-		if err := os.WriteFile(filepath.Join(n.Dir, "wall"), []byte(w.clock[n.Name].String()), 0o600); err != nil {
+		// A node that read a truncated file would see its clock step back by years.
+		file := filepath.Join(n.Dir, "wall")
+		if err := os.WriteFile(file+".new", []byte(w.clock[n.Name].String()), 0o600); err != nil {
+			w.t.Fatal(err)
+		}
+		if err := os.Rename(file+".new", file); err != nil {
 			w.t.Fatal(err)
 		}
 	}
