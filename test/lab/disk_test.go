@@ -25,7 +25,7 @@ rm -rf /etc/multipath.conf /etc/multipath /run/systemd/system
 udevadm trigger --subsystem-match=block --action=add
 udevadm settle -t 30
 multipathd -d -s >/run/multipathd.log 2>&1 &
-for i in $(seq 200); do grep -q storage/multipathd /proc/net/unix && exit 0; sleep 0.05; done
+for i in $(seq 1200); do grep -q storage/multipathd /proc/net/unix && exit 0; sleep 0.05; done
 cat /run/multipathd.log; exit 1`)
 }
 

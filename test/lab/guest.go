@@ -48,7 +48,7 @@ type Link struct {
 const (
 	DefaultTimeout  = 3 * time.Minute
 	DefaultLifetime = 5 * time.Minute
-	bootTimeout     = 60 * time.Second
+	bootTimeout     = 2 * time.Minute
 )
 
 // ErrTimeout is the error of a command that did not end in time.
@@ -88,6 +88,9 @@ type Guest struct {
 	firstCommand   sync.Once
 	missedPings    atomic.Int32
 	maxMissedPings int32
+
+	// kernelTimeout and agentTimeout limit each request of a task dump. Zero means mconsoleTimeout.
+	kernelTimeout, agentTimeout time.Duration
 
 	mu struct {
 		sync.Mutex

@@ -20,7 +20,7 @@ func (g *Guest) StartISCSID() {
 	g.MustRun(`modprobe -a iscsi_tcp sd_mod sg
 mkdir -p /run/lock/iscsi
 iscsid -f >/run/iscsid.log 2>&1 &
-for i in $(seq 200); do
+for i in $(seq 1200); do
 	if grep -q ISCSIADM_ABSTRACT_NAMESPACE /proc/net/unix; then exit 0; fi
 	sleep 0.05
 done
@@ -48,7 +48,7 @@ func (g *Guest) Disks(target, portal string, disks int) []string {
 	g.t.Helper()
 	// Words of bash only: a program for each look would take longer than what is waited for.
 	out := g.MustRun(fmt.Sprintf(`devs=()
-for i in $(seq 300); do
+for i in $(seq 1200); do
 	for s in /sys/class/iscsi_session/session*; do
 		read -r name <$s/targetname || continue
 		[ "$name" = %[1]s ] || continue

@@ -86,9 +86,11 @@ func TestISNS(t *testing.T) {
 		return out
 	}
 	all := []string{"10.99.0.1:3260,1 " + ours, "10.99.0.5:3260,1 " + disk, "10.99.0.5:3260,1 " + tape}
-	if got := found(); !slices.Equal(got, all) {
-		t.Errorf("open-iscsi finds\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(all, "\n"))
-	}
+	// tgtd registers its targets after it has responded to tgtadm.
+	s.c.Wait("open-iscsi finds "+strings.Join(all, "; "), 60*time.Second, func() (bool, string) {
+		got := found()
+		return slices.Equal(got, all), strings.Join(got, "; ")
+	})
 	g.Login(ours, br.IP(), 1)
 
 	// tgtd admits nobody of whom the name server has not told it.

@@ -124,21 +124,21 @@ func harness(t *testing.T, opts ...testnet.Option) {
 		}
 		return up
 	}
-	tick := g.Start("while :; do echo tick; sleep 0.05; done")
-	for end := time.Now().Add(DefaultTimeout); tick.Output() == ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("no tick")
-		}
+	// The kernel itself writes to the shared file, so nothing is in transit once the kernel has stopped.
+	tick := g.Start("while :; do echo tick >>/lab/ticks; sleep 0.05; done")
+	ticked := func() int {
+		b, _ := os.ReadFile(filepath.Join(l.Share, "ticks")) // it is missing before the first tick
+		return len(b)
 	}
+	l.Within(DefaultTimeout, "the first tick", func() bool { return ticked() > 0 })
 	before := uptime()
 	if err := g.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(100 * time.Millisecond) // what is under way arrives
-	seen := len(tick.Output())
+	seen := ticked()
 	const pause = time.Second
 	time.Sleep(pause)
-	if now := len(tick.Output()); now != seen {
+	if now := ticked(); now != seen {
 		t.Errorf("a frozen guest wrote %d bytes", now-seen)
 	}
 	if err := g.Thaw(); err != nil {
@@ -177,7 +177,15 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 	l := New(t)
 	gs := l.Boot(Config{Name: "hung", MemMB: 256}, Config{Name: "frozen", MemMB: 256}, Config{Name: "mute", MemMB: 256})
 
-	_, err := gs[0].RunTimeout(time.Second, "exec -a stuck-here sleep 600")
+	// Only the wait for the mute agent is meant to expire.
+	for _, g := range gs {
+		g.kernelTimeout = time.Minute
+	}
+	gs[0].agentTimeout, gs[1].agentTimeout = time.Minute, time.Minute
+
+	stuck := gs[0].Start("echo $$ >/run/stuck; exec -a stuck-here sleep 600")
+	gs[0].MustRun("until [ -s /run/stuck ] && grep -q hrtimer_nanosleep /proc/$(</run/stuck)/stack; do sleep 0.05; done")
+	_, err := gs[0].await(stuck, time.Millisecond)
 	if !errors.Is(err, ErrTimeout) {
 		t.Fatalf("hung command: %v", err)
 	}
@@ -210,8 +218,10 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 		t.Errorf("dump of the frozen guest: %.2000s", d)
 	}
 	// Without its agent the kernel tells by itself.
-	_, err = gs[2].Start("kill -STOP $(cat /proc/[0-9]*/stat | awk '$2 == \"(labagent)\" { print $1 }'); sleep 600").Wait(time.Second)
-	if !errors.Is(err, ErrTimeout) {
+	gs[2].Start(`kill -STOP $PPID
+while grep -q '^State:.[^T]' /proc/$PPID/task/*/status; do sleep 0.05; done
+echo agent stopped >/dev/console; sleep 600`)
+	if _, err := gs[2].WaitConsole("agent stopped", DefaultTimeout); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := gs[2].RunTimeout(500*time.Millisecond, "true"); !errors.Is(err, ErrTimeout) {

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -43,7 +44,7 @@ func (g *Guest) Tasks() (string, error) {
 		return dump, err
 	}
 	c := g.submit(func(id int) (agent.Request, error) { return agent.Request{ID: id, Op: agent.Tasks}, nil })
-	all, err := c.Wait(mconsoleTimeout)
+	all, err := c.Wait(cmp.Or(g.agentTimeout, mconsoleTimeout))
 	dump += all
 	if err == nil {
 		return dump, nil
@@ -77,7 +78,7 @@ func (g *Guest) Tasks() (string, error) {
 const mconsoleTimeout = 5 * time.Second
 
 func (g *Guest) mconsole(command string) (string, error) {
-	return mconsole(filepath.Join(g.lab.umls, g.cfg.Name), command, mconsoleTimeout)
+	return mconsole(filepath.Join(g.lab.umls, g.cfg.Name), command, cmp.Or(g.kernelTimeout, mconsoleTimeout))
 }
 
 /*

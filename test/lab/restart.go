@@ -108,7 +108,7 @@ func (g *Guest) watchKernel() (stop func()) {
 	return func() {
 		stopPolling()
 		// A process closes its descriptors shortly before its exit status is available.
-		_ = g.proc.Wait(time.Second)
+		_ = g.proc.Wait(time.Minute)
 		g.checkKernel()
 	}
 }

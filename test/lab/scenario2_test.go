@@ -225,10 +225,18 @@ dd if=%[1]s of=/lab/back bs=1M skip=%[2]d count=%[3]d iflag=direct status=none
 			want = append(want, header+" "+data)
 		}
 	}
+	// dumpcap drops the packets that it has not read when it is stopped, so wait for a last one.
+	const last = "the end of the capture"
+	pcap := filepath.Join(l.Artefacts, "digests.pcapng")
+	g.MustRun("echo " + last + " >/dev/udp/192.168.0.11/9")
+	l.Within(time.Minute, "the capture is complete", func() bool {
+		b, err := os.ReadFile(pcap)
+		return err == nil && bytes.Contains(b, []byte(last))
+	})
 	if err := capture.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	wire(t, filepath.Join(l.Artefacts, "digests.pcapng"), want)
+	wire(t, pcap, want)
 }
 
 // wire lets tshark decode a capture in which each connection is of one session, and compares the digests that the PDUs of

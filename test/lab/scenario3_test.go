@@ -92,7 +92,7 @@ iscsiadm -m discovery -t sendtargets -p 10.99.0.1 -I default -I second
 iscsiadm -m node -T ` + iqn + ` -l`)
 	disks := func(initiator string) []string {
 		t.Helper()
-		out := g.MustRun(`for i in $(seq 200); do
+		out := g.MustRun(`for i in $(seq 1200); do
 	for s in /sys/class/iscsi_session/session*; do
 		read -r name <$s/initiatorname || continue
 		[ "$name" = ` + initiator + ` ] || continue
