@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,7 @@ const (
 
 // patience bounds waits for things that happen in well under a second on an
 // idle machine.
-const patience = 20 * time.Second
+const patience = time.Minute
 
 func within(t *testing.T) context.Context {
 	t.Helper()
@@ -83,6 +84,7 @@ type testNode struct {
 	tune  func(*Config)
 	life  uint64
 	newer chan uint64
+	pipes *pipes // nil: the node uses sockets
 
 	*Node
 	mux     *Mux
@@ -108,15 +110,18 @@ func (n *testNode) start() {
 		}}); err != nil {
 		n.t.Fatal(err)
 	}
-	addr := n.addr
-	if addr == "" {
-		addr = "127.0.0.1:0"
+	cfg := Config{Dir: n.dir, Name: n.name, Profile: Fast, Mux: n.mux, Cluster: n.cluster, Log: log}
+	if n.pipes != nil {
+		port := &pipePort{pipes: n.pipes, name: n.name}
+		n.addr, cfg.Mux, cfg.Clock = n.name+":1", port, n.pipes
+		n.pipes.ports.Store(n.addr, port)
+	} else {
+		if err := n.mux.Listen(cmp.Or(n.addr, "127.0.0.1:0")); err != nil {
+			n.t.Fatal(err)
+		}
+		n.addr = n.mux.Addr().String()
 	}
-	if err := n.mux.Listen(addr); err != nil {
-		n.t.Fatal(err)
-	}
-	n.addr = n.mux.Addr().String()
-	cfg := Config{Dir: n.dir, Name: n.name, Address: n.addr, Profile: Fast, Mux: n.mux, Cluster: n.cluster, Log: log}
+	cfg.Address = n.addr
 	if n.tune != nil {
 		n.tune(&cfg)
 	}
@@ -141,12 +146,13 @@ type testCluster struct {
 	t     *testing.T
 	ca    *pki.CA
 	nodes []*testNode
+	pipes *pipes // nil: the nodes use sockets
 }
 
 func (c *testCluster) add(name string, tune func(*Config)) *testNode {
 	c.t.Helper()
 	n := &testNode{t: c.t, name: name, dir: filepath.Join(c.t.TempDir(), name), files: issue(c.t, c.ca, pki.Node, name, time.Now()), tune: tune,
-		newer: make(chan uint64, 1)}
+		newer: make(chan uint64, 1), pipes: c.pipes}
 	n.start()
 	c.nodes = append(c.nodes, n)
 	return n
@@ -163,7 +169,12 @@ func newNode(n *testNode) members.NewNode {
 // as nonvoters and then voters, the way clusteradm join does.
 func start(t *testing.T, n int, tune func(*Config)) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, ca: newCA(t, uuidA)}
+	return form(&testCluster{t: t, ca: newCA(t, uuidA)}, n, tune)
+}
+
+func form(c *testCluster, n int, tune func(*Config)) *testCluster {
+	t := c.t
+	t.Helper()
 	t.TempDir() // the first one: all of them are removed behind what follows
 	t.Cleanup(func() {
 		var wg sync.WaitGroup
@@ -190,7 +201,14 @@ func (c *testCluster) join(n *testNode) {
 	c.t.Helper()
 	now := time.Now()
 	sum := fmt.Sprintf("%064x", len(n.name))
-	c.apply(members.TokenCreate{Now: now, ID: "t-" + n.name, SHA256: sum, Expires: now.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
+	token := members.TokenCreate{Now: now, ID: "t-" + n.name, SHA256: sum, Expires: now.Add(time.Hour), Uses: 1,
+		Roles: members.Roles{Storage: true, Voter: true}}
+	c.onLeader(func(l *testNode) error {
+		if _, err := l.Apply(within(c.t), token); !errors.Is(err, fsm.ErrExists) {
+			return err
+		}
+		return nil // an attempt whose outcome was unknown has created the token
+	})
 	c.apply(members.AddNode{Request: "add-" + n.name, Now: now, Token: "t-" + n.name, Proof: sum, Node: newNode(n)})
 	c.onLeader(func(l *testNode) error { return l.AddNonvoter(within(c.t), n.name, n.addr) })
 	c.apply(members.Admit{Now: now, Node: n.name, From: 0, BootID: "boot-" + n.name})

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -86,31 +87,32 @@ func TestProven(t *testing.T) {
 // A leader dies; the voters that elect the next one say since when they have been
 // free, which is long before its election.
 func TestContactAfterAnElection(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	old := c.leader()
-	oldTerm, _, _ := old.Contact()
-	died := env.Real{}.Now()
-	old.stop()
-	next := c.leader()
-	elected := env.Real{}.Now()
-	for _, n := range c.nodes {
-		if n.Node == nil {
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		old := c.leader()
+		oldTerm, _, _ := old.Contact()
+		died := c.pipes.Now()
+		old.stop()
+		next := c.leader()
+		elected := c.pipes.Now()
+		for _, n := range c.nodes {
+			if n.Node == nil {
+				continue
+			}
+			eventually(t, n.name+" is in the next term", func() bool {
+				term, last, ok := n.Contact()
+				if !ok || term <= oldTerm {
+					return false
+				}
+				// The old one may have been obeyed while it stopped.
+				if last > elected || last < died.Add(-patience) {
+					t.Errorf("%s obeyed the old leader %v before the next was found", n.name, elected.Sub(last))
+				}
+				return true
+			})
 		}
-		eventually(t, n.name+" is in the next term", func() bool {
-			term, last, ok := n.Contact()
-			if !ok || term <= oldTerm {
-				return false
-			}
-			// The old one may have been obeyed while it stopped.
-			if last > elected || last < died.Add(-patience) {
-				t.Errorf("%s obeyed the old leader %v before the next was found", n.name, elected.Sub(last))
-			}
-			return true
-		})
-	}
-	if term, last, ok := next.Contact(); !ok || elected.Sub(last) < Fast.Heartbeat() {
-		t.Errorf("the new leader of term %d was free only %v", term, elected.Sub(last))
-	}
+		if term, last, ok := next.Contact(); !ok || elected.Sub(last) < Fast.Heartbeat() {
+			t.Errorf("the new leader of term %d was free only %v", term, elected.Sub(last))
+		}
+	})
 }

@@ -3,21 +3,23 @@ package raftlog
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 )
 
 // A leader hears itself and every voter that lives, and nobody else.
 func TestHears(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	l := c.leader()
-	heard := func() []string { return slices.Sorted(slices.Values(l.Hears(2 * Fast.Heartbeat()))) }
-	eventually(t, "all three are heard", func() bool { return slices.Equal(heard(), []string{"n1", "n2", "n3"}) })
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		l := c.leader()
+		heard := func() []string { return slices.Sorted(slices.Values(l.Hears(2 * Fast.Heartbeat()))) }
+		eventually(t, "all three are heard", func() bool { return slices.Equal(heard(), []string{"n1", "n2", "n3"}) })
 
-	for _, n := range c.nodes {
-		if n != l {
-			n.stop()
-			eventually(t, "the silence of one is noticed", func() bool { return len(heard()) == 2 && !slices.Contains(heard(), n.name) })
-			return
+		for _, n := range c.nodes {
+			if n != l {
+				n.stop()
+				eventually(t, "the silence of one is noticed", func() bool { return len(heard()) == 2 && !slices.Contains(heard(), n.name) })
+				return
+			}
 		}
-	}
+	})
 }

@@ -154,7 +154,7 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(20 * time.Second):
+	case <-time.After(patience):
 		t.Error("leases and elections wait for the disk")
 	}
 	close(answer)

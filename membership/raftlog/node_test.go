@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -34,7 +35,11 @@ func TestLeaderCrash(t *testing.T) {
 	old := c.leader()
 	lead, changed := old.Leadership()
 	if !lead.Self || lead.ID != old.name || lead.Addr != old.addr {
-		eventually(t, "leadership of itself", func() bool { lead, changed = old.Leadership(); return lead.Self })
+		eventually(t, "leadership of itself", func() bool {
+			old = c.leader()
+			lead, changed = old.Leadership()
+			return lead.Self
+		})
 	}
 	old.stop()
 	select {
@@ -69,68 +74,70 @@ func TestLeaderCrash(t *testing.T) {
 // A follower that was away is not left alone for as long as it was: raft by itself would
 // try ever less often, and here at least six times.
 func TestFollowerReturns(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	c.sameState()
-	leader := c.leader()
-	away := c.nodes[1]
-	if away == leader {
-		away = c.nodes[2]
-	}
-	away.stop()
-	c.set("k", "v")
-	time.Sleep(time.Second)
-	if n := leader.logs.FilterMessageSnippet("failed to appendEntries to").Len(); n > 2 && leader == c.leader() {
-		t.Errorf("%d entries were sent to a follower that is not there", n)
-	}
-	away.start()
-	c.sameState()
-	if value(away, "k") != "v" {
-		t.Error("the returned follower lacks what was decided without it")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		c.sameState()
+		leader := c.leader()
+		away := c.nodes[1]
+		if away == leader {
+			away = c.nodes[2]
+		}
+		away.stop()
+		c.set("k", "v")
+		time.Sleep(time.Second)
+		if n := leader.logs.FilterMessageSnippet("failed to appendEntries to").Len(); n > 2 && leader == c.leader() {
+			t.Errorf("%d entries were sent to a follower that is not there", n)
+		}
+		away.start()
+		c.sameState()
+		if value(away, "k") != "v" {
+			t.Error("the returned follower lacks what was decided without it")
+		}
+	})
 }
 
 // A follower refuses and names the leader; a leader without majority says no
 // quorum and leaves the outcome open.
 func TestNotLeaderAndNoQuorum(t *testing.T) {
-	t.Parallel()
-	c := start(t, 2, nil)
-	leader := c.leader()
-	var follower *testNode
-	for _, n := range c.nodes {
-		if n != leader {
-			follower = n
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 2)
+		leader := c.leader()
+		var follower *testNode
+		for _, n := range c.nodes {
+			if n != leader {
+				follower = n
+			}
 		}
-	}
-	eventually(t, "the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.name })
-	_, err := follower.Apply(within(t), settings.Set{Key: "x", Value: "1"})
-	var nl *NotLeaderError
-	if !errors.As(err, &nl) || nl.ID != leader.name || nl.Addr != leader.addr || errors.Is(err, fsm.ErrNoQuorum) {
-		t.Fatalf("got %v", err)
-	}
-	if _, err := follower.ReadIndex(within(t)); !errors.As(err, &nl) {
-		t.Fatalf("read index on a follower: %v", err)
-	}
-	if r, err := leader.Apply(within(t), settings.Set{Key: "x", Value: "1", Version: 7}); !errors.Is(err, fsm.ErrConflict) || r.Index == 0 {
-		t.Fatalf("a refusal: %+v, %v", r, err)
-	}
-	if _, err := leader.Apply(within(t), settings.Set{Key: ""}); !errors.Is(err, fsm.ErrInvalid) {
-		t.Fatalf("a malformed command: %v", err)
-	}
-	follower.stop()
-	if _, err := leader.Apply(within(t), settings.Set{Key: "y", Value: "1"}); !errors.Is(err, ErrInDoubt) && !errors.Is(err, fsm.ErrNoQuorum) {
-		t.Fatalf("apply without a majority: %v", err)
-	}
-	eventually(t, "the lonely leader steps down", func() bool { return !leader.IsLeader() })
-	_, err = leader.Apply(within(t), settings.Set{Key: "y", Value: "1"})
-	if !errors.Is(err, fsm.ErrNoQuorum) || fsm.ExitCode(err) != 5 {
-		t.Fatalf("apply without a leader: %v", err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if _, err := leader.Apply(ctx, settings.Set{Key: "y", Value: "1"}); !errors.Is(err, context.Canceled) {
-		t.Fatalf("cancelled: %v", err)
-	}
+		eventually(t, "the follower knows the leader", func() bool { id, _ := follower.Leader(); return id == leader.name })
+		_, err := follower.Apply(within(t), settings.Set{Key: "x", Value: "1"})
+		var nl *NotLeaderError
+		if !errors.As(err, &nl) || nl.ID != leader.name || nl.Addr != leader.addr || errors.Is(err, fsm.ErrNoQuorum) {
+			t.Fatalf("got %v", err)
+		}
+		if _, err := follower.ReadIndex(within(t)); !errors.As(err, &nl) {
+			t.Fatalf("read index on a follower: %v", err)
+		}
+		if r, err := leader.Apply(within(t), settings.Set{Key: "x", Value: "1", Version: 7}); !errors.Is(err, fsm.ErrConflict) || r.Index == 0 {
+			t.Fatalf("a refusal: %+v, %v", r, err)
+		}
+		if _, err := leader.Apply(within(t), settings.Set{Key: ""}); !errors.Is(err, fsm.ErrInvalid) {
+			t.Fatalf("a malformed command: %v", err)
+		}
+		follower.stop()
+		if _, err := leader.Apply(within(t), settings.Set{Key: "y", Value: "1"}); !errors.Is(err, ErrInDoubt) && !errors.Is(err, fsm.ErrNoQuorum) {
+			t.Fatalf("apply without a majority: %v", err)
+		}
+		eventually(t, "the lonely leader steps down", func() bool { return !leader.IsLeader() })
+		_, err = leader.Apply(within(t), settings.Set{Key: "y", Value: "1"})
+		if !errors.Is(err, fsm.ErrNoQuorum) || fsm.ExitCode(err) != 5 {
+			t.Fatalf("apply without a leader: %v", err)
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		cancel()
+		if _, err := leader.Apply(ctx, settings.Set{Key: "y", Value: "1"}); !errors.Is(err, context.Canceled) {
+			t.Fatalf("cancelled: %v", err)
+		}
+	})
 }
 
 // A node that lags behind the leader's log gets a snapshot, one that restarts
@@ -177,130 +184,133 @@ func TestSnapshotAndRestore(t *testing.T) {
 
 // AddNonvoter, AddVoter, Demote, Remove, and leadership handed over on purpose.
 func TestConfigurationChanges(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	if v := c.leader().Configuration().Voters(); len(v) != 3 {
-		t.Fatalf("voters %v", v)
-	}
-	from := c.leader()
-	var to *testNode
-	for _, n := range c.nodes {
-		if n != from {
-			to = n
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		if v := c.leader().Configuration().Voters(); len(v) != 3 {
+			t.Fatalf("voters %v", v)
 		}
-	}
-	c.onLeader(func(l *testNode) error {
-		if l == to {
-			return nil
+		from := c.leader()
+		var to *testNode
+		for _, n := range c.nodes {
+			if n != from {
+				to = n
+			}
 		}
-		return l.LeadershipTransfer(within(t), to.name)
+		c.onLeader(func(l *testNode) error {
+			if l == to {
+				return nil
+			}
+			return l.LeadershipTransfer(within(t), to.name)
+		})
+		eventually(t, "leadership moves", func() bool { id, _ := from.Leader(); return id == to.name })
+		if err := to.LeadershipTransfer(within(t), "n99"); !errors.Is(err, fsm.ErrNotFound) {
+			t.Fatalf("transfer to a stranger: %v", err)
+		}
+		gone := c.nodes[0]
+		if c.leader() == gone {
+			gone = c.nodes[1]
+		}
+		c.onLeader(func(l *testNode) error { return l.Demote(within(t), gone.name) })
+		if s, ok := c.leader().Configuration().Find(gone.name); !ok || s.Voter {
+			t.Fatalf("after demotion: %+v %v", s, ok)
+		}
+		c.set("k", "nonvoters get the log")
+		c.sameState()
+		c.onLeader(func(l *testNode) error { return l.Remove(within(t), gone.name) })
+		if _, ok := c.leader().Configuration().Find(gone.name); ok {
+			t.Fatal("still there after removal")
+		}
+		// A removed node stays up, and its elections move nobody's term (raft#524).
+		term := c.leader().Stats().Term
+		time.Sleep(1500 * time.Millisecond)
+		c.set("k2", "v")
+		if now := c.leader().Stats().Term; now > term+2 {
+			t.Fatalf("terms run from %d to %d with a removed node up", term, now)
+		}
 	})
-	eventually(t, "leadership moves", func() bool { id, _ := from.Leader(); return id == to.name })
-	if err := to.LeadershipTransfer(within(t), "n99"); !errors.Is(err, fsm.ErrNotFound) {
-		t.Fatalf("transfer to a stranger: %v", err)
-	}
-	gone := c.nodes[0]
-	if c.leader() == gone {
-		gone = c.nodes[1]
-	}
-	c.onLeader(func(l *testNode) error { return l.Demote(within(t), gone.name) })
-	if s, ok := c.leader().Configuration().Find(gone.name); !ok || s.Voter {
-		t.Fatalf("after demotion: %+v %v", s, ok)
-	}
-	c.set("k", "nonvoters get the log")
-	c.sameState()
-	c.onLeader(func(l *testNode) error { return l.Remove(within(t), gone.name) })
-	if _, ok := c.leader().Configuration().Find(gone.name); ok {
-		t.Fatal("still there after removal")
-	}
-	// A removed node stays up, and its elections move nobody's term (raft#524).
-	term := c.leader().Stats().Term
-	time.Sleep(1500 * time.Millisecond)
-	c.set("k2", "v")
-	if now := c.leader().Stats().Term; now > term+2 {
-		t.Fatalf("terms run from %d to %d with a removed node up", term, now)
-	}
 }
 
 // ReadIndex is never behind an acknowledged write, and never ahead of what the
 // state machine can reach, also right after an election, when the log ends with
 // entries of raft's own.
 func TestReadIndex(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	for i := range 3 {
-		r := c.set(fmt.Sprintf("a%d", i), "v")
-		if idx := c.readIndex(); idx < r.Index {
-			t.Fatalf("read index %d is behind the write at %d", idx, r.Index)
-		}
-		c.onLeader(func(l *testNode) error { return l.LeadershipTransfer(within(t), "") })
-		idx := c.readIndex()
-		if idx < r.Index {
-			t.Fatalf("read index %d of the new leader is behind the write at %d", idx, r.Index)
-		}
-		for _, n := range c.nodes {
-			if err := n.WaitApplied(within(t), idx); err != nil {
-				t.Fatalf("%s: %v", n.name, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		for i := range 3 {
+			r := c.set(fmt.Sprintf("a%d", i), "v")
+			if idx := c.readIndex(); idx < r.Index {
+				t.Fatalf("read index %d is behind the write at %d", idx, r.Index)
 			}
-			if value(n, fmt.Sprintf("a%d", i)) != "v" {
-				t.Fatalf("%s at read index %d lacks the write", n.name, idx)
+			c.onLeader(func(l *testNode) error { return l.LeadershipTransfer(within(t), "") })
+			idx := c.readIndex()
+			if idx < r.Index {
+				t.Fatalf("read index %d of the new leader is behind the write at %d", idx, r.Index)
 			}
-		}
-		c.onLeader(func(l *testNode) error { return l.Barrier(within(t)) })
-	}
-	var wg sync.WaitGroup
-	leader := c.leader()
-	for i := range 8 {
-		wg.Go(func() {
-			for j := range 5 {
-				r, err := leader.Apply(within(t), settings.Set{Key: fmt.Sprintf("p%d-%d", i, j), Value: "v"})
-				if err != nil {
-					continue // leadership may move under load
+			for _, n := range c.nodes {
+				if err := n.WaitApplied(within(t), idx); err != nil {
+					t.Fatalf("%s: %v", n.name, err)
 				}
-				idx, err := leader.ReadIndex(within(t))
-				if err == nil && idx < r.Index {
-					t.Errorf("read index %d after a write at %d", idx, r.Index)
+				if value(n, fmt.Sprintf("a%d", i)) != "v" {
+					t.Fatalf("%s at read index %d lacks the write", n.name, idx)
 				}
 			}
-		})
-	}
-	wg.Wait()
+			c.onLeader(func(l *testNode) error { return l.Barrier(within(t)) })
+		}
+		var wg sync.WaitGroup
+		leader := c.leader()
+		for i := range 8 {
+			wg.Go(func() {
+				for j := range 5 {
+					r, err := leader.Apply(within(t), settings.Set{Key: fmt.Sprintf("p%d-%d", i, j), Value: "v"})
+					if err != nil {
+						continue // leadership may move under load
+					}
+					idx, err := leader.ReadIndex(within(t))
+					if err == nil && idx < r.Index {
+						t.Errorf("read index %d after a write at %d", idx, r.Index)
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
 }
 
 // A leader whose state machine has stopped hands leadership on, says so in its
 // stats, and takes no snapshot that would drop the entry.
 func TestStoppedLeader(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	leader := c.leader()
-	// What a newer binary would write; past the gate, which an older leader
-	// does not have either.
-	bad := fsm.Envelope{Machine: fsm.Config, Kind: 99, Version: 1, Payload: []byte("{}")}.Append(nil)
-	f := leader.raft.Apply(bad, patience)
-	if err := f.Error(); err != nil {
-		t.Fatal(err)
-	}
-	res, ok := f.Response().(fsm.Result)
-	var stop *fsm.StopError
-	if !ok || !errors.As(res.Err, &stop) {
-		t.Fatalf("%+v", res)
-	}
-	eventually(t, "leadership is handed on", func() bool {
-		return leader.logs.FilterMessage("leader cannot apply, leadership is handed on").Len() == 1
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		leader := c.leader()
+		// What a newer binary would write; past the gate, which an older leader
+		// does not have either.
+		bad := fsm.Envelope{Machine: fsm.Config, Kind: 99, Version: 1, Payload: []byte("{}")}.Append(nil)
+		f := leader.raft.Apply(bad, patience)
+		if err := f.Error(); err != nil {
+			t.Fatal(err)
+		}
+		res, ok := f.Response().(fsm.Result)
+		var stop *fsm.StopError
+		if !ok || !errors.As(res.Err, &stop) {
+			t.Fatalf("%+v", res)
+		}
+		eventually(t, "leadership is handed on", func() bool {
+			return leader.logs.FilterMessage("leader cannot apply, leadership is handed on").Len() == 1
+		})
+		if s := leader.Stats(); !strings.Contains(s.Stopped, "unknown command config/99") {
+			t.Fatalf("%+v", s)
+		}
+		if err := leader.Snapshot(within(t)); err == nil {
+			t.Fatal("snapshot of a stopped state machine")
+		}
+		idx := leader.cluster.Index()
+		leader.stop()
+		leader.start()
+		eventually(t, "the entry is met again after a restart", func() bool { return leader.cluster.Err() != nil })
+		if leader.cluster.Index() != idx {
+			t.Fatalf("index %d, was %d", leader.cluster.Index(), idx)
+		}
 	})
-	if s := leader.Stats(); !strings.Contains(s.Stopped, "unknown command config/99") {
-		t.Fatalf("%+v", s)
-	}
-	if err := leader.Snapshot(within(t)); err == nil {
-		t.Fatal("snapshot of a stopped state machine")
-	}
-	idx := leader.cluster.Index()
-	leader.stop()
-	leader.start()
-	eventually(t, "the entry is met again after a restart", func() bool { return leader.cluster.Err() != nil })
-	if leader.cluster.Index() != idx {
-		t.Fatalf("index %d, was %d", leader.cluster.Index(), idx)
-	}
 }
 
 // Raft forgets a transfer that it has queued when it shuts down. Close does not wait for that one.

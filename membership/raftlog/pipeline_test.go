@@ -15,7 +15,7 @@ import (
 func TestPipelineWithoutReader(t *testing.T) {
 	t.Parallel()
 	open := func() *contacts {
-		tr, err := raft.NewTCPTransport("127.0.0.1:0", nil, 2, 10*time.Second, io.Discard)
+		tr, err := raft.NewTCPTransport("127.0.0.1:0", nil, 2, time.Hour, io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestPipelineWithoutReader(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(patience):
 			t.Fatalf("request %d waits for a reader of answers", i)
 		}
 	}

@@ -106,11 +106,8 @@ func TestRecover(t *testing.T) {
 	}
 	lead.life = 1
 	lead.start()
-	for _, add := range []func(context.Context, string, string) error{other.AddNonvoter, other.AddVoter} {
-		if err := add(within(t), lead.name, lead.addr); err != nil {
-			t.Fatal(err)
-		}
-	}
+	c.onLeader(func(l *testNode) error { return l.AddNonvoter(within(t), lead.name, lead.addr) })
+	c.onLeader(func(l *testNode) error { return l.AddVoter(within(t), lead.name, lead.addr) })
 	c.set("k3", "v3")
 	c.sameState()
 	if value(lead, "k2") != "v2" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,7 +16,6 @@ import (
 // Leadership is offered again and again to a voter that cannot be reached. Two of three
 // still have a quorum and must go on.
 func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
-	t.Parallel()
 	for name, offer := range map[string]func(ctx context.Context, l *testNode, to string) error{
 		"to one who is known to be away": func(ctx context.Context, l *testNode, to string) error { return l.LeadershipTransfer(ctx, to) },
 		"to one who has just gone": func(ctx context.Context, l *testNode, to string) error {
@@ -25,30 +25,31 @@ func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := start(t, 3, nil)
-			l := c.leader()
-			var gone *testNode
-			for _, n := range c.nodes {
-				if n != l {
-					gone = n
+			synctest.Test(t, func(t *testing.T) {
+				c := startInBubble(t, 3)
+				l := c.leader()
+				var gone *testNode
+				for _, n := range c.nodes {
+					if n != l {
+						gone = n
+					}
 				}
-			}
-			gone.stop()
-			c.set("a", "1")
-			for range 3 {
-				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-				if err := offer(ctx, l, gone.name); err == nil {
-					t.Errorf("%s took the leadership, and does not run", gone.name)
+				gone.stop()
+				c.set("a", "1")
+				for range 3 {
+					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+					if err := offer(ctx, l, gone.name); err == nil {
+						t.Errorf("%s took the leadership, and does not run", gone.name)
+					}
+					cancel()
+					time.Sleep(500 * time.Millisecond)
 				}
-				cancel()
-				time.Sleep(500 * time.Millisecond)
-			}
-			eventually(t, "the leader takes changes again", func() bool {
-				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-				defer cancel()
-				_, err := l.Apply(ctx, settings.Set{Key: "b", Value: "2"})
-				return err == nil
+				eventually(t, "the leader takes changes again", func() bool {
+					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+					defer cancel()
+					_, err := l.Apply(ctx, settings.Set{Key: "b", Value: "2"})
+					return err == nil
+				})
 			})
 		})
 	}
@@ -56,26 +57,27 @@ func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
 
 // Without a wish the leadership goes to one who can take it, also when another has just gone.
 func TestLeadershipGoesToWhoAnswers(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, nil)
-	l := c.leader()
-	var rest []*testNode
-	for _, n := range c.nodes {
-		if n != l {
-			rest = append(rest, n)
+	synctest.Test(t, func(t *testing.T) {
+		c := startInBubble(t, 3)
+		l := c.leader()
+		var rest []*testNode
+		for _, n := range c.nodes {
+			if n != l {
+				rest = append(rest, n)
+			}
 		}
-	}
-	if err := l.LeadershipTransfer(within(t), "n9"); !errors.Is(err, fsm.ErrNotFound) {
-		t.Errorf("to a stranger: %v", err)
-	}
-	rest[0].stop()
-	eventually(t, "its silence is noticed", func() bool {
-		return len(l.trans.living([]string{rest[0].name}, l.raft.CurrentTerm(), Fast.Heartbeat())) == 0
+		if err := l.LeadershipTransfer(within(t), "n9"); !errors.Is(err, fsm.ErrNotFound) {
+			t.Errorf("to a stranger: %v", err)
+		}
+		rest[0].stop()
+		eventually(t, "its silence is noticed", func() bool {
+			return len(l.trans.living([]string{rest[0].name}, l.raft.CurrentTerm(), Fast.Heartbeat())) == 0
+		})
+		if err := l.LeadershipTransfer(within(t), ""); err != nil {
+			t.Fatalf("to anybody: %v", err)
+		}
+		if got := c.leader(); got != rest[1] {
+			t.Errorf("%s leads, want %s", got.name, rest[1].name)
+		}
 	})
-	if err := l.LeadershipTransfer(within(t), ""); err != nil {
-		t.Fatalf("to anybody: %v", err)
-	}
-	if got := c.leader(); got != rest[1] {
-		t.Errorf("%s leads, want %s", got.name, rest[1].name)
-	}
 }
