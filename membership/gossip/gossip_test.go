@@ -19,21 +19,30 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 20 * time.Second
+const patience = time.Minute
 
 var key = bytes.Repeat([]byte{7}, 32)
 
+// trusting spreads news quickly and sends no probes, so that a node that stalls is not declared dead.
+func trusting(c *memberlist.Config) {
+	c.ProbeInterval, c.GossipInterval, c.TCPTimeout = 0, 20*time.Millisecond, patience
+}
+
 // fast shortens memberlist's timing so that a death is seen in a second or so.
 func fast(c *memberlist.Config) {
-	c.ProbeInterval, c.ProbeTimeout = 100*time.Millisecond, 50*time.Millisecond
-	c.GossipInterval, c.SuspicionMult = 20*time.Millisecond, 2
-	c.TCPTimeout = time.Second
+	trusting(c)
+	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = 100*time.Millisecond, 50*time.Millisecond, 2
 }
 
 func run(t *testing.T, name, cluster string, keys ...[]byte) *Gossip {
 	t.Helper()
+	return runTuned(t, trusting, name, cluster, keys...)
+}
+
+func runTuned(t *testing.T, tune func(*memberlist.Config), name, cluster string, keys ...[]byte) *Gossip {
+	t.Helper()
 	g, err := Start(Config{
-		Name: name, Cluster: cluster, Bind: "127.0.0.1:0", Keys: keys, Tune: fast, Log: zap.NewNop(),
+		Name: name, Cluster: cluster, Bind: "127.0.0.1:0", Keys: keys, Tune: tune, Log: zap.NewNop(),
 		Meta: Meta{Incarnation: 1, Raft: name + ":7000", ISCSI: []string{name + ":3260"}},
 	})
 	if err != nil {
@@ -91,16 +100,24 @@ func TestHints(t *testing.T) {
 	if e.Meta.Raft != "n3:7000" || e.Meta.Incarnation != 1 || e.Addr != c.Addr() {
 		t.Fatalf("%+v", e)
 	}
-	if err := c.SetMeta(Meta{Incarnation: 2, Raft: "n3:7001"}, time.Second); err != nil {
+	if err := c.SetMeta(Meta{Incarnation: 2, Raft: "n3:7001"}, patience); err != nil {
 		t.Fatal(err)
 	}
 	if e := next(t, a, Updated, "n3"); e.Meta.Incarnation != 2 {
 		t.Fatalf("%+v", e)
 	}
-	if err := b.Close(time.Second); err != nil { // says goodbye
+	if err := b.Close(patience); err != nil { // says goodbye
 		t.Fatal(err)
 	}
 	next(t, a, Left, "n2")
+	eventually(t, "two are left", func() bool { return names(a) == "n1 n3" })
+
+	// Only a node that sends probes detects a death.
+	a, c = runTuned(t, fast, "n1", "u2", key), run(t, "n3", "u2", key)
+	if _, err := c.Join(t.Context(), a.Addr()); err != nil {
+		t.Fatal(err)
+	}
+	next(t, a, Joined, "n3")
 	if err := c.Close(0); err != nil { // dies
 		t.Fatal(err)
 	}
@@ -193,7 +210,8 @@ func TestJoinEndsWithItsContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	g, err := Start(Config{Name: "n1", Cluster: "u1", Bind: "127.0.0.1:0", Keys: [][]byte{key}, Log: zap.NewNop()})
+	g, err := Start(Config{Name: "n1", Cluster: "u1", Bind: "127.0.0.1:0", Keys: [][]byte{key}, Log: zap.NewNop(),
+		Tune: func(c *memberlist.Config) { c.TCPTimeout = 2 * patience }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +222,7 @@ func TestJoinEndsWithItsContext(t *testing.T) {
 	if n, err := g.Join(ctx, silent.Addr().String()); err == nil || n != 0 {
 		t.Errorf("joined %d, %v", n, err)
 	}
-	if d := time.Since(began); d > 5*time.Second { // memberlist alone waits 10 s
+	if d := time.Since(began); d > patience { // memberlist alone waits for TCPTimeout
 		t.Errorf("it took %v", d)
 	}
 }
