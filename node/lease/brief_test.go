@@ -29,7 +29,7 @@ func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 			defer wg.Wait()
 			defer cancel()
 			leader, member := net.Pipe()
-			r := &Renewer{Interval: time.Millisecond, TTL: 10 * time.Second, Clock: env.Real{}, Log: zaptest.NewLogger(t),
+			r := &Renewer{Interval: time.Millisecond, TTL: time.Hour, Clock: env.Real{}, Log: zaptest.NewLogger(t),
 				Leader:  func() (host.Peer, bool) { return host.Peer{Name: "n9", Raft: "n9:1"}, true },
 				Dial:    func(context.Context, host.Peer) (net.Conn, error) { return member, nil },
 				Fill:    func() Renewal { return Renewal{Node: "n1", Volumes: vols, Sessions: sessions} },
@@ -97,7 +97,7 @@ func TestARenewalThatMissedOneEndsTheStream(t *testing.T) {
 		if err == nil {
 			t.Error("the stream ended without a reason")
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the stream goes on")
 	}
 }

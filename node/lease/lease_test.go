@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -25,6 +26,16 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// bubbleClock is a real clock that follows the fake time inside a synctest bubble, as env.Real does not.
+type bubbleClock struct {
+	env.Real
+	began time.Time
+}
+
+func newBubbleClock() env.Clock { return bubbleClock{began: time.Now()} }
+
+func (c bubbleClock) Now() env.Boot { return env.Boot(time.Hour + time.Since(c.began)) }
 
 // stand is a leader and one member with a pipe between them.
 type stand struct {
@@ -45,11 +56,11 @@ type stand struct {
 func newStand(t *testing.T, inc uint64) *stand {
 	s := &stand{rec: members.Record{Name: "n1", Incarnation: 1, BootID: "b1", Status: members.Member}}
 	s.leads.Store(true)
-	log := zaptest.NewLogger(t)
+	log, clock := zaptest.NewLogger(t), newBubbleClock()
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	s.g = NewGranter(Granter{Logs: func() map[string]raftlog.Position { return nil }, TTL: 400 * time.Millisecond, Clock: env.Real{}, Log: log,
+	s.g = NewGranter(Granter{Logs: func() map[string]raftlog.Position { return nil }, TTL: 400 * time.Millisecond, Clock: clock, Log: log,
 		Verify: func(context.Context) error {
 			s.verified.Add(1)
 			if e := s.verifyErr.Load(); e != nil {
@@ -66,7 +77,7 @@ func newStand(t *testing.T, inc uint64) *stand {
 		Heard: func(Renewal) bool { return true }, Spoke: func(Renewal) {}, Came: func(Renewal) {}, Ask: func(string) []string { return nil }, Lost: func(string) {},
 	})
 	wg.Go(func() { s.g.Run(ctx) })
-	s.r = &Renewer{Interval: 20 * time.Millisecond, TTL: 400 * time.Millisecond, Clock: env.Real{}, Log: log,
+	s.r = &Renewer{Interval: 20 * time.Millisecond, TTL: 400 * time.Millisecond, Clock: clock, Log: log,
 		Leader: func() (host.Peer, bool) { return host.Peer{}, false },
 		Peers:  func() []host.Peer { return []host.Peer{{Name: "p", Raft: "p:1"}} },
 		Fill:   func() Renewal { return Renewal{Node: "n1", Incarnation: inc, BootID: "b1"} },
@@ -81,7 +92,7 @@ func newStand(t *testing.T, inc uint64) *stand {
 		Granted: func(end env.Boot, _ Grant) {
 			s.mu.Lock()
 			s.ends = append(s.ends, end)
-			s.sentBy = append(s.sentBy, env.Real{}.Now())
+			s.sentBy = append(s.sentBy, clock.Now())
 			s.mu.Unlock()
 		},
 		Denied: func(d Denial) { s.mu.Lock(); s.denies = append(s.denies, d); s.mu.Unlock() },
@@ -92,7 +103,7 @@ func newStand(t *testing.T, inc uint64) *stand {
 
 func (s *stand) wait(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for range 1000 {
+	for range 6000 {
 		s.mu.Lock()
 		done := ok()
 		s.mu.Unlock()
@@ -120,22 +131,24 @@ func TestALeaseCountsFromTheSendOfItsRequest(t *testing.T) {
 }
 
 func TestNoProofNoGrant(t *testing.T) {
-	s := newStand(t, 1)
-	s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
-	err := errors.New("deposed")
-	s.verifyErr.Store(&err)
-	// A grant that was verified before may still be on its way for a few rounds.
-	before := s.verified.Load()
-	s.wait(t, "five failed verifications", func() bool { return s.verified.Load() >= before+5 })
-	s.mu.Lock()
-	n := len(s.ends)
-	s.mu.Unlock()
-	time.Sleep(300 * time.Millisecond)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.ends) != n {
-		t.Fatalf("%d grants of a leader that cannot prove it", len(s.ends)-n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newStand(t, 1)
+		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
+		err := errors.New("deposed")
+		s.verifyErr.Store(&err)
+		// A grant that was verified before may still be on its way for a few rounds.
+		before := s.verified.Load()
+		s.wait(t, "five failed verifications", func() bool { return s.verified.Load() >= before+5 })
+		s.mu.Lock()
+		n := len(s.ends)
+		s.mu.Unlock()
+		time.Sleep(300 * time.Millisecond)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if len(s.ends) != n {
+			t.Fatalf("%d grants of a leader that cannot prove it", len(s.ends)-n)
+		}
+	})
 }
 
 func TestARefusalNamesWhomToAsk(t *testing.T) {
@@ -196,105 +209,109 @@ func TestNobodyRenewsForAnother(t *testing.T) {
 func TestADeadLeadersStreamIsLeft(t *testing.T) {
 	for _, at := range []string{"stream", "dial", "refusals"} {
 		t.Run(at, func(t *testing.T) {
-			const ttl = 2 * time.Second
-			var leads atomic.Pointer[host.Peer]
-			leads.Store(&host.Peer{Name: "old", Raft: "old:1"})
-			dialed := make(chan string, 10)
-			var tries atomic.Int32
-			var ends []net.Conn
-			r := &Renewer{Interval: 20 * time.Millisecond, TTL: ttl, Clock: env.Real{}, Log: zap.NewNop(),
-				Leader: func() (host.Peer, bool) { return *leads.Load(), true }, Peers: func() []host.Peer { return []host.Peer{{Name: "old", Raft: "old:1"}} },
-				Fill: func() Renewal { return Renewal{} },
-				Dial: func(ctx context.Context, p host.Peer) (net.Conn, error) {
-					dialed <- p.Name
-					if at == "refusals" && p.Name == "old" {
-						if tries.Add(1) == 2 {
-							leads.Store(&host.Peer{Name: "new", Raft: "new:1"})
+			synctest.Test(t, func(t *testing.T) {
+				const ttl = 2 * time.Second
+				var leads atomic.Pointer[host.Peer]
+				leads.Store(&host.Peer{Name: "old", Raft: "old:1"})
+				dialed := make(chan string, 10)
+				var tries atomic.Int32
+				var ends []net.Conn
+				r := &Renewer{Interval: 20 * time.Millisecond, TTL: ttl, Clock: newBubbleClock(), Log: zap.NewNop(),
+					Leader: func() (host.Peer, bool) { return *leads.Load(), true }, Peers: func() []host.Peer { return []host.Peer{{Name: "old", Raft: "old:1"}} },
+					Fill: func() Renewal { return Renewal{} },
+					Dial: func(ctx context.Context, p host.Peer) (net.Conn, error) {
+						dialed <- p.Name
+						if at == "refusals" && p.Name == "old" {
+							if tries.Add(1) == 2 {
+								leads.Store(&host.Peer{Name: "new", Raft: "new:1"})
+							}
+							return nil, syscall.ECONNREFUSED
 						}
-						return nil, syscall.ECONNREFUSED
-					}
-					if at == "dial" {
-						<-ctx.Done()
-						return nil, ctx.Err()
-					}
-					a, b := net.Pipe()
-					ends = append(ends, b)
-					go func() { _, _ = io.Copy(io.Discard, b) }() // it takes what is sent, as a socket's buffer does
-					return a, nil
-				}}
-			ctx, cancel := context.WithCancel(t.Context())
-			done := make(chan struct{})
-			go func() { defer close(done); r.Run(ctx) }()
-			<-dialed
-			if at == "refusals" {
+						if at == "dial" {
+							<-ctx.Done()
+							return nil, ctx.Err()
+						}
+						a, b := net.Pipe()
+						ends = append(ends, b)
+						go func() { _, _ = io.Copy(io.Discard, b) }() // it takes what is sent, as a socket's buffer does
+						return a, nil
+					}}
+				ctx, cancel := context.WithCancel(t.Context())
+				done := make(chan struct{})
+				go func() { defer close(done); r.Run(ctx) }()
 				<-dialed
-			}
-			time.Sleep(50 * time.Millisecond)
-			began := time.Now()
-			leads.Store(&host.Peer{Name: "new", Raft: "new:1"})
-			if p := <-dialed; p != "new" || time.Since(began) > ttl/2 {
-				t.Errorf("%s was asked %v after the election", p, time.Since(began))
-			}
-			cancel()
-			<-done
-			for _, c := range ends {
-				_ = c.Close()
-			}
+				if at == "refusals" {
+					<-dialed
+				}
+				time.Sleep(50 * time.Millisecond)
+				began := time.Now()
+				leads.Store(&host.Peer{Name: "new", Raft: "new:1"})
+				if p := <-dialed; p != "new" || time.Since(began) > ttl/2 {
+					t.Errorf("%s was asked %v after the election", p, time.Since(began))
+				}
+				cancel()
+				<-done
+				for _, c := range ends {
+					_ = c.Close()
+				}
+			})
 		})
 	}
 }
 
 // TestASecondStreamBesideASilentOne: the first connection's packets are lost again and again.
 func TestASecondStreamBesideASilentOne(t *testing.T) {
-	const ttl = 4 * time.Second
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	began, granted, tries := time.Now(), make(chan time.Duration, 1), 0
-	var mu sync.Mutex
-	r := &Renewer{Interval: 20 * time.Millisecond, TTL: ttl, Clock: env.Real{}, Log: zaptest.NewLogger(t),
-		Leader: func() (host.Peer, bool) { return host.Peer{Name: "n9", Raft: "n9:1"}, true },
-		Fill:   func() Renewal { return Renewal{Node: "n1"} },
-		Granted: func(env.Boot, Grant) {
-			select {
-			case granted <- time.Since(began):
-			default:
-			}
-		},
-		Dial: func(ctx context.Context, _ host.Peer) (net.Conn, error) {
-			mu.Lock()
-			tries++
-			first := tries == 1
-			mu.Unlock()
-			if first {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			a, b := net.Pipe()
-			wg.Go(func() {
-				c := link.NewConn(b)
-				defer c.Close()
-				for {
-					_, body, err := c.Recv()
-					var m Renewal
-					if err != nil || body(&m) != nil || c.Send(tGrant, Grant{Seq: m.Seq, TTL: ttl}) != nil {
-						return
-					}
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 4 * time.Second
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		began, granted, tries := time.Now(), make(chan time.Duration, 1), 0
+		var mu sync.Mutex
+		r := &Renewer{Interval: 20 * time.Millisecond, TTL: ttl, Clock: newBubbleClock(), Log: zaptest.NewLogger(t),
+			Leader: func() (host.Peer, bool) { return host.Peer{Name: "n9", Raft: "n9:1"}, true },
+			Fill:   func() Renewal { return Renewal{Node: "n1"} },
+			Granted: func(env.Boot, Grant) {
+				select {
+				case granted <- time.Since(began):
+				default:
 				}
-			})
-			return a, nil
-		}}
-	wg.Go(func() { r.Run(ctx) })
-	if after := <-granted; after > ttl*3/4 {
-		t.Errorf("the first grant came after %v, of a lease of %v", after, ttl)
-	}
-	time.Sleep(ttl / 2)
-	mu.Lock()
-	defer mu.Unlock()
-	if tries != 2 {
-		t.Errorf("%d streams were opened, want 2", tries)
-	}
+			},
+			Dial: func(ctx context.Context, _ host.Peer) (net.Conn, error) {
+				mu.Lock()
+				tries++
+				first := tries == 1
+				mu.Unlock()
+				if first {
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				a, b := net.Pipe()
+				wg.Go(func() {
+					c := link.NewConn(b)
+					defer c.Close()
+					for {
+						_, body, err := c.Recv()
+						var m Renewal
+						if err != nil || body(&m) != nil || c.Send(tGrant, Grant{Seq: m.Seq, TTL: ttl}) != nil {
+							return
+						}
+					}
+				})
+				return a, nil
+			}}
+		wg.Go(func() { r.Run(ctx) })
+		if after := <-granted; after > ttl*3/4 {
+			t.Errorf("the first grant came after %v, of a lease of %v", after, ttl)
+		}
+		time.Sleep(ttl / 2)
+		mu.Lock()
+		defer mu.Unlock()
+		if tries != 2 {
+			t.Errorf("%d streams were opened, want 2", tries)
+		}
+	})
 }
 
 // TestALateRenewalSaysNothing: it was sent before the newest one, and arrives on another stream.
@@ -319,40 +336,44 @@ func TestALateRenewalSaysNothing(t *testing.T) {
 // TestASlowProofEndsNoStream: on a network that loses packets a new stream takes longer
 // than the rest of the lease.
 func TestASlowProofEndsNoStream(t *testing.T) {
-	s := newStand(t, 1)
-	s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
-	slow := fmt.Errorf("verify leader: %w", context.DeadlineExceeded)
-	s.verifyErr.Store(&slow)
-	time.Sleep(s.g.TTL / 2)
-	s.verifyErr.Store(nil)
-	s.mu.Lock()
-	n := len(s.ends)
-	s.mu.Unlock()
-	s.wait(t, "more grants", func() bool { return len(s.ends) > n+3 })
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.dialed) != 1 || len(s.denies) != 0 {
-		t.Errorf("%d streams and %d refusals while the leader was slow", len(s.dialed), len(s.denies))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newStand(t, 1)
+		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
+		slow := fmt.Errorf("verify leader: %w", context.DeadlineExceeded)
+		s.verifyErr.Store(&slow)
+		time.Sleep(s.g.TTL / 2)
+		s.verifyErr.Store(nil)
+		s.mu.Lock()
+		n := len(s.ends)
+		s.mu.Unlock()
+		s.wait(t, "more grants", func() bool { return len(s.ends) > n+3 })
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if len(s.dialed) != 1 || len(s.denies) != 0 {
+			t.Errorf("%d streams and %d refusals while the leader was slow", len(s.dialed), len(s.denies))
+		}
+	})
 }
 
 // TestProofsAreShared: a proof of leadership costs a question to every node, so many
 // renewals share one, and one that comes alone does not wait.
 func TestProofsAreShared(t *testing.T) {
-	s := newStand(t, 1)
-	s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
-	a, b := net.Pipe()
-	go func() { _, _ = io.Copy(io.Discard, a) }()
-	defer b.Close()
-	proofs, began := s.verified.Load(), time.Now()
-	const n = 500
-	for range n {
-		s.g.queue <- waiting{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, link.NewConn(b), b}
-	}
-	took := time.Since(began)
-	if got, most := s.verified.Load()-proofs, int64(took/(s.g.TTL/40))+2; got > most || got >= n/5 {
-		t.Errorf("%d proofs for %d renewals within %v, want at most %d", got, n, took, most)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newStand(t, 1)
+		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
+		a, b := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, a) }()
+		defer b.Close()
+		proofs, began := s.verified.Load(), time.Now()
+		const n = 500
+		for range n {
+			s.g.queue <- waiting{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, link.NewConn(b), b}
+		}
+		took := time.Since(began)
+		if got, most := s.verified.Load()-proofs, int64(took/(s.g.TTL/40))+2; got > most || got >= n/5 {
+			t.Errorf("%d proofs for %d renewals within %v, want at most %d", got, n, took, most)
+		}
+	})
 }
 
 // TestWhoAsksIsNotSilent: the leader cannot prove its leadership for a while, and
