@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -26,12 +27,46 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // asks for /welcome is no stranger from then on.
 type port struct {
 	*Guard
-	addr  string
-	files *pki.Files
-	slow  chan struct{}
+	connect func() (net.Conn, error)
+	files   *pki.Files
+	slow    chan struct{}
+}
+
+// pipes is a listener without sockets, for a synctest bubble.
+type pipes struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (l pipes) Close() error   { close(l.closed); return nil }
+
+func (l pipes) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l pipes) connect() (net.Conn, error) {
+	a, b := net.Pipe()
+	l.conns <- b
+	return a, nil
 }
 
 func serve(t *testing.T, patience time.Duration) *port {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return serveOn(t, patience, ln, func() (net.Conn, error) {
+		return (&net.Dialer{}).DialContext(t.Context(), "tcp", ln.Addr().String())
+	})
+}
+
+func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func() (net.Conn, error)) *port {
 	ca, err := pki.NewCA("11111111-1111-4111-8111-111111111111", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +79,7 @@ func serve(t *testing.T, patience time.Duration) *port {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &port{slow: make(chan struct{})}
+	p := &port{connect: connect, slow: make(chan struct{})}
 	if p.files, err = pki.NewFiles(cert, key, caPEM); err != nil {
 		t.Fatal(err)
 	}
@@ -69,12 +104,8 @@ func serve(t *testing.T, patience time.Duration) *port {
 		case <-r.Context().Done():
 		}
 	})
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	p.addr = ln.Addr().String()
 	srv := &http.Server{Handler: p.Handler(mux), ConnContext: p.Context, TLSConfig: p.files.ServerTLS("http/1.1")}
+	srv.TLSConfig.SessionTicketsDisabled = true // a pipe has no buffer for a ticket that the client does not read
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -98,15 +129,16 @@ func (p *port) dial(t *testing.T, known bool, text string) *tls.Conn {
 	if known {
 		cfg.Certificates = []tls.Certificate{p.files.Cert}
 	}
-	c, err := (&tls.Dialer{Config: cfg}).DialContext(t.Context(), "tcp", p.addr)
+	raw, err := p.connect()
 	if err != nil {
 		t.Fatal(err)
 	}
+	c := tls.Client(raw, cfg)
 	t.Cleanup(func() { _ = c.Close() })
-	if _, err := io.WriteString(c, text); err != nil {
+	if _, err := io.WriteString(c, text); err != nil { // does the handshake, even without text
 		t.Fatal(err)
 	}
-	return c.(*tls.Conn)
+	return c
 }
 
 // answer is what comes on c: a status, or "closed". "" is nothing, for some time.
@@ -138,43 +170,46 @@ const (
 
 func TestHalfRequestsEnd(t *testing.T) {
 	t.Parallel()
-	p := serve(t, 300*time.Millisecond)
-	member := p.dial(t, true, half)
-	stream := p.dial(t, true, slow)
-	for _, text := range []string{"", "POST /ec", half} {
-		if a := answer(t, p.dial(t, false, text), long); a != "closed" {
-			t.Errorf("%q: %q", text, a)
+	synctest.Test(t, func(t *testing.T) {
+		ln := pipes{make(chan net.Conn), make(chan struct{})}
+		p := serveOn(t, 300*time.Millisecond, ln, ln.connect)
+		member := p.dial(t, true, half)
+		stream := p.dial(t, true, slow)
+		for _, text := range []string{"", "POST /ec", half} {
+			if a := answer(t, p.dial(t, false, text), long); a != "closed" {
+				t.Errorf("%q: %q", text, a)
+			}
 		}
-	}
-	patient := p.dial(t, false, slow) // its request is there: it may wait
-	raw, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", p.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer raw.Close()
-	if a := answer(t, raw, long); a != "closed" { // not even a handshake
-		t.Errorf("%q", a)
-	}
+		patient := p.dial(t, false, slow) // its request is there: it may wait
+		raw, err := p.connect()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer raw.Close()
+		if a := answer(t, raw, long); a != "closed" { // not even a handshake
+			t.Errorf("%q", a)
+		}
 
-	// Who has a certificate takes the time that it needs, and keeps the connection.
-	if _, err := io.WriteString(member, strings.Repeat("x", 96)); err != nil {
-		t.Error(err)
-	}
-	if a := answer(t, member, long); a != "200" {
-		t.Errorf("a member's slow request: %q", a)
-	}
-	if _, err := io.WriteString(member, full); err != nil {
-		t.Error(err)
-	}
-	if a := answer(t, member, long); a != "200" {
-		t.Errorf("a member's second request: %q", a)
-	}
-	close(p.slow)
-	for who, c := range map[string]net.Conn{"member": stream, "stranger": patient} {
-		if a := answer(t, c, long); a != "200" {
-			t.Errorf("a %s that waits: %q", who, a)
+		// Who has a certificate takes the time that it needs, and keeps the connection.
+		if _, err := io.WriteString(member, strings.Repeat("x", 96)); err != nil {
+			t.Error(err)
 		}
-	}
+		if a := answer(t, member, long); a != "200" {
+			t.Errorf("a member's slow request: %q", a)
+		}
+		if _, err := io.WriteString(member, full); err != nil {
+			t.Error(err)
+		}
+		if a := answer(t, member, long); a != "200" {
+			t.Errorf("a member's second request: %q", a)
+		}
+		close(p.slow)
+		for who, c := range map[string]net.Conn{"member": stream, "stranger": patient} {
+			if a := answer(t, c, long); a != "200" {
+				t.Errorf("a %s that waits: %q", who, a)
+			}
+		}
+	})
 }
 
 func TestStrangersAskOnceAndBriefly(t *testing.T) {
@@ -208,6 +243,11 @@ func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	first := p.dial(t, false, half)
+	for n := 0; n == 0; time.Sleep(time.Millisecond) { // until it is counted, which makes it the oldest
+		p.mu.Lock()
+		n = p.asking.Len()
+		p.mu.Unlock()
+	}
 	for range p.asking.each + 10 {
 		p.dial(t, false, half)
 	}
