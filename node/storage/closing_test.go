@@ -46,7 +46,7 @@ func TestRemovedCopyOnADeadDisk(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the loop waits for the disk")
 		close(hold)
 		if err := <-over; err != nil {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap/zaptest"
@@ -175,12 +176,14 @@ func (c *copyOf) wait(out chan answer) answer {
 	select {
 	case a := <-out:
 		return a
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		c.t.Fatal("not answered")
 		return answer{}
 	}
 }
 
+// silent checks that no answer comes. In a synctest bubble, the request has also gone as far as it can
+// when silent returns.
 func (c *copyOf) silent(out chan answer, why string) {
 	c.t.Helper()
 	select {
@@ -194,29 +197,31 @@ func (c *copyOf) silent(out chan answer, why string) {
 // applied it and done what it asks for, not when the log has it.
 func TestAnsweredWhenThePrimaryAppliedIt(t *testing.T) {
 	t.Parallel()
-	c := newCopy(t)
-	c.late = true
-	out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
-	c.silent(out, "before the copy here has it")
-	block := make(chan struct{})
-	c.block.Store(&block)
-	c.push()
-	if len(c.Snapshot().Registrations) != 1 {
-		t.Fatal("commands are not judged by the new state")
-	}
-	c.silent(out, "before the trespassers were out of the backend")
-	close(block)
-	if a := c.wait(out); a.err != nil || a.res.Status != scsi.StatusGood {
-		t.Fatalf("%+v", a)
-	}
-	c.late = false
-	// What SCSI refuses comes the same way.
-	if a := c.wait(c.start(outOf(2, scsi.SAReserve, scsi.PRWriteExclusive, 9, 0))); a.err != nil || a.res.Status != scsi.StatusReservationConflict {
-		t.Fatalf("%+v", a)
-	}
-	if a := c.wait(c.start(outOf(1, scsi.SAPreempt, scsi.PRWriteExclusive, 7, 0))); a.err != nil || a.res.Sense == nil || a.res.Sense.Code != scsi.ASCInvalidFieldParam {
-		t.Fatalf("%+v", a)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCopy(t)
+		c.late = true
+		out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
+		c.silent(out, "before the copy here has it")
+		block := make(chan struct{})
+		c.block.Store(&block)
+		c.push()
+		if len(c.Snapshot().Registrations) != 1 {
+			t.Fatal("commands are not judged by the new state")
+		}
+		c.silent(out, "before the trespassers were out of the backend")
+		close(block)
+		if a := c.wait(out); a.err != nil || a.res.Status != scsi.StatusGood {
+			t.Fatalf("%+v", a)
+		}
+		c.late = false
+		// What SCSI refuses comes the same way.
+		if a := c.wait(c.start(outOf(2, scsi.SAReserve, scsi.PRWriteExclusive, 9, 0))); a.err != nil || a.res.Status != scsi.StatusReservationConflict {
+			t.Fatalf("%+v", a)
+		}
+		if a := c.wait(c.start(outOf(1, scsi.SAPreempt, scsi.PRWriteExclusive, 7, 0))); a.err != nil || a.res.Sense == nil || a.res.Sense.Code != scsi.ASCInvalidFieldParam {
+			t.Fatalf("%+v", a)
+		}
+	})
 }
 
 // A reply that came when the node lease was over gives no GOOD: the change is in
@@ -234,25 +239,27 @@ func TestNeverGoodWithoutALease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newCopy(t)
-			release := prepare(c)
-			out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
-			c.silent(out, "too early")
-			c.clock.Step(3 * time.Second)
-			a := answer{}
-			select {
-			case a = <-out:
-				release()
-			case <-time.After(time.Second): // nobody gave it up
-				release()
-				a = c.wait(out)
-			}
-			if a.err == nil {
-				t.Fatalf("answered %+v", a.res)
-			}
-			if errors.Is(a.err, target.ErrNotReady) {
-				t.Fatalf("it took effect, and is said not to have: %v", a.err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				c := newCopy(t)
+				release := prepare(c)
+				out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
+				c.silent(out, "too early")
+				c.clock.Step(3 * time.Second)
+				a := answer{}
+				select {
+				case a = <-out:
+					release()
+				case <-time.After(time.Second): // nobody gave it up
+					release()
+					a = c.wait(out)
+				}
+				if a.err == nil {
+					t.Fatalf("answered %+v", a.res)
+				}
+				if errors.Is(a.err, target.ErrNotReady) {
+					t.Fatalf("it took effect, and is said not to have: %v", a.err)
+				}
+			})
 		})
 	}
 }
@@ -261,47 +268,49 @@ func TestNeverGoodWithoutALease(t *testing.T) {
 // before it can take effect later.
 func TestGivenUp(t *testing.T) {
 	t.Parallel()
-	c := newCopy(t)
-	c.ask = func(context.Context, string, any) (link.Reply, error) {
-		return link.Reply{}, fmt.Errorf("x: %w", link.ErrNotSent)
-	}
-	if a := c.wait(c.start(outOf(1, scsi.SARegister, 0, 0, 7))); !errors.Is(a.err, target.ErrNotReady) {
-		t.Fatalf("%+v", a)
-	}
-	// Sent, and not decided: control has it still.
-	var lost link.ReserveRequest
-	c.ask = func(ctx context.Context, _ string, b any) (link.Reply, error) {
-		lost = b.(link.ReserveRequest)
-		c.mu.Lock()
-		c.seq++
-		c.mu.Unlock()
-		<-ctx.Done()
-		return link.Reply{}, ctx.Err()
-	}
-	out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
-	c.silent(out, "without a decision")
-	c.clock.Step(3 * time.Second)
-	if a := c.wait(out); a.err == nil || errors.Is(a.err, target.ErrNotReady) {
-		t.Fatalf("%+v", a)
-	}
-	c.ask = c.request
-	c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
-	if c.seq != 1 {
-		t.Fatal("asked without a lease")
-	}
-	c.gate.Extend(c.clock.Now().Add(2*time.Second), 1)
-	c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
-	c.wg.Wait()
-	if _, err := c.decide(link.ReserveChange, 1, lost); !errors.Is(err, fsm.ErrConflict) {
-		t.Fatalf("the request that was given up: %v", err)
-	}
-	before := c.seq
-	c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
-	c.wg.Wait()
-	if c.seq != before {
-		t.Error("a doubt that has ended is settled again")
-	}
-	c.good(outOf(1, scsi.SARegister, 0, 0, 7))
+	synctest.Test(t, func(t *testing.T) {
+		c := newCopy(t)
+		c.ask = func(context.Context, string, any) (link.Reply, error) {
+			return link.Reply{}, fmt.Errorf("x: %w", link.ErrNotSent)
+		}
+		if a := c.wait(c.start(outOf(1, scsi.SARegister, 0, 0, 7))); !errors.Is(a.err, target.ErrNotReady) {
+			t.Fatalf("%+v", a)
+		}
+		// Sent, and not decided: control has it still.
+		var lost link.ReserveRequest
+		c.ask = func(ctx context.Context, _ string, b any) (link.Reply, error) {
+			lost = b.(link.ReserveRequest)
+			c.mu.Lock()
+			c.seq++
+			c.mu.Unlock()
+			<-ctx.Done()
+			return link.Reply{}, ctx.Err()
+		}
+		out := c.start(outOf(1, scsi.SARegister, 0, 0, 7))
+		c.silent(out, "without a decision")
+		c.clock.Step(3 * time.Second)
+		if a := c.wait(out); a.err == nil || errors.Is(a.err, target.ErrNotReady) {
+			t.Fatalf("%+v", a)
+		}
+		c.ask = c.request
+		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		if c.seq != 1 {
+			t.Fatal("asked without a lease")
+		}
+		c.gate.Extend(c.clock.Now().Add(2*time.Second), 1)
+		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		c.wg.Wait()
+		if _, err := c.decide(link.ReserveChange, 1, lost); !errors.Is(err, fsm.ErrConflict) {
+			t.Fatalf("the request that was given up: %v", err)
+		}
+		before := c.seq
+		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		c.wg.Wait()
+		if c.seq != before {
+			t.Error("a doubt that has ended is settled again")
+		}
+		c.good(outOf(1, scsi.SARegister, 0, 0, 7))
+	})
 }
 
 func TestSuperseded(t *testing.T) {
