@@ -5,6 +5,7 @@ import (
 	"net"
 	"reflect"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
@@ -132,7 +133,12 @@ func TestReportsOfBothReleases(t *testing.T) {
 	r.vols = []VolumeReport{{UUID: "a", State: "serving"}, {UUID: "b", State: "error"}}
 	r.mu.Unlock()
 	s.Changed()
-	if got := <-reports; len(got.Volumes) != 2 || len(got.VolumeChanges.Other) != 1 || len(got.SessionChanges.Other) != 0 || len(got.Sessions) != 1 {
+	got := <-reports
+	// The worker also reports every second, so reports from before the change may come first.
+	for end := time.Now().Add(time.Minute); len(got.Volumes) == 1 && time.Now().Before(end); {
+		got = <-reports
+	}
+	if len(got.Volumes) != 2 || len(got.VolumeChanges.Other) != 1 || len(got.SessionChanges.Other) != 0 || len(got.Sessions) != 1 {
 		t.Errorf("%+v", got)
 	}
 

@@ -67,7 +67,7 @@ func startWith(t *testing.T, h Handler) (*Server, string) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for range 500 {
+	for range 6000 {
 		if ok() {
 			return
 		}
@@ -93,7 +93,7 @@ func ended(t *testing.T, done chan error) error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the link goes on")
 		return nil
 	}
@@ -244,7 +244,7 @@ func TestFramesBeforeHelloAndHugeFramesEndTheConnection(t *testing.T) {
 		if _, err := c.Write(raw); err != nil {
 			t.Fatal(err)
 		}
-		_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
+		_ = c.SetReadDeadline(time.Now().Add(time.Minute))
 		b := make([]byte, 1)
 		for {
 			if _, err = c.Read(b); err != nil {
