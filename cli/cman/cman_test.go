@@ -312,7 +312,7 @@ func TestAnswers(t *testing.T) {
 		{ok, "cman_tool kill", 1, "No node name specified"}, {uninit, "cman_tool kill -n n1", 1, "not yet a cluster member"},
 		{ok, "ccs_tool", 1, "Usage: ccs_tool"}, {ok, "ccs_tool update /etc/cluster/cluster.conf", 1, "next: clusteradm config import FILE"}, {ok, "ccs_tool lsnode -c /none", 1, "Unable to open /none"}, {ok, "cman_tool debug -d3", 1, "next: clusteradm events"},
 		{uninit, "cman_tool status", 1, "Node is not yet a cluster member"}, {uninit, "cman_tool join", 1, "next: clusteradm join HOST:PORT"}, {ok, "cman_tool join", 1, "Node is already active"},
-		{ok, "cman_tool join -w", 0, ""}, {ok, "cman_tool wait -q -t 5", 0, ""}, {lost, "cman_tool wait", 0, ""}, {lost, "cman_tool -t 1 -q wait", 2, "Timed-out waiting for cluster"},
+		{ok, "cman_tool join -w", 0, ""}, {ok, "cman_tool wait -q -t 60", 0, ""}, {lost, "cman_tool wait", 0, ""}, {lost, "cman_tool -t 1 -q wait", 2, "Timed-out waiting for cluster"},
 		{ok, "fence_tool join", 0, ""}, {uninit, "fence_tool join", 1, "clusteradm join"}, {ok, "fence_tool leave", 1, "next: clusteradm leave"}, {ok, "fence_tool", 1, "no operation"}, {ok, "fence_tool up", 1, "unknown option up"},
 		{ok, "fence_node", 1, "no node name"}, {ok, "fence_node n4", 0, "fence n4 success"}, {ok, "fence_node n1", 1, "next: clusteradm fence_manual n1"},
 		{ok, "fence_node -U", 0, "unfence n3 success"}, {ok, "fence_node -U n1", 1, "unfence n1 failed"}, {ok, "fence_node -U n1", 1, "next: systemctl start clusterd, on n1"},

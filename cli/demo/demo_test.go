@@ -48,7 +48,7 @@ func play() int {
 		}
 		fmt.Fprintln(os.Stderr, "started worker", c.Process.Pid)
 	}
-	time.Sleep(time.Minute) // no test needs so long, and none is left for ever
+	time.Sleep(10 * time.Minute) // no test needs so long, and none is left for ever
 	return 0
 }
 
@@ -68,6 +68,8 @@ func program(t *testing.T, name string) string {
 		t.Fatal(err)
 	}
 	defer in.Close()
+	syscall.ForkLock.RLock() // a child that inherits the open file makes it busy
+	defer syscall.ForkLock.RUnlock()
 	out, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
 	if err != nil {
 		t.Fatal(err)
@@ -139,13 +141,13 @@ func nodeProcs(t *testing.T, d *Demo, n string) []proc {
 
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for range 1000 {
+	for range 6000 {
 		if ok() {
 			return
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("waited 10 s for %s", what)
+	t.Fatalf("waited a minute for %s", what)
 }
 
 func code(err error) api.Code {
@@ -456,8 +458,8 @@ func TestLock(t *testing.T) {
 }
 
 // Another place is chosen when somebody listens on the documented one.
+// The test is not parallel: a child that another test forks would keep a closed port in use until its exec.
 func TestChoose(t *testing.T) {
-	t.Parallel()
 	used := place{Prefix: "127.0.77", Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
 	if err := used.free(); err != nil {
 		t.Fatalf("a free place is not free: %v", err)

@@ -54,7 +54,9 @@ func TestFilesOfRoot(t *testing.T) {
 	prog, secret := filepath.Join(dir, "test"), filepath.Join(dir, "secret")
 	b, err := os.ReadFile(self)
 	if err == nil {
+		syscall.ForkLock.RLock() // a child that inherits the open file makes it busy
 		err = os.WriteFile(prog, b, 0o755)
+		syscall.ForkLock.RUnlock()
 	}
 	if err == nil {
 		err = os.WriteFile(secret, []byte("x"), 0o600)

@@ -3,6 +3,7 @@ package verbs
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -12,29 +13,31 @@ import (
 // After a reboot a disk that cannot come, or hangs, keeps no other one away.
 func TestDisksTakeTurns(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	tries := map[string]int{}
-	failed := eachUntilThere(ctx, []hostdisk.Wish{{Volume: "hangs"}, {Volume: "unreachable"}, {Volume: "refused"},
-		{Volume: "late"}, {Volume: "well"}}, time.Millisecond, func(ctx context.Context, w hostdisk.Wish) error {
-		tries[w.Volume]++
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case w.Volume == "hangs":
-			<-ctx.Done()
-			return ctx.Err()
-		case w.Volume == "refused":
-			return api.Errorf(api.CodeRefused, "", "another host has it")
-		case w.Volume == "unreachable", w.Volume == "late" && tries["late"] == 1:
-			return api.Errorf(api.CodeUnreachable, "", "no path is up")
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		tries := map[string]int{}
+		failed := eachUntilThere(ctx, []hostdisk.Wish{{Volume: "hangs"}, {Volume: "unreachable"}, {Volume: "refused"},
+			{Volume: "late"}, {Volume: "well"}}, time.Millisecond, func(ctx context.Context, w hostdisk.Wish) error {
+			tries[w.Volume]++
+			switch {
+			case ctx.Err() != nil:
+				return ctx.Err()
+			case w.Volume == "hangs":
+				<-ctx.Done()
+				return ctx.Err()
+			case w.Volume == "refused":
+				return api.Errorf(api.CodeRefused, "", "another host has it")
+			case w.Volume == "unreachable", w.Volume == "late" && tries["late"] == 1:
+				return api.Errorf(api.CodeUnreachable, "", "no path is up")
+			}
+			return nil
+		})
+		if len(failed) != 3 || failed["hangs"] == nil || failed["unreachable"] == nil || failed["refused"] == nil {
+			t.Errorf("not there: %v", failed)
 		}
-		return nil
+		if tries["refused"] != 1 || tries["well"] != 1 || tries["late"] != 2 || tries["unreachable"] < 2 {
+			t.Errorf("tries: %v", tries)
+		}
 	})
-	if len(failed) != 3 || failed["hangs"] == nil || failed["unreachable"] == nil || failed["refused"] == nil {
-		t.Errorf("not there: %v", failed)
-	}
-	if tries["refused"] != 1 || tries["well"] != 1 || tries["late"] != 2 || tries["unreachable"] < 2 {
-		t.Errorf("tries: %v", tries)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -122,6 +123,14 @@ type result struct {
 func (f *fake) run(t *testing.T, stdin string, args ...string) result {
 	t.Helper()
 	return runWith(t.Context(), f.socket, strings.NewReader(stdin), nil, args...)
+}
+
+// runUntimed is run for a command with a short, fixed timeout. The timeout cannot expire, because the clock
+// of a synctest bubble does not advance while the command waits for a socket.
+func (f *fake) runUntimed(t *testing.T, args ...string) (r result) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { r = f.run(t, "", args...) })
+	return r
 }
 
 func runWith(ctx context.Context, socket string, in io.Reader, env map[string]string, args ...string) result {

@@ -35,6 +35,13 @@ func (h *lvmHost) serve() (end func()) {
 	go func() {
 		ended <- lockd.Run(ctx, lockd.Options{Socket: h.socket, PidFile: h.socket + ".pid", DLM: h.locks.Socket(1), Node: "n1", Cluster: "test"})
 	}()
+	// "lvm enable" waits only a few seconds for the socket.
+	for end := time.Now().Add(time.Minute); len(ended) == 0 && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if c, err := net.Dial("unix", h.socket); err == nil {
+			_ = c.Close()
+			break
+		}
+	}
 	return func() {
 		cancel()
 		if err := <-ended; err != nil {

@@ -439,7 +439,7 @@ func TestTimeout(t *testing.T) {
 	for _, cmd := range []string{"status", "events", "status -w"} {
 		begin := time.Now()
 		got := f.run(t, "", append(strings.Fields(cmd), "--timeout", "200ms")...)
-		if got.code != 6 || time.Since(begin) > 5*time.Second {
+		if got.code != 6 || time.Since(begin) >= defaultTimeout {
 			t.Errorf("%s: exit %d after %s: %s", cmd, got.code, time.Since(begin), got.err)
 		}
 	}
@@ -570,7 +570,7 @@ func TestEventsFollow(t *testing.T) {
 func TestVersion(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
-	if got := f.run(t, "", "version"); got.code != 0 || !strings.Contains(got.out, "clusterd   0.1.0 (node n2)") {
+	if got := f.runUntimed(t, "version"); got.code != 0 || !strings.Contains(got.out, "clusterd   0.1.0 (node n2)") {
 		t.Errorf("%+v", got)
 	}
 	asked := len(f.requests())
@@ -599,7 +599,7 @@ func TestCompletion(t *testing.T) {
 		"volume list -o ":         "table\nwide\njson\nyaml\nname\n:4\n",
 		"volume create x --node ": "n1\nn2\nn3\n:4\n",
 	} {
-		got := f.run(t, "", append([]string{"__complete"}, strings.Split(args, " ")...)...)
+		got := f.runUntimed(t, append([]string{"__complete"}, strings.Split(args, " ")...)...)
 		if got.out != want {
 			t.Errorf("%s: %q, want %q", args, got.out, want)
 		}
