@@ -48,6 +48,14 @@ func TestMain(m *testing.M) {
 
 const patience = time.Minute
 
+// writeScript writes an executable file. No process is forked meanwhile, because a child that inherits the
+// open file makes its execution fail with ETXTBSY.
+func writeScript(path string, text []byte) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(path, text, 0o755)
+}
+
 // card is a network that has every address.
 type card struct{}
 
@@ -104,7 +112,7 @@ stop) touch $D/stopped; kill $(cat $D/pid) && touch $D/gently; rmdir $D/alone; r
 status) test -e $D/count || exit 3; test ! -e $D/sick ;;
 esac
 `
-	if err := os.WriteFile(script, []byte(body), 0o755); err != nil {
+	if err := writeScript(script, []byte(body)); err != nil {
 		t.Fatal(err)
 	}
 	r.s = service.Service{Spec: service.Spec{Name: "db", Resources: []service.Resource{{Type: "script", Name: "count", Params: map[string]string{"path": script}}}}}
@@ -404,7 +412,7 @@ func exports(t *testing.T) *rig {
 	agent := filepath.Join(r.dir, "resource.d", "test", "export")
 	body := "#!/bin/sh\ncase $1 in start) touch " + r.dir + "/exported;; stop) test -e " + r.dir + "/free || exit 1; rm -f " + r.dir + "/exported;;\n" +
 		"monitor) test -e " + r.dir + "/exported || exit 7;; esac\n"
-	if err := errors.Join(os.MkdirAll(filepath.Dir(agent), 0o755), os.WriteFile(agent, []byte(body), 0o755)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(agent), 0o755), writeScript(agent, []byte(body))); err != nil {
 		t.Fatal(err)
 	}
 	r.s.Resources[0] = service.Resource{Type: "ocf:test:export", Name: "x"}

@@ -111,7 +111,7 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 		}
 	}
 	if err := errors.Join(os.WriteFile(data+"/ibdata1", nil, 0o600),
-		os.WriteFile(r.dir+"/bin/mariadbd", []byte("#!/bin/sh\nD="+r.dir+"\n"+script), 0o755)); err != nil {
+		writeScript(r.dir+"/bin/mariadbd", []byte("#!/bin/sh\nD="+r.dir+"\n"+script))); err != nil {
 		t.Fatal(err)
 	}
 	s := spec(service.Resource{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": data, "user": me.Username,
@@ -167,7 +167,11 @@ func TestWhatAServerSays(t *testing.T) {
 		if _, err := to.Write([]byte("STATUS=To recover: 1568 pages\nEXTEND_TIMEOUT_USEC=30000000\n")); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.c.SetReadDeadline(time.Now().Add(time.Second)); err != nil {
+		patience := time.Second
+		if c.heard {
+			patience = time.Minute
+		}
+		if err := l.c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			t.Fatal(err)
 		}
 		if w, err := l.next(); (err == nil) != c.heard || c.heard && w != (word{extend: 30 * time.Second, status: "To recover: 1568 pages"}) {

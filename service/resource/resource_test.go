@@ -37,6 +37,14 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
+// writeScript writes an executable file. No process is forked meanwhile, because a child that inherits the
+// open file makes its execution fail with ETXTBSY.
+func writeScript(path string, text []byte) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(path, text, 0o755)
+}
+
 // card is a machine's network on paper.
 type card struct{ has map[netip.Addr]bool }
 
@@ -80,7 +88,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	for n, body := range agents {
 		f := agent{"test", n}.file(r.Machine)
 		head := "#!/bin/sh\nS=" + dir + "/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" + dir + "/asked\n"
-		if err := errors.Join(os.MkdirAll(filepath.Dir(f), 0o755), os.WriteFile(f, []byte(head+body+"\n"), 0o755)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(f), 0o755), writeScript(f, []byte(head+body+"\n"))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -88,7 +96,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Set(1, env.Real{}.Now().Add(5*time.Minute))
+	l.Set(1, env.Real{}.Now().Add(30*time.Minute))
 	wrap = append(wrap, os.Args[0])
 	cmd := exec.Command(wrap[0], wrap[1:]...)
 	cmd.Env = append(os.Environ(), holdEnv+"="+r.Dir)
@@ -218,7 +226,7 @@ func TestWhatRemains(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	lsb := filepath.Join(r.dir, "lsb")
-	if err := os.WriteFile(lsb, []byte("#!/bin/sh\ntest $1 = status && exit $(cat "+r.dir+"/says); exit 1\n"), 0o755); err != nil {
+	if err := writeScript(lsb, []byte("#!/bin/sh\ntest $1 = status && exit $(cat "+r.dir+"/says); exit 1\n")); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
