@@ -255,7 +255,7 @@ func handshake(t *testing.T, srv, cli *tls.Config) (serr, cerr error) {
 		}
 		defer c.Close()
 		s := tls.Server(c, srv)
-		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = c.SetDeadline(time.Now().Add(time.Minute))
 		if err := s.HandshakeContext(context.Background()); err != nil {
 			done <- err
 			return
@@ -268,7 +268,7 @@ func handshake(t *testing.T, srv, cli *tls.Config) (serr, cerr error) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
-	_ = raw.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = raw.SetDeadline(time.Now().Add(time.Minute))
 	c := tls.Client(raw, cli)
 	if cerr = c.HandshakeContext(t.Context()); cerr == nil {
 		// In TLS 1.3 the client hears of a refusal only when it reads.

@@ -6,40 +6,43 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // Many who ask at once share a proof, and none gets one that began before it asked.
 func TestProofsAreSharedAndNew(t *testing.T) {
-	var p proofs
-	var wg, callers sync.WaitGroup
-	var clock, made atomic.Int64 // an event each
-	var began atomic.Int64       // when the proof that ended last began
-	prove := func() error {
-		at := clock.Add(1)
-		time.Sleep(time.Millisecond)
-		began.Store(at)
-		made.Add(1)
-		return nil
-	}
-	for range 50 {
-		callers.Go(func() {
-			for range 20 {
-				asked := clock.Add(1)
-				if err := p.wait(t.Context(), &wg, prove); err != nil {
-					t.Error(err)
+	synctest.Test(t, func(t *testing.T) {
+		var p proofs
+		var wg, callers sync.WaitGroup
+		var clock, made atomic.Int64 // an event each
+		var began atomic.Int64       // when the proof that ended last began
+		prove := func() error {
+			at := clock.Add(1)
+			time.Sleep(time.Millisecond)
+			began.Store(at)
+			made.Add(1)
+			return nil
+		}
+		for range 50 {
+			callers.Go(func() {
+				for range 20 {
+					asked := clock.Add(1)
+					if err := p.wait(t.Context(), &wg, prove); err != nil {
+						t.Error(err)
+					}
+					if b := began.Load(); b < asked {
+						t.Errorf("asked at %d, and the proof began at %d", asked, b)
+					}
 				}
-				if b := began.Load(); b < asked {
-					t.Errorf("asked at %d, and the proof began at %d", asked, b)
-				}
-			}
-		})
-	}
-	callers.Wait()
-	wg.Wait()
-	if n := made.Load(); n < 20 || n > 200 {
-		t.Errorf("%d proofs for 50 who asked 20 times", n)
-	}
+			})
+		}
+		callers.Wait()
+		wg.Wait()
+		if n := made.Load(); n < 20 || n > 200 {
+			t.Errorf("%d proofs for 50 who asked 20 times", n)
+		}
+	})
 }
 
 func TestAProofThatFailsOrHangs(t *testing.T) {

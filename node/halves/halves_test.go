@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
@@ -359,8 +360,10 @@ func newHalf(t *testing.T) *half {
 }
 
 // play gives it peers whose logs are as they say; one without a log does not answer.
-func (w *world) play(t *testing.T, logs map[string]*quorum.Log) {
+func (m *half) play(t *testing.T, logs map[string]*quorum.Log) {
 	t.Helper()
+	m.Config.Lease.TTL = config.Duration(time.Minute) // the TTL is also how long the peers may take to respond
+	w := m.world
 	w.peers = nil
 	for _, name := range slices.Sorted(maps.Keys(logs)) {
 		srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

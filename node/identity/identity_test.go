@@ -77,7 +77,7 @@ func TestReadersDoNotWaitForTheDisk(t *testing.T) {
 		if inc != 1 {
 			t.Errorf("seen before it is written: %d", inc)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("readers wait for the disk")
 	}
 

@@ -138,7 +138,7 @@ func TestOnePortForSeveralProtocols(t *testing.T) {
 	if _, err := tls.Dial("tcp", ln.Addr().String(), peers.NewTLS(dir, "c/1", time.Now, told).Client("n1")); err == nil {
 		t.Error("a protocol that nobody speaks is answered")
 	}
-	for end := time.Now().Add(10 * time.Second); logs.Len() == 0 && time.Now().Before(end); {
+	for end := time.Now().Add(time.Minute); logs.Len() == 0 && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
 	if logs.Len() != 1 {

@@ -25,7 +25,7 @@ func TestReadersDoNotWaitForTheDisk(t *testing.T) {
 		if v != 0 {
 			t.Errorf("seen before it is written: %d", v)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("readers wait for the disk")
 	}
 

@@ -136,7 +136,7 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 		return exec.CommandContext(ctx, "sleep", "60")
 	}
 	wg.Go(func() { w.keep(ctx, Kind{Name: link.Locks}) })
-	for range 1000 {
+	for range 6000 {
 		if r, _ := w.Report(link.Locks); r.Connected {
 			break
 		}
