@@ -21,11 +21,11 @@ import (
 
 // leap is a clock that can be put forward, so that no test waits for what is idle.
 type leap struct {
-	env.Real
+	env.Clock
 	ahead atomic.Int64
 }
 
-func (c *leap) Now() env.Boot { return c.Real.Now().Add(time.Duration(c.ahead.Load())) }
+func (c *leap) Now() env.Boot { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
 
 // fragile makes the stores of a lab files with checksums whose power can be cut.
 // The cut keeps nothing that was not flushed, or all of it: then only the order in which it
@@ -93,7 +93,7 @@ func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
 	ctx := context.Background()
 	const at = 5 << 20
 	l := newLab(t, 16<<20, "a", "b")
-	cut, clock, boot := l.fragile(), &leap{}, "boot1"
+	cut, clock, boot := l.fragile(), &leap{Clock: l.clock}, "boot1"
 	l.opts = func(o *Options) { o.Boot, o.Clock = o.Node+boot, clock }
 	l.start("b", true)
 	l.start("a", true)
@@ -104,7 +104,9 @@ func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
 	}
 	// Nothing is in the activity log or in doubt any more.
 	clock.ahead.Add(int64(20 * time.Second))
-	time.Sleep(time.Second)
+	if err := clock.Sleep(ctx, time.Second); err != nil {
+		t.Fatal(err)
+	}
 	a = l.serving()
 	d = a.v.Device()
 	if err := d.Flush(ctx); err != nil {

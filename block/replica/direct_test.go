@@ -40,7 +40,7 @@ func TestSecondCopyBesideADeadDisk(t *testing.T) {
 	}()
 	select {
 	case <-told:
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("what the volume is cannot be told while its disk stands still")
 	}
 	close(hold)

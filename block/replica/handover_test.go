@@ -15,7 +15,7 @@ func TestHandoverThereAndBack(t *testing.T) {
 	for i, to := range []string{"b", "a", "b", "a"} {
 		l.inSync(2)
 		l.change(func(c *Config) { c.Preferred = to })
-		end := time.Now().Add(20 * time.Second)
+		end := time.Now().Add(50 * time.Second)
 		for l.serving().name != to {
 			if time.Now().After(end) {
 				t.Fatalf("handover %d: %s has not taken the volume", i, to)

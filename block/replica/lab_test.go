@@ -13,32 +13,37 @@ import (
 	"io/fs"
 	"math/big"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
+	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // lab is a cluster's record, and storage workers in one process whose volumes talk over
 // TLS on the loopback.
 type lab struct {
-	t    testing.TB
-	dir  string
-	log  *zap.Logger
-	ca   *x509.Certificate
-	key  *ecdsa.PrivateKey
-	opts func(*Options)
-	mk   func(node string) block.Device // nil: a file
+	t     testing.TB
+	dir   string
+	log   *zap.Logger
+	ca    *x509.Certificate
+	key   *ecdsa.PrivateKey
+	opts  func(*Options)
+	clock env.Clock
+	mk    func(node string) block.Device // nil: a file
 
 	mu    sync.Mutex
 	cfg   Config
@@ -62,7 +67,12 @@ func newLab(t testing.TB, size int64, nodes ...string) *lab {
 	if x, ok := t.(*testing.T); ok {
 		log = zaptest.NewLogger(x, zaptest.Level(zap.InfoLevel))
 	}
-	l := &lab{t: t, dir: t.TempDir(), log: log, alive: map[string]string{}, nodes: map[string]*labNode{}, addrs: map[string]string{}}
+	l := &lab{t: t, log: log, alive: map[string]string{}, nodes: map[string]*labNode{}, addrs: map[string]string{}}
+	if _, bench := t.(*testing.B); bench {
+		l.dir, l.clock = t.TempDir(), env.Real{}
+	} else {
+		l.dir, l.clock = memoryDir(t), newAwakeClock(t)
+	}
 	l.cfg = Config{UUID: uuid.NewString(), Size: size, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: slices.Clone(nodes), Lineage: uuid.NewString()}
 	l.key, _ = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	l.ca = l.sign("ca", &l.key.PublicKey, true)
@@ -72,6 +82,67 @@ func newLab(t testing.TB, size int64, nodes ...string) *lab {
 		}
 	})
 	return l
+}
+
+// memoryDir returns a temporary directory in memory if there is enough space, or else on disk.
+// An fsync on a busy disk can take longer than a replica has to acknowledge a write.
+func memoryDir(t testing.TB) string {
+	var st unix.Statfs_t
+	if err := unix.Statfs("/dev/shm", &st); err != nil || st.Bavail*uint64(st.Bsize) < 1<<30 {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "replica")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
+// awakeClock is the machine's clock without the time in which this process was stalled.
+// A stall therefore expires no lease and no timeout, but a fault that a test injects does.
+type awakeClock struct {
+	env.Real
+	span atomic.Pointer[awakeSpan]
+}
+
+// awakeSpan lets the clock run up to the real time until, behind the real clock by skipped.
+type awakeSpan struct {
+	until   env.Boot
+	skipped time.Duration
+}
+
+func newAwakeClock(t testing.TB) *awakeClock {
+	const step = 100 * time.Millisecond // the most that one stall counts for
+	c := &awakeClock{}
+	c.span.Store(&awakeSpan{until: c.Real.Now().Add(step)})
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for c.Real.Sleep(ctx, step/4) == nil {
+			s, now := c.span.Load(), c.Real.Now()
+			c.span.Store(&awakeSpan{now.Add(step), s.skipped + max(0, now.Sub(s.until))})
+		}
+	})
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	return c
+}
+
+func (c *awakeClock) Now() env.Boot {
+	s := c.span.Load()
+	return min(c.Real.Now(), s.until).Add(-s.skipped)
+}
+
+func (c *awakeClock) Sleep(ctx context.Context, d time.Duration) error {
+	for end := c.Now().Add(d); ; d = max(end.Sub(c.Now()), time.Millisecond) {
+		if err := c.Real.Sleep(ctx, d); err != nil || c.Now() >= end {
+			return err
+		}
+	}
 }
 
 func (l *lab) sign(name string, pub *ecdsa.PublicKey, ca bool) *x509.Certificate {
@@ -143,7 +214,7 @@ func (l *lab) start(name string, isNew bool) *labNode {
 	}
 	n.store = fault.New(inner)
 	o := Options{Node: name, Incarnation: n.inc, Boot: "boot", Config: cfg, New: isNew && cfg.InSync(name), Store: n.store,
-		Path: filepath.Join(l.dir, name+".rep"), Mesh: n.mesh, Log: log, ConfirmReads: true,
+		Path: filepath.Join(l.dir, name+".rep"), Mesh: n.mesh, Log: log, Clock: l.clock, ConfirmReads: true,
 		CAS: l.cas, Read: func(ctx context.Context) error { return l.read(n) }}
 	if l.opts != nil {
 		l.opts(&o)

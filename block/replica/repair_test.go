@@ -18,7 +18,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
 // summed makes the stores of a lab files with checksums.
@@ -179,7 +178,7 @@ func TestNoControl(t *testing.T) {
 	l.start("a", true)
 	n := l.serving()
 	lease := n.v.State().Incarnation
-	if err := n.v.Valid(lease, env.Real{}.Now()); err != nil {
+	if err := n.v.Valid(lease, l.clock.Now()); err != nil {
 		t.Fatal(err)
 	}
 	// A process that stood still looks at the clock before anybody has told it.
@@ -193,14 +192,14 @@ func TestNoControl(t *testing.T) {
 	if err := n.v.Device().WriteAt(ctx, fill(7, 4096), 0, 0); !errors.Is(err, block.ErrFenced) {
 		t.Fatalf("a write that one of two copies has: %v", err)
 	}
-	if err := n.v.Valid(lease, env.Real{}.Now()); !errors.Is(err, ErrReset) {
+	if err := n.v.Valid(lease, l.clock.Now()); !errors.Is(err, ErrReset) {
 		t.Fatalf("the lease outlived the other member: %v", err)
 	}
 	l.mu.Lock()
 	l.cut = false
 	l.mu.Unlock()
 	n = l.serving()
-	if err := errors.Join(n.v.Valid(n.v.State().Incarnation, env.Real{}.Now()), n.v.Device().WriteAt(ctx, fill(9, 4096), 0, 0)); err != nil {
+	if err := errors.Join(n.v.Valid(n.v.State().Incarnation, l.clock.Now()), n.v.Device().WriteAt(ctx, fill(9, 4096), 0, 0)); err != nil {
 		t.Fatal(err)
 	}
 	l.start("b", false)
