@@ -19,7 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// loop makes a block device of size bytes.
+// loop makes a block device of size bytes. Its callers must not run in parallel with tests that
+// reopen a store: between fork and exec, a child process holds the lock of every open store.
 func loop(t *testing.T, size int64) (dev, back string) {
 	t.Helper()
 	testproc.NeedRoot(t, "to attach a loop device")
@@ -60,7 +61,7 @@ func TestBlockDevice(t *testing.T) {
 					if err == nil {
 						return d
 					}
-					if k == 100 || !errors.Is(err, ErrInUse) {
+					if k == 6000 || !errors.Is(err, ErrInUse) {
 						tb.Fatal(err)
 					}
 					time.Sleep(10 * time.Millisecond)
@@ -82,7 +83,6 @@ func TestBlockDevice(t *testing.T) {
 
 // TestDiscard: Unmap of a device gives the space back, whether it leaves zeroes or not.
 func TestDiscard(t *testing.T) {
-	t.Parallel()
 	dev, back := loop(t, 4<<20)
 	d, err := Open(dev, Options{})
 	if err != nil {
@@ -134,7 +134,6 @@ func TestDiscard(t *testing.T) {
 
 // TestDeviceInUse: a device that somebody uses is refused, with who it is.
 func TestDeviceInUse(t *testing.T) {
-	t.Parallel()
 	dev, _ := loop(t, 4<<20)
 	d, err := Open(dev, Options{})
 	if err != nil {
