@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
@@ -25,21 +27,52 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const patience = 30 * time.Second
 
+// install writes an executable file while no other goroutine forks. A child that inherited
+// the open file would make exec fail with "text file busy".
+func install(t *testing.T, path, text string) {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// hookClock is the machine's clock, except that a sleep of exactly d calls sleep instead.
+type hookClock struct {
+	env.Real
+	d     time.Duration
+	sleep func(context.Context) error
+}
+
+func (c hookClock) Sleep(ctx context.Context, d time.Duration) error {
+	if d == c.d {
+		return c.sleep(ctx)
+	}
+	return c.Real.Sleep(ctx, d)
+}
+
+// expireAfter returns a clock on which a timeout of patience expires after d. The timeout
+// program that wraps the agent still waits for patience, so it cannot kill the agent first.
+func expireAfter(d time.Duration) env.Clock {
+	return hookClock{d: patience, sleep: func(ctx context.Context) error { return env.Real{}.Sleep(ctx, d) }}
+}
+
+// cancelDuring returns a clock that calls cancel when a sleep of d begins.
+func cancelDuring(d time.Duration, cancel func()) env.Clock {
+	return hookClock{d: d, sleep: func(ctx context.Context) error {
+		cancel()
+		return env.Real{}.Sleep(ctx, d)
+	}}
+}
+
 // script installs a fake agent: metadata from testdata-like text, then body.
 func script(t *testing.T, name, params, actions, body string) *Runner {
 	t.Helper()
 	dir := t.TempDir()
 	text := "#!/bin/sh\nin=$(cat)\ncase \"$in\" in\n*action=metadata*) cat <<'X'\n" +
 		`<resource-agent name="` + name + `"><parameters>` + params + "</parameters><actions>" + actions + "</actions></resource-agent>\nX\nexit 0;;\nesac\n" + body + "\n"
-	// Written under another name first: an open for writing in a forked child of a
-	// parallel test would make exec fail with "text file busy".
-	p := filepath.Join(dir, name)
-	if err := os.WriteFile(p+".new", []byte(text), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(p+".new", p); err != nil {
-		t.Fatal(err)
-	}
+	install(t, filepath.Join(dir, name), text)
 	return New(Config{Node: "n1", Dirs: []string{dir}})
 }
 
@@ -269,8 +302,15 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(t.Context())
 			defer cancel(nil)
 			q := Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: patience}
-			if how == "timeout" {
-				q.Timeout = 2 * time.Second
+			started := make(chan struct{})
+			if how == "timeout" { // it expires as soon as the agent's child runs
+				r.cfg.Clock = hookClock{d: q.Timeout, sleep: func(ctx context.Context) error {
+					select {
+					case <-started:
+					case <-ctx.Done():
+					}
+					return ctx.Err()
+				}}
 			}
 			type out struct {
 				res Result
@@ -279,6 +319,7 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 			ch := make(chan out, 1)
 			go func() { res, err := r.Run(ctx, q); ch <- out{res, err} }()
 			pid := readPID(t, dir+"/pid")
+			close(started)
 			if how == "cancel" {
 				cancel(errors.New("the node lease ended"))
 			}
@@ -337,8 +378,9 @@ func TestDelay(t *testing.T) {
 	if strings.Contains(res.Output, "delay") || time.Since(start) < 300*time.Millisecond || !res.OK() {
 		t.Errorf("%+v after %v", res, time.Since(start))
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
+	none.cfg.Clock = cancelDuring(time.Hour, cancel)
 	if _, err := none.Metadata(t.Context(), "fence_none"); err != nil {
 		t.Fatal(err)
 	}
@@ -407,12 +449,7 @@ func TestMetadataCache(t *testing.T) {
 	p := filepath.Join(dir, "fence_fake")
 	write := func(actions string) {
 		text := "#!/bin/sh\ncat >/dev/null; echo x >>" + count + "\necho '<resource-agent name=\"fence_fake\"><actions>" + actions + "</actions></resource-agent>'\n"
-		if err := os.WriteFile(p+".new", []byte(text), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(p+".new", p); err != nil {
-			t.Fatal(err)
-		}
+		install(t, p, text)
 	}
 	write(`<action name="off"/>`)
 	r := New(Config{Node: "n1", Dirs: []string{dir}})

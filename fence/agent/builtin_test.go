@@ -53,7 +53,11 @@ func TestBuiltin(t *testing.T) {
 		{Off, "", fencing.OK, 0, PowerUnknown}, {Off, "fail", fencing.Failed, 1, PowerUnknown}, {Off, "off", fencing.Failed, 2, PowerUnknown},
 		{Status, "", fencing.OK, 0, PowerOn}, {Status, "off", fencing.OK, 2, PowerOff}, {Off, "hang", fencing.TimedOut, -1, PowerUnknown},
 	} {
-		res := run(t, r, Request{Agent: "own", Action: c.a, Target: "n2", Timeout: 500 * time.Millisecond, Params: map[string]string{"do": c.do, "passwd": "s3cret", "login": "a=b"}})
+		timeout := patience
+		if c.do == "hang" {
+			timeout = 500 * time.Millisecond
+		}
+		res := run(t, r, Request{Agent: "own", Action: c.a, Target: "n2", Timeout: timeout, Params: map[string]string{"do": c.do, "passwd": "s3cret", "login": "a=b"}})
 		if res.Outcome != c.outcome || res.ExitCode != c.exit || res.Power != c.power || res.OK() != (res.Why == "") {
 			t.Errorf("%s %s: %+v", c.a, c.do, res)
 		}
@@ -61,8 +65,9 @@ func TestBuiltin(t *testing.T) {
 			t.Errorf("%q, want %q", res.Output, want)
 		}
 	}
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errors.New("the node lease ended"))
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	r.cfg.Clock = cancelDuring(DefaultTimeout, func() { cancel(errors.New("the node lease ended")) })
 	res, err := r.Run(ctx, Request{Agent: "own", Action: Off, Target: "n2", Params: map[string]string{"do": "hang"}})
 	if err != nil || !res.Cancelled || res.Outcome != fencing.Failed || !strings.Contains(res.Why, "lease ended") {
 		t.Errorf("%+v, %v", res, err)

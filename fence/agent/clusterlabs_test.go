@@ -93,7 +93,7 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 	if err := os.WriteFile(file, []byte("on"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	q.Delay, q.Timeout = 0, 1500*time.Millisecond
+	q.Delay, q.Timeout, r.cfg.Clock = 0, patience, expireAfter(1500*time.Millisecond)
 	q.Action = Reboot
 	q.Params = map[string]string{"status_file": file, "power_wait": "60"}
 	if res := run(t, r, q); res.Outcome != fencing.TimedOut || res.OK() {
@@ -117,7 +117,8 @@ func TestFenceDummyRandomSleep(t *testing.T) {
 	if err := os.WriteFile(file, []byte("on"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	q.Timeout = 500 * time.Millisecond
+	q.Timeout, r.cfg.Clock = patience, expireAfter(500*time.Millisecond)
+	q.Params["random_sleep_range"] = "1000000000" // seconds
 	if res := run(t, r, q); res.Outcome != fencing.TimedOut {
 		t.Errorf("%+v", res)
 	}
