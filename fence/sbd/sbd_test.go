@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -230,6 +231,11 @@ func TestSlots(t *testing.T) {
 // Two nodes that take the same free slot at once end up in two slots.
 func TestAllocateRace(t *testing.T) {
 	t.Parallel()
+	// The protocol assumes that a write takes less than the allocate timeout. In fake time it does.
+	synctest.Test(t, allocateRace)
+}
+
+func allocateRace(t *testing.T) {
 	d := created(t, Timeouts{time.Second, time.Second, 0, 2 * time.Second})
 	slots := make([]int, 4)
 	var wg sync.WaitGroup

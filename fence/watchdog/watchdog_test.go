@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -76,6 +77,10 @@ func TestNoWayOutInSysfs(t *testing.T) {
 // A machine that does not go off is reset.
 func TestOffEndsWithAReset(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, offEndsWithAReset)
+}
+
+func offEndsWithAReset(t *testing.T) {
 	d := &Dog{timeout: time.Second, trigger: filepath.Join(t.TempDir(), "sysrq")}
 	pressed := func() string {
 		b, _ := os.ReadFile(d.trigger) // it is not there before the first key
@@ -86,12 +91,9 @@ func TestOffEndsWithAReset(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() { done <- d.End(Off) }()
-	for pressed() != "o" {
-		select {
-		case err := <-done:
-			t.Fatalf("it ended with %v, and the key was %q", err, pressed())
-		case <-time.After(time.Millisecond):
-		}
+	synctest.Wait()
+	if key := pressed(); key != "o" {
+		t.Errorf("the first key is %q, want o", key)
 	}
 	if err := <-done; err != nil || pressed() != "b" {
 		t.Errorf("the last key is %q, want b: %v", pressed(), err)
