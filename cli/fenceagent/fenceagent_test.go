@@ -122,12 +122,21 @@ type daemon struct {
 	stale  bool
 	refuse *api.Error // what posts get
 	posts  []string
+	polls  int         // status requests so far
+	onPoll func(n int) // called with mu held before the nth status request is answered
 }
 
-func (d *daemon) set(state api.NodeState, inc uint64) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.node.State, d.node.Incarnation = state, inc
+// expiring is a context whose deadline expires when the embedded context is canceled.
+type expiring struct{ context.Context }
+
+// Value hides the embedded context, so that derived contexts take their error from Err.
+func (expiring) Value(any) any { return nil }
+
+func (c expiring) Err() error {
+	if c.Context.Err() != nil {
+		return context.DeadlineExceeded
+	}
+	return nil
 }
 
 func newDaemon(t *testing.T, state api.NodeState) *daemon {
@@ -149,6 +158,9 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer d.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
+		if d.polls++; d.onPoll != nil {
+			d.onPoll(d.polls)
+		}
 		_ = json.NewEncoder(w).Encode(api.Status{APIVersion: api.Version, Stale: d.stale, Quorum: api.Quorum{Quorate: !d.stale}, Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}, d.node}})
 		return
 	}
@@ -167,7 +179,12 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (d *daemon) run(t *testing.T, s *spec, limit time.Duration, params ...string) (int, string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	return d.runIn(t.Context(), t, s, limit, params...)
+}
+
+func (d *daemon) runIn(ctx context.Context, t *testing.T, s *spec, limit time.Duration, params ...string) (int, string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p, err := Options(strings.NewReader(strings.Join(append(params, "socket="+d.socket), "\n")))
 	if err != nil {
@@ -215,15 +232,30 @@ func TestStatus(t *testing.T) {
 // off is done when the cluster has the proof, and not before; an election is no failure.
 func TestClusterdOff(t *testing.T) {
 	t.Parallel()
+	began := time.Now()
+	if st, out := newDaemon(t, api.NodeOnline).run(t, &clusterd, long, "nodename=n2", "power_timeout=0.2"); st != 1 || time.Since(began) >= long {
+		t.Errorf("power_timeout=0.2: exit %d after %v: %s", st, time.Since(began), out)
+	}
+
+	// The time is up when the agent has seen the node online, however long that takes.
+	ctx, expire := context.WithCancel(t.Context())
+	defer expire()
 	d := newDaemon(t, api.NodeOnline)
 	d.refuse = api.Errorf(api.CodeNoQuorum, "", "n2 does not lead any more")
-	if st, out := d.run(t, &clusterd, long, "nodename=n2", "power_timeout=1"); st != 1 || !strings.Contains(out, "n2 is not proved to be off after 1s: n2 is online") {
+	d.onPoll = func(n int) {
+		switch n {
+		case 2:
+			expire()
+		case 4: // the second poll of the next run
+			d.node.State = api.NodeFenced
+		}
+	}
+	if st, out := d.runIn(expiring{ctx}, t, &clusterd, long, "nodename=n2", "power_timeout=60"); st != 1 || !strings.Contains(out, "n2 is not proved to be off after 1m0s: n2 is online") {
 		t.Errorf("exit %d: %s", st, out)
 	}
 	if len(d.posts) != 2 || !strings.HasPrefix(d.posts[1], `/v1/fence/run {"node":"n2","reason":"off","confirm":"n2","keep_out":true`) {
 		t.Errorf("%q", d.posts)
 	}
-	time.AfterFunc(300*time.Millisecond, func() { d.set(api.NodeFenced, 4) })
 	if st, out := d.run(t, &clusterd, long, "action=off", "port=n2"); st != 0 {
 		t.Errorf("exit %d: %s", st, out)
 	}
@@ -246,8 +278,17 @@ func TestManualOff(t *testing.T) {
 		want int
 	}{{api.NodeFenced, 4, 0}, {api.NodeOnline, 5, 0}, {api.NodeOnline, 4, 1}, {api.NodeLost, 4, 1}} {
 		d := newDaemon(t, api.NodeLost)
-		time.AfterFunc(300*time.Millisecond, func() { d.set(c.then, c.inc) })
-		st, out := d.run(t, &manual, 1500*time.Millisecond, "agent=fence_manual", "nodename=n2")
+		ctx, cancel := context.WithCancel(t.Context())
+		d.onPoll = func(n int) {
+			switch n {
+			case 2:
+				d.node.State, d.node.Incarnation = c.then, c.inc
+			case 5: // the agent has seen the new state three times, and still waits
+				cancel()
+			}
+		}
+		st, out := d.runIn(ctx, t, &manual, long, "agent=fence_manual", "nodename=n2")
+		cancel()
 		if st != c.want || !strings.Contains(out, "clusteradm fence_manual n2") {
 			t.Errorf("%s: exit %d: %s", c.then, st, out)
 		}
