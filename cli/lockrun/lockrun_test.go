@@ -126,7 +126,10 @@ func TestTheCommandIsItself(t *testing.T) {
 	}
 
 	script := filepath.Join(h.dir, "plain")
-	if err := os.WriteFile(script, []byte("echo plain $1\n"), 0o755); err != nil {
+	syscall.ForkLock.RLock() // a child that inherits the open file makes exec fail with ETXTBSY
+	err := os.WriteFile(script, []byte("echo plain $1\n"), 0o755)
+	syscall.ForkLock.RUnlock()
+	if err != nil {
 		t.Fatal(err)
 	}
 	if out, errs, status := h.ends(h.run(1, "a", "--", script, "script")); out != "plain script\n" || status != 0 {
@@ -260,9 +263,17 @@ func TestWhoWaitsIsTold(t *testing.T) {
 		!strings.HasPrefix(errs, "clusteradm: lock nightly was not given in time: "+has) || !strings.HasSuffix(errs, ": sh -c echo $$ >first; exec sleep 600\nnext: clusteradm lock show nightly\n") {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
-	if _, errs, status := h.ends(h.run(2, "nightly", "--wait", "200ms", "--", "true")); status != 124 || !strings.HasPrefix(errs, "waiting for lock nightly: "+has) {
-		t.Errorf("after a wait: status %d, %q", status, errs)
-	}
+	// --wait also limits the time to connect and to open the lockspace. Only a run that gets past both counts.
+	h.await("a run asks for the lock", func() bool {
+		_, errs, status := h.ends(h.run(2, "nightly", "--wait", "200ms", "--", "true"))
+		if strings.Contains(errs, "gives no locks here at the moment") || strings.Contains(errs, lockrun.NotOpen("jobs")) {
+			return false
+		}
+		if status != 124 || !strings.HasPrefix(errs, "waiting for lock nightly: "+has) {
+			t.Errorf("after a wait: status %d, %q", status, errs)
+		}
+		return true
+	})
 	if _, errs, status := h.ends(h.run(2, "nightly", "-q", "--wait", "0", "--", "true")); status != 124 || errs != "" {
 		t.Errorf("with -q: status %d, %q", status, errs)
 	}
