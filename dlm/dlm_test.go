@@ -48,6 +48,20 @@ func lock(t testing.TB, s *dlm.Space, name string, m dlm.Mode, opts ...dlm.Optio
 	return l
 }
 
+// orphaned waits until the lock manager has noticed that the holder of a persistent lock has disconnected.
+func orphaned(t testing.TB, s *dlm.Space, name string) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		all, err := s.Holders(t.Context(), name)
+		if err != nil || len(all) != 1 || time.Now().After(end) {
+			t.Fatalf("%s is held by %+v, %v", name, all, err)
+		}
+		if all[0].PID == 0 {
+			return
+		}
+	}
+}
+
 func TestOneHoldsAndOneWaits(t *testing.T) {
 	for _, nodes := range []int{1, 2} {
 		c := dlmtest.New(t, nodes)
@@ -293,6 +307,7 @@ func TestPersistentLocksOutliveTheirProgram(t *testing.T) {
 	}
 
 	_, again := open(t, c, 1, "jobs")
+	orphaned(t, again, "r")
 	next := lock(t, again, "r", dlm.PR, dlm.Persistent("lvm"))
 	if next.Mode() != dlm.PR || next.Token() < l.Token() {
 		t.Errorf("the lock came back in %v with token %x after %x", next.Mode(), next.Token(), l.Token())

@@ -24,7 +24,7 @@ func TestLookingChangesNothing(t *testing.T) {
 	}
 	defer k.Close()
 	// A node asks those whom its own copy of the log names, and no lock has waited for this one's.
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if all, err := k.Holders(t.Context(), "jobs", ""); err != nil || len(all) >= 2 {
 			break
 		}
@@ -103,7 +103,7 @@ func TestWithoutLeaseTryOpenSaysSo(t *testing.T) {
 	c.Cut(1)
 	<-k.Lost()
 	began := time.Now()
-	if _, err := dlm.TryOpen(t.Context(), c.Socket(1)); !errors.Is(err, dlm.ErrNoLease) || time.Since(began) > 10*time.Second {
+	if _, err := dlm.TryOpen(t.Context(), c.Socket(1)); !errors.Is(err, dlm.ErrNoLease) || time.Since(began) > time.Minute {
 		t.Errorf("after %v: %v", time.Since(began), err)
 	}
 	c.Heal(1)

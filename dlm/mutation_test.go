@@ -28,8 +28,12 @@ func TestMutations(t *testing.T) {
 // TestOneMutation looks whether the rule that is off is missed.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
-	if two := twoHolders(t); two != "" {
-		fmt.Println("MISSED -", two)
+	// A stall can delay the next grant as long as the rule would, so one run may show nothing.
+	for range 5 {
+		if two := twoHolders(t); two != "" {
+			fmt.Println("MISSED -", two)
+			return
+		}
 	}
 }
 

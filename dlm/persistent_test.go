@@ -19,6 +19,7 @@ func TestAPersistentLockIsAskedForAgain(t *testing.T) {
 	_, b := open(t, c, 2, "jobs")
 	lock(t, a, "r", dlm.PR, dlm.Persistent("lvm"))
 	_ = k.Close()
+	orphaned(t, b, "r")
 	other := lock(t, b, "r", dlm.PR)
 
 	_, a = open(t, c, 1, "jobs")

@@ -29,7 +29,7 @@ func TestABorrowedGroup(t *testing.T) {
 	}
 	becomes := func(want string) {
 		t.Helper()
-		for end := time.Now().Add(10 * time.Second); groups() != want; time.Sleep(10 * time.Millisecond) {
+		for end := time.Now().Add(time.Minute); groups() != want; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("started are %q, and should be %q", groups(), want)
 			}

@@ -3,6 +3,7 @@ package lockd_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,6 +64,17 @@ func (h *host) start() {
 			State: filepath.Join(h.Dir, "started.json"), Log: zap.New(core),
 		})
 	}()
+	// An LVM2 command fails at once if the server does not listen yet.
+	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		c, err := net.Dial("unix", h.Socket)
+		if err == nil {
+			_ = c.Close()
+			return
+		}
+		if time.Now().After(end) {
+			h.t.Fatal(err)
+		}
+	}
 }
 
 func (h *host) stop() {

@@ -68,7 +68,7 @@ type client struct {
 
 func connect(t testing.TB, socket string) *client {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		c, err := net.Dial("unix", socket)
 		if err == nil {
 			t.Cleanup(func() { _ = c.Close() })

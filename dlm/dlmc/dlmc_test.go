@@ -52,7 +52,7 @@ func TestStockTool(t *testing.T) {
 		t.Helper()
 		var out []byte
 		var err error
-		for range 100 { // until it listens
+		for range 1500 { // until it listens
 			if out, err = exec.CommandContext(ctx, tool, args...).CombinedOutput(); err == nil && len(out) > 0 {
 				return string(out)
 			}
@@ -108,7 +108,7 @@ nodeid 3 member 0 failed 3 start 0 seq_add 0 seq_rem 9 check fence 0
 		if n != "3" {
 			t.Errorf("fence_ack of %q", n)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("fence_ack did not arrive")
 	}
 }
