@@ -56,6 +56,11 @@ func TestMove(t *testing.T) {
 	seg := n.Bridge("10.82.0.254/24")
 	a, b, client := seg.Attach(n.Node("a"), "10.82.0.1/24"), seg.Attach(n.Node("b"), "10.82.0.2/24"), seg.Attach(n.Node("client"), "10.82.0.3/24")
 	const moving = "10.82.0.50"
+	// The client trusts its ARP entries for an hour, so it finds a moved address only if that is announced.
+	if out, err := client.Node().Run("ip", "ntable", "change", "name", "arp_cache", "dev", client.If,
+		"base_reachable", "3600000", "delay_probe", "3600000", "gc_stale", "3600000"); err != nil {
+		t.Fatal(out, err)
+	}
 	do := func(p *testnet.Port, verb, addr, want string) {
 		t.Helper()
 		out, err := p.Node().Run(os.Args[0], "floating", verb, addr)
@@ -70,18 +75,13 @@ func TestMove(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		began := time.Now()
 		c, err := client.Node().Dial(ctx, "tcp", moving+":3260")
 		if err != nil {
 			t.Fatalf("the client does not find %s at %s: %v", moving, p.IP(), err)
 		}
 		_ = c.Close()
-		// An entry that is not told to be wrong is asked about only after seconds.
-		if took := time.Since(began); took > 900*time.Millisecond {
-			t.Errorf("found after %v", took)
-		}
 	}
 	do(a, "taken", moving, "")
 	for range 3 {
@@ -137,7 +137,7 @@ func TestMove(t *testing.T) {
 	}
 	a.Down()
 	do(b, "take", a.IP(), "")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := client.Node().Dial(ctx, "tcp", a.IP()+":3260"); err == nil || !strings.Contains(err.Error(), unix.ECONNREFUSED.Error()) {
 		t.Errorf("the lost machine's port: %v", err)
