@@ -63,7 +63,7 @@ func TestPoll(t *testing.T) {
 		if _, err := peer.Write([]byte("hello")); err != nil {
 			t.Fatal(err)
 		}
-		for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 			n, err := c.Poll(p)
 			if n == 5 && err == nil && string(p[:n]) == "hello" {
 				break
@@ -185,26 +185,43 @@ func TestDeadline(t *testing.T) {
 		{1500 * time.Millisecond, 2 * time.Second},
 		{time.Hour, 100 * time.Millisecond},
 	} {
-		c, _ := settledPair(t)
-		began := time.Now()
-		if err := c.SetWriteDeadline(began.Add(x.first)); err != nil {
-			t.Fatal(err)
+		for !moveDeadline(t, x.first, x.then) {
+			x.first, x.then = 2*x.first, 2*x.then
 		}
-		time.AfterFunc(50*time.Millisecond, func() { _ = c.SetWriteDeadline(began.Add(x.then)) })
-		var err error
-		for err == nil {
-			_, err = c.Write(make([]byte, 1<<20))
-		}
-		if took := time.Since(began); !errors.Is(err, os.ErrDeadlineExceeded) || took < x.then {
-			t.Errorf("a deadline moved from %v to %v: %v after %v", x.first, x.then, err, took)
+	}
+}
+
+// moveDeadline moves the deadline of a blocked write from first to then, and checks the outcome.
+// It returns false without checking if a stall delayed the move until first had passed.
+func moveDeadline(t *testing.T, first, then time.Duration) bool {
+	c, _ := settledPair(t)
+	began := time.Now()
+	if err := c.SetWriteDeadline(began.Add(first)); err != nil {
+		t.Fatal(err)
+	}
+	moved := make(chan time.Duration, 1)
+	time.AfterFunc(50*time.Millisecond, func() {
+		_ = c.SetWriteDeadline(began.Add(then))
+		moved <- time.Since(began)
+	})
+	var err error
+	for err == nil {
+		_, err = c.Write(make([]byte, 1<<20))
+	}
+	took := time.Since(began)
+	inTime := <-moved < first
+	if inTime {
+		if !errors.Is(err, os.ErrDeadlineExceeded) || took < then {
+			t.Errorf("a deadline moved from %v to %v: %v after %v", first, then, err, took)
 		}
 		if _, err := c.Write([]byte{1}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("behind the deadline: %v", err)
 		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
 	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+	return inTime
 }
 
 // Half of the processors are left to others, and a connection that is closed makes room.
