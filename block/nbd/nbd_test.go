@@ -34,7 +34,7 @@ func start(t *testing.T, sock string, program string, args ...string) {
 	t.Helper()
 	testproc.Need(t, program)
 	testproc.Start(t, testproc.Spec{Name: program, Args: append([]string{program}, args...)})
-	for range 500 {
+	for range 6000 {
 		if c, err := net.Dial("unix", sock); err == nil {
 			_ = c.Close()
 			return
@@ -325,7 +325,7 @@ func TestLossIsNotHidden(t *testing.T) {
 			t.Parallel()
 			ctx := t.Context()
 			s := newServer(t, 1<<20)
-			c := open(t, Options{Addr: s.sock, Reconnect: 5 * time.Second})
+			c := open(t, Options{Addr: s.sock, Reconnect: time.Minute})
 			if err := lose(ctx, s, c); !errors.Is(err, block.ErrFlushFailed) {
 				t.Fatalf("%v", err)
 			}

@@ -53,7 +53,7 @@ func offeredAs(t *testing.T, o ServerOptions) (*Server, string) {
 	s, done := NewServer(o), make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		if err := errors.Join(s.Shutdown(ctx), <-done, os.RemoveAll(dir)); err != nil {
 			t.Error(err)
@@ -278,7 +278,7 @@ func TestServeGrowth(t *testing.T) {
 	t.Parallel()
 	d := memory(t, 1<<20, 512)
 	_, sock := offered(t, d)
-	c := open(t, Options{Addr: sock, Reconnect: 10 * time.Second})
+	c := open(t, Options{Addr: sock, Reconnect: time.Minute})
 	defer c.Close()
 	if err := d.Resize(2 << 20); err != nil {
 		t.Fatal(err)

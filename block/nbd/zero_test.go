@@ -66,7 +66,7 @@ func TestUnmapFrees(t *testing.T) {
 			var c *Client
 			for k := 0; c == nil; k++ { // the first connection is the only one that nbd-server -d serves
 				if c, err = Open(t.Context(), Options{Network: "unix", Addr: sock, Export: x.export}); err != nil {
-					if c = nil; k == 1000 || !errors.Is(err, block.ErrUnreachable) {
+					if c = nil; k == 6000 || !errors.Is(err, block.ErrUnreachable) {
 						t.Fatal(err)
 					}
 					time.Sleep(10 * time.Millisecond)

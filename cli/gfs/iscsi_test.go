@@ -38,7 +38,7 @@ func TestISCSI(t *testing.T) {
 		return string(out), err
 	}
 	up := ""
-	for range 200 {
+	for range 3000 {
 		if up, err = adm("--mode", "portal", "--op", "show"); err == nil {
 			break
 		}

@@ -342,6 +342,6 @@ func (b *Bridge) Capture(file string) *testproc.Proc {
 	b.net.t.Helper()
 	testproc.Need(b.net.t, "dumpcap")
 	p := b.net.hub.Start(testproc.Spec{Name: "dumpcap-" + b.dev, Args: []string{"dumpcap", "-q", "-i", b.dev, "-w", file}})
-	p.MustWaitFor(b.net.t, "^File: ", 10*time.Second)
+	p.MustWaitFor(b.net.t, "^File: ", time.Minute)
 	return p
 }

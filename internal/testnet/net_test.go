@@ -82,7 +82,7 @@ func TestNodesTalkAndFaultsAct(t *testing.T) {
 			t.Helper()
 			tries := 1
 			if want {
-				tries = 10 // a link needs a moment; one answer proves the path
+				tries = 200 // a link needs a moment; one answer proves the path
 			}
 			got := false
 			for i := 0; i < tries && !got; i++ {
@@ -98,8 +98,10 @@ func TestNodesTalkAndFaultsAct(t *testing.T) {
 		f := n.Drop(pb, pa)
 		check("answers dropped", a, onB, false)
 		check("other pair untouched", a, onHub, true)
-		if f.Dropped() == 0 {
-			t.Error("drop of b to a counted nothing")
+		for end := time.Now().Add(time.Minute); f.Dropped() == 0; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("drop of b to a counted nothing")
+			}
 		}
 		f.Heal()
 		check("healed", a, onB, true)

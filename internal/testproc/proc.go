@@ -305,13 +305,13 @@ func (p *Proc) Freeze() error {
 		return err
 	}
 	p.frozen.Store(true)
-	for range 500 {
+	for range 30_000 {
 		if st, ok := readStat(p.pid); !ok || st.state == 'T' || st.state == 't' || st.state == 'Z' {
 			return nil
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
-	return fmt.Errorf("freeze %s (pid %d): not stopped after 1 s", p.name, p.pid)
+	return fmt.Errorf("freeze %s (pid %d): not stopped after a minute", p.name, p.pid)
 }
 
 // Thaw lets a frozen process go on.
@@ -361,7 +361,7 @@ func (p *Proc) end(grace time.Duration) error {
 		timer.Stop()
 	}
 	var left []int
-	for i := range 500 {
+	for i := range 6000 {
 		_ = unix.Kill(-p.pid, unix.SIGKILL)
 		if left = liveGroup(p.pid); len(left) == 0 && p.ended() {
 			return nil

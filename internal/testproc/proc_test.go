@@ -153,7 +153,7 @@ func TestCleanupEndsOrphansOfTheGroup(t *testing.T) {
 
 func TestStopIsGentle(t *testing.T) {
 	t.Parallel()
-	p := Start(t, Spec{Name: "gentle", Args: []string{"/bin/sh", "-c", "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.01; done"}})
+	p := Start(t, Spec{Name: "gentle", Grace: long, Args: []string{"/bin/sh", "-c", "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.01; done"}})
 	p.MustWaitFor(t, "^ready$", long)
 	if err := p.Stop(); err != nil {
 		t.Fatal(err)
