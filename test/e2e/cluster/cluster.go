@@ -112,6 +112,9 @@ func NewInAnyTier(t testing.TB, n int, opts ...Option) *Cluster {
 // freeBlock finds a loopback network of which no address serves our ports:
 // packages are tested side by side.
 func freeBlock(t testing.TB) string {
+	// Between fork and exec a child holds a copy of the listener, so the port would stay taken after Close.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	for range 100 {
 		b := fmt.Sprintf("127.%d.%d", 64+rand.IntN(128), 1+rand.IntN(250))
 		l, err := net.Listen("tcp", b+".1:7420")
@@ -178,27 +181,29 @@ func (c *Cluster) Up() *Cluster {
 	return c
 }
 
-// Wait polls until ok or the time is over, and then says what it last saw.
+// Wait polls until ok reports true. It fails the test only if a call that began after the limit
+// reports false, because the test itself may have been paused until then.
 func (c *Cluster) Wait(what string, limit time.Duration, ok func() (bool, string)) {
 	c.t.Helper()
 	end := time.Now().Add(limit)
-	last := ""
-	for time.Now().Before(end) {
+	for {
+		late := time.Now().After(end)
 		done, saw := ok()
 		if done {
 			return
 		}
-		last = saw
+		if late {
+			c.t.Fatalf("not within %v: %s; last: %s", limit, what, saw)
+		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	c.t.Fatalf("not within %v: %s; last: %s", limit, what, last)
 }
 
 // Leader is the node that leads, waited for.
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	var lead *Node
-	c.Wait("a leader", 30*time.Second, func() (bool, string) {
+	c.Wait("a leader", time.Minute, func() (bool, string) {
 		for _, n := range c.Nodes {
 			if n.proc == nil {
 				continue
@@ -295,7 +300,7 @@ func (n *Node) launch() {
 
 func (n *Node) ready() {
 	n.c.t.Helper()
-	n.c.Wait(n.Name+" answers", 30*time.Second, func() (bool, string) {
+	n.c.Wait(n.Name+" answers", time.Minute, func() (bool, string) {
 		_, err := n.Status()
 		select {
 		case <-n.proc.Done():
@@ -393,7 +398,7 @@ func (n *Node) Join(via *Node) {
 func (n *Node) join(via *Node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
-	tok, err := api.Post[api.Token](ctx, via.API(), api.PathTokens, api.TokenCreate{})
+	tok, err := setUp[api.Token](ctx, via, api.PathTokens, api.TokenCreate{})
 	if err != nil {
 		return fmt.Errorf("token from %s: %w", via.Name, err)
 	}
@@ -401,6 +406,20 @@ func (n *Node) join(via *Node) error {
 		return fmt.Errorf("join of %s: %w", n.Name, err)
 	}
 	return nil
+}
+
+// setUp posts a change that prepares a test and is safe to repeat. It repeats the request for up
+// to a minute while the cluster has no leader.
+func setUp[T any](ctx context.Context, n *Node, path string, in any) (T, error) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		v, err := api.Post[T](ctx, n.API(), path, in)
+		if err == nil || ctx.Err() != nil || time.Now().After(end) {
+			return v, err
+		}
+		if code := api.AsError(err).Code; code != api.CodeNoQuorum && code != api.CodeTimeout {
+			return v, err
+		}
+	}
 }
 
 // Found makes the first node the cluster, and all others join it at once.
@@ -424,12 +443,12 @@ func (c *Cluster) Found() {
 // OpenTarget makes a target that every initiator may use, and returns its IQN.
 func (n *Node) OpenTarget(ctx context.Context, name string) string {
 	n.c.t.Helper()
-	tg, err := api.Post[api.Target](ctx, n.API(), api.PathTargets, api.TargetCreate{Name: name})
+	tg, err := setUp[api.Target](ctx, n, api.PathTargets, api.TargetCreate{Name: name, IfNotExists: true})
 	if err != nil {
 		n.c.t.Fatal(err)
 	}
 	open := true
-	if _, err := api.Post[api.Target](ctx, n.API(), api.PathACLs, api.ACLChange{Target: tg.IQN, Open: &open}); err != nil {
+	if _, err := setUp[api.Target](ctx, n, api.PathACLs, api.ACLChange{Target: tg.IQN, Open: &open}); err != nil {
 		n.c.t.Fatal(err)
 	}
 	return tg.IQN
@@ -500,7 +519,7 @@ func (n *Node) Kill() {
 	<-n.proc.Done()
 	n.proc = nil
 	for _, p := range ps {
-		n.c.Wait("the worker is gone", 10*time.Second, func() (bool, string) { return !p.Alive(), "alive" })
+		n.c.Wait("the worker is gone", time.Minute, func() (bool, string) { return !p.Alive(), "alive" })
 	}
 }
 
@@ -622,7 +641,7 @@ func JSON(v any) string {
 
 // Quorum asks the node who leads.
 func (n *Node) Quorum() (api.Quorum, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return api.Get[api.Quorum](ctx, n.API(), api.PathQuorum)
 }
