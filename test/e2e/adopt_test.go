@@ -42,8 +42,10 @@ func TestAdopt(t *testing.T) {
 	}
 	waitVolume(ctx, t, c, n2.API(), "v1", "three copies in sync", inSync(3))
 	n1.Kill()
-	waitVolume(ctx, t, c, n2.API(), "v1", "it goes on without n1", inSync(2))
-	p, data := newPath(t, c, n2, "iqn.2026-11.test:a", iqn), bytes.Repeat([]byte("new!"), block/4)
+	v := waitVolume(ctx, t, c, n2.API(), "v1", "it goes on without n1", func(v *api.Volume) bool {
+		return inSync(2)(v) && !slices.Contains(v.ISR, "n1")
+	})
+	p, data := newPath(t, c, c.Node(v.Primary), "iqn.2026-11.test:a", iqn), bytes.Repeat([]byte("new!"), block/4)
 	must(p.exec(scsi.Write(0, block/512, true), data, nil).Err())
 	was := wwid(p)
 
@@ -60,13 +62,14 @@ func TestAdopt(t *testing.T) {
 		}
 	}
 	c.Up()
-	l, err := api.Get[api.List[api.LostVolume]](ctx, n1.API(), api.PathLost)
-	must(err)
-	if len(l.Items) != 1 || l.Items[0].Name != "v1" || !slices.Equal(l.Items[0].Replicas, []string{"n1", "n2", "n3"}) {
-		t.Fatalf("lost: %+v", l.Items)
-	}
+	// The list leaves out a node that responds late.
+	c.Wait("v1 is found on all nodes", time.Minute, func() (bool, string) {
+		l, err := api.Get[api.List[api.LostVolume]](ctx, n1.API(), api.PathLost)
+		return err == nil && len(l.Items) == 1 && l.Items[0].Name == "v1" &&
+			slices.Equal(l.Items[0].Replicas, []string{"n1", "n2", "n3"}), fmt.Sprint(err, l.Items)
+	})
 	must(n1.API().Do(ctx, "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{}, nil))
-	v := waitVolume(ctx, t, c, n1.API(), "v1", "every copy is in sync", inSync(3))
+	v = waitVolume(ctx, t, c, n1.API(), "v1", "every copy is in sync", inSync(3))
 
 	iqn = c.Leader().OpenTarget(ctx, "disks")
 	must(n1.API().Do(ctx, "POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1}, nil))
@@ -78,7 +81,7 @@ func TestAdopt(t *testing.T) {
 	if is := wwid(p); is != was {
 		t.Errorf("WWID %q, it was %q", is, was)
 	}
-	c.Wait("nothing else is lost", 10*time.Second, func() (bool, string) {
+	c.Wait("nothing else is lost", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.LostVolume]](ctx, n1.API(), api.PathLost)
 		return err == nil && len(l.Items) == 0, fmt.Sprint(err, l.Items)
 	})

@@ -94,8 +94,12 @@ func TestOurFenceAgents(t *testing.T) {
 	}
 	// Its clusterd runs on and asks to be let in, in vain, for as long as nobody says on.
 	for range 20 {
-		if n, err := nodeState(t, by, victim.Name); err == nil && n.State != api.NodeFenced {
-			t.Fatalf("%s is %s", n.Name, n.State)
+		// During an election a follower responds from its own state, which may predate the fence.
+		s, err := by.Status()
+		for _, n := range s.Nodes {
+			if err == nil && !s.Stale && n.Name == victim.Name && n.State != api.NodeFenced {
+				t.Fatalf("%s is %s", n.Name, n.State)
+			}
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
@@ -160,7 +164,7 @@ func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 	}
 	tool := filepath.Join(dir, "sg_persist")
 	text := fmt.Sprintf("#!/bin/sh\necho; echo '  1 registered reservation key follows:'; echo '    %#x'\n", reservation.Key("demo", "n3"))
-	if err := os.WriteFile(tool, []byte(text), 0o755); err != nil {
+	if err := writeExecutable(tool, text); err != nil {
 		t.Fatal(err)
 	}
 	r := agent.New(agent.Config{Node: "n1", Env: []string{"BLOCKHOUSE_SOCKET=" + filepath.Join(by.Run, "clusterd.sock")}})
@@ -272,9 +276,9 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 		}
 		return ""
 	}
-	c.Wait("status says so", 20*time.Second, func() (bool, string) { p := problem(); return p == "clusteradm fence unfence n1", p })
+	c.Wait("status says so", time.Minute, func() (bool, string) { p := problem(); return p == "clusteradm fence unfence n1", p })
 	may("n2", true)
-	c.Wait("n2 is not ready", 20*time.Second, func() (bool, string) { // a follower hears of it later
+	c.Wait("n2 is not ready", time.Minute, func() (bool, string) { // a follower hears of it later
 		code, body := local(t, c.Node("n2"), "/readyz")
 		return code != 200 && strings.Contains(body, "not unfenced"), body
 	})
@@ -284,7 +288,7 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 			t.Fatalf("%s, %v", cluster.JSON(u), err)
 		}
 	}
-	c.Wait("status is content", 20*time.Second, func() (bool, string) { p := problem(); return p == "", p })
+	c.Wait("status is content", time.Minute, func() (bool, string) { p := problem(); return p == "", p })
 	may("n2", true)
 	may("n3", true)
 	if tst, err := api.Post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: "n3"}); err != nil || !tst.OK {
@@ -298,9 +302,10 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	may("n3", false)
 	may("n2", true)
 	// Two supplies are both off before either is on again.
-	if b, err := os.ReadFile(record); err != nil || string(b) != "off an3\noff bn3\non an3\non bn3\n" {
-		t.Errorf("the switch was told %q, %v", b, err)
-	}
+	c.Wait("the switch has turned both supplies off and then on", time.Minute, func() (bool, string) {
+		b, err := os.ReadFile(record)
+		return err == nil && string(b) == "off an3\noff bn3\non an3\non bn3\n", fmt.Sprintf("%q, %v", b, err)
+	})
 
 	c.Node("n3").Start()
 	c.Wait("n3 has let itself in", 60*time.Second, func() (bool, string) {

@@ -15,6 +15,7 @@ func TestAloneAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	lun(t, c, "n3", 1<<20)
+	pauseAll(c.Nodes...)
 	for _, n := range c.Nodes {
 		n.PowerCut()
 	}

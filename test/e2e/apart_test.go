@@ -109,6 +109,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		return err
 	}
 
+	pauseAll(a, b)
 	a.Kill()
 	b.Kill()
 	if err := force(x, "n1", "n2"); err != nil {
@@ -163,7 +164,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 					s.Problems[0].Command == "clusteradm cluster force-quorum", fmt.Sprint(err,
 					cluster.JSON(s.Problems))
 		})
-		c.Wait("the storage of "+n.Name+" is shut", 10*time.Second, func() (bool, string) {
+		c.Wait("the storage of "+n.Name+" is shut", time.Minute, func() (bool, string) {
 			r, err := n.Report("storage")
 			return err == nil && r.Gate == "shut", fmt.Sprint(err, r.Gate)
 		})

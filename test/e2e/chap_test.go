@@ -43,9 +43,11 @@ func TestCHAP(t *testing.T) {
 	}
 	check := func(when string) {
 		t.Helper()
-		if err := login("christina", secret); err != nil {
-			t.Errorf("%s: the right secret: %v", when, err)
-		}
+		// Status is no help here: just after a restart it still reports the earlier state.
+		c.Wait(when+": n3 accepts the right secret", time.Minute, func() (bool, string) {
+			err := login("christina", secret)
+			return err == nil, fmt.Sprint(err)
+		})
 		for _, bad := range [][2]string{{"", ""}, {"christina", "twelve-bytes-"}, {"clyde", secret}} {
 			if login(bad[0], bad[1]) == nil {
 				t.Errorf("%s: logged in as %q with %q", when, bad[0], bad[1])
@@ -53,15 +55,8 @@ func TestCHAP(t *testing.T) {
 		}
 	}
 	check("first")
-	if err := n3.Proc().Stop(); err != nil {
-		t.Fatal(err)
-	}
+	n3.Stop()
 	n3.Start()
-	// Not by status: for a moment it still says what was before the restart.
-	c.Wait("n3 serves again", 60*time.Second, func() (bool, string) {
-		err := login("christina", secret)
-		return err == nil, fmt.Sprint(err)
-	})
 	check("after a restart")
 	for _, n := range c.Nodes {
 		if strings.Contains(n.Logs(), secret) {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -56,6 +57,22 @@ func local(t *testing.T, n *cluster.Node, path string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
+// pauseAll pauses nodes that are about to fail together. Killing a node can take longer than a
+// lease, so the nodes that still run would otherwise evict it or take over its volumes.
+func pauseAll(nodes ...*cluster.Node) {
+	for _, n := range nodes {
+		n.Signal(syscall.SIGSTOP)
+	}
+}
+
+// writeExecutable writes a script. It blocks forks meanwhile, because a child that inherits the
+// open file makes the script fail with ETXTBSY.
+func writeExecutable(name, text string) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return os.WriteFile(name, []byte(text), 0o755)
+}
+
 // TestThreeNodesAndALUN walks through what an administrator does first, on a
 // node that need not be the leader.
 func TestThreeNodesAndALUN(t *testing.T) {
@@ -89,15 +106,18 @@ func TestThreeNodesAndALUN(t *testing.T) {
 			code, body := local(t, n, "/readyz")
 			return code == http.StatusOK, body
 		})
-		_, m := local(t, n, "/metrics")
+	}
+	c.Wait("the leader exports its metrics", time.Minute, func() (bool, string) {
+		_, m := local(t, c.Leader(), "/metrics")
 		// One of raft's (hashicorp/go-metrics), one of raft-boltdb's (armon/go-metrics),
 		// one of ours.
 		for _, want := range []string{"raft_commitTime", "raft_boltdb_storeLogs", "blockhouse_fsm_applied_index", "blockhouse_stream_accepted_total"} {
-			if n == c.Leader() && !strings.Contains(m, want) {
-				t.Errorf("/metrics of the leader lacks %s", want)
+			if !strings.Contains(m, want) {
+				return false, want + " is missing"
 			}
 		}
-	}
+		return true, ""
+	})
 }
 
 // TestLeave: a node with data does not leave; one without does, and may join

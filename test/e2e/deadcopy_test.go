@@ -98,8 +98,9 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	x := newDeadCopy(ctx, t, "v1", "v2")
 	n1, n2, n3 := x.Nodes[0], x.Nodes[1], x.Nodes[2]
 	x.disk.Die()
+	pauseAll(n1, n2) // n2 must not take over
 	n1.Kill()
-	n2.PowerCut() // before it takes over
+	n2.PowerCut()
 	n1.Start()
 	n2.Start()
 

@@ -147,7 +147,7 @@ func serviceOn(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	script := filepath.Join(t.TempDir(), "idle")
 	const text = "#!/bin/sh\ncase $1 in start) : >$0.up ;; stop) rm -f $0.up ;; status) [ -e $0.up ] || exit 3 ;; esac\n"
-	if err := os.WriteFile(script, []byte(text), 0o755); err != nil {
+	if err := writeExecutable(script, text); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Node(node).KillServices)
@@ -188,7 +188,7 @@ exit 0; fi
 echo "the device does not answer" >&2
 exit 1
 `
-	if err := os.WriteFile(filepath.Join(dir, "fence_broken"), []byte(broken), 0o755); err != nil {
+	if err := writeExecutable(filepath.Join(dir, "fence_broken"), broken); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -200,8 +200,8 @@ exit 1
 	}
 	const secret = "hunter2-hunter2"
 	for _, d := range []api.FenceDeviceSet{
-		{Name: "broken", Agent: "fence_broken", Params: map[string]string{"password": secret}, TimeoutNS: 5 * time.Second},
-		{Name: "dummy", Agent: "fence_dummy", Params: map[string]string{"status_file": state}, TimeoutNS: 10 * time.Second},
+		{Name: "broken", Agent: "fence_broken", Params: map[string]string{"password": secret}, TimeoutNS: 30 * time.Second},
+		{Name: "dummy", Agent: "fence_dummy", Params: map[string]string{"status_file": state}, TimeoutNS: 30 * time.Second},
 	} {
 		got, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, d)
 		if err != nil {

@@ -55,14 +55,8 @@ func TestForceKnowsThatAListenerKnowsMore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	committed, err := n1.Status()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.Wait("the non-voting node has applied the tokens", 30*time.Second, func() (bool, string) {
-		s, err := listener.Status()
-		return err == nil && s.Index >= committed.Index, fmt.Sprint(err, s.Index)
-	})
+	waitTokenApplied(ctx, c, listener, tok)
+	pauseAll(lost...)
 	for _, n := range lost {
 		n.Kill()
 	}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
+
+// waitTokenApplied waits until the token is in the node's own copy of the cluster state.
+func waitTokenApplied(ctx context.Context, c *cluster.Cluster, n *cluster.Node, tok api.Token) {
+	own := api.Dial(filepath.Join(n.Run, "clusterd.sock"))
+	defer own.Close()
+	own.SetHeader(api.HeaderForwarded, "host") // otherwise the leader responds
+	c.Wait(n.Name+" has applied the token", time.Minute, func() (bool, string) {
+		l, err := api.Get[api.List[api.Token]](ctx, own, api.PathTokens)
+		return err == nil && slices.ContainsFunc(l.Items, func(x api.Token) bool { return x.ID == tok.ID }), fmt.Sprint(err)
+	})
+}
 
 // TestForceQuorum loses two of three voters for good. Nothing moves until an operator
 // says so; then the last voter's state is the cluster's, the lost ones are fenced by
@@ -66,6 +78,8 @@ func TestForceQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	stay := c.Node(vs[0])
+	waitTokenApplied(ctx, c, stay, tok) // the other two voters are a majority without it
+	pauseAll(c.Node(vs[1]), c.Node(vs[2]))
 	var lost []string
 	for _, v := range vs[1:] {
 		c.Node(v).Kill()
@@ -132,6 +146,7 @@ func TestForceAfterAPowerCut(t *testing.T) {
 		}
 		return true, ""
 	})
+	pauseAll(c.Nodes...)
 	for _, n := range c.Nodes {
 		n.Kill()
 	}

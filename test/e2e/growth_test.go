@@ -66,7 +66,7 @@ func TestGrowth(t *testing.T) {
 	if v, err := resize("own", 0); err != nil || v.Size != 32*mib {
 		t.Errorf("all that the file has: %v, %v", v.Size, err)
 	}
-	c.Wait("the session is told", 10*time.Second, func() (bool, string) {
+	c.Wait("the session is told", time.Minute, func() (bool, string) {
 		got := capacity(p)
 		return got == 32*mib && slices.Contains(p.told, scsi.ASCCapacityChanged), fmt.Sprintf("it sees %d bytes, and was told %v", got, p.told)
 	})

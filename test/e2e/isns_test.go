@@ -293,17 +293,19 @@ func registerElsewhere(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, 
 	do(n1, "clusteradm isns register "+ln.Addr().String())
 	status := func(want bool) func() (bool, string) {
 		return func() (bool, string) {
-			out := do(n1, "clusteradm status")
-			return strings.Contains(out, "not registered at the other name server") == want, out
+			out, err := n1.Command(ctx, "clusteradm status")
+			return err == nil && strings.Contains(out, "not registered at the other name server") == want, out
 		}
 	}
 	c.Wait("the status says that another has a target of that name", 60*time.Second, status(true))
 	call(&wire.Message{Function: wire.DevDereg, Attrs: []wire.Attr{taken.Attrs[0], wire.Ask(wire.Delimiter),
 		taken.Attrs[2]}}, stranger, netip.Addr{})
 	c.Wait("it is registered", 60*time.Second, status(false))
-	if l, err := isns.Targets(ctx, ln.Addr().String(), "iqn.2026-01.org.example:x"); err != nil || len(l) == 0 {
-		t.Errorf("the other server names %v, %v", l, err)
-	}
+	// A new leader reports no problem before its first attempt to register.
+	c.Wait("the other server lists the targets", time.Minute, func() (bool, string) {
+		l, err := isns.Targets(ctx, ln.Addr().String(), "iqn.2026-01.org.example:x")
+		return err == nil && len(l) > 0, fmt.Sprintf("%v, %v", l, err)
+	})
 	do(n1, "clusteradm isns register --off")
 	c.Wait("it is out", 60*time.Second, func() (bool, string) {
 		l, err := isns.Targets(ctx, ln.Addr().String(), "iqn.2026-01.org.example:x")

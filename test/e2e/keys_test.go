@@ -26,20 +26,30 @@ func walled(t *testing.T, nodes ...*cluster.Node) (set func(d time.Duration, nod
 	return func(d time.Duration, nodes ...*cluster.Node) {
 		t.Helper()
 		for _, n := range nodes {
-			if err := os.WriteFile(file(n), []byte(d.String()), 0o600); err != nil {
+			// A node that read a truncated file would see its clock jump back by years.
+			if err := os.WriteFile(file(n)+".new", []byte(d.String()), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.Rename(file(n)+".new", file(n)); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 }
 
+// certificates loads the node's certificates. A running node replaces the files one at a time, so
+// certificates waits until they match each other.
 func certificates(t *testing.T, n *cluster.Node) *pki.Files {
 	t.Helper()
-	f, err := pki.LoadFiles(filepath.Join(n.Dir, "data", "pki"))
-	if err != nil {
-		t.Fatal(err)
+	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		f, err := pki.LoadFiles(filepath.Join(n.Dir, "data", "pki"))
+		if err == nil {
+			return f
+		}
+		if time.Now().After(end) {
+			t.Fatal(err)
+		}
 	}
-	return f
 }
 
 // anotherKey makes a certificate for a name of the cluster, over a key that its node does not have.
@@ -221,8 +231,9 @@ func TestNewKeysWait(t *testing.T) {
 	}
 	changeKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "it waits for n3", waits)
-	if _, err := api.Post[api.Token](t.Context(), n1.API(), api.PathTokens,
-		api.TokenCreate{}); api.AsError(err).Code != api.CodeConflict {
+	if _, err := again(t, func(ctx context.Context) (api.Token, error) {
+		return api.Post[api.Token](ctx, n1.API(), api.PathTokens, api.TokenCreate{})
+	}); api.AsError(err).Code != api.CodeConflict {
 		t.Errorf("a token that the change would end: %v", err)
 	}
 	lead := c.Leader()
@@ -238,8 +249,9 @@ func TestNewKeysWait(t *testing.T) {
 	away()
 	changeKeys(t, c, n1, api.RotateKeys{Without: []string{"n3"}})
 	waitKeys(t, c, n1, "it is done without n3", done)
-	if _, err := api.Post[api.KeyChange](t.Context(), n1.API(), api.PathKeys,
-		api.RotateKeys{Without: []string{"n2"}}); api.AsError(err).Code != api.CodeRefused {
+	if _, err := again(t, func(ctx context.Context) (api.KeyChange, error) {
+		return api.Post[api.KeyChange](ctx, n1.API(), api.PathKeys, api.RotateKeys{Without: []string{"n2"}})
+	}); api.AsError(err).Code != api.CodeRefused {
 		t.Errorf("a node that is there was left out: %v", err)
 	}
 	n3.Start()

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -66,26 +67,16 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 			var times []time.Duration
 			kills := testproc.Count(t, 3)
 			for i := range kills {
-				lead := c.Leader()
 				time.Sleep(300 * time.Millisecond) // some load under this leader
+				c.Wait("volumes are created", time.Minute, func() (bool, string) {
+					n := len(ackedVolumes(loads))
+					return n > i, fmt.Sprint(n)
+				})
+				before := time.Now()
+				lead := c.Leader()
 				lead.KillControl()
 				killed := time.Now()
-				var other, young *cluster.Node
-				for _, n := range c.Nodes {
-					if n != lead {
-						other = n
-						break
-					}
-				}
-				c.Wait("a new leader", 60*time.Second, func() (bool, string) {
-					s, err := other.Quorum()
-					if err != nil {
-						return false, err.Error()
-					}
-					young = c.Node(s.Leader)
-					return s.Quorate && young != nil && young != lead, fmt.Sprintf("%+v", s)
-				})
-				times = append(times, ledAt(t, c, young, killed).Sub(killed))
+				times = append(times, max(0, ledAt(t, c, lead, before).Sub(killed)))
 				lead.Start()
 				missing(t, c, loads, i)
 			}
@@ -107,16 +98,22 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// ledAt is when the node began to lead after the kill: its barrier was committed,
-// so that it could act. The clock is the one of this machine.
-func ledAt(t *testing.T, c *cluster.Cluster, n *cluster.Node, killed time.Time) time.Time {
+// ledAt waits until a node other than old leads, and returns when it began to lead: its barrier was
+// committed, so that it could act. Elections before since do not count. The clock is the one of this machine.
+func ledAt(t *testing.T, c *cluster.Cluster, old *cluster.Node, since time.Time) time.Time {
 	t.Helper()
+	other := c.Nodes[old.Index%len(c.Nodes)]
 	var at time.Time
-	c.Wait("the new leader says since when", 30*time.Second, func() (bool, string) {
+	c.Wait("a new leader reports since when it leads", 90*time.Second, func() (bool, string) {
+		q, err := other.Quorum()
+		young := c.Node(q.Leader)
+		if err != nil || !q.Quorate || young == nil || young == old {
+			return false, fmt.Sprintf("%+v, %v", q, err)
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		err := n.API().RecentEvents(ctx, func(e api.Event) error {
-			if e.Kind == "leader" && e.Time.After(killed) {
+		err = young.API().RecentEvents(ctx, func(e api.Event) error {
+			if e.Kind == "leader" && e.Time.After(since) && at.IsZero() {
 				at = e.Time
 			}
 			return nil
@@ -126,18 +123,22 @@ func ledAt(t *testing.T, c *cluster.Cluster, n *cluster.Node, killed time.Time) 
 	return at
 }
 
+// ackedVolumes returns the UUIDs of the acknowledged volumes, by name.
+func ackedVolumes(loads []*creator) map[string]string {
+	all := map[string]string{}
+	for _, k := range loads {
+		k.mu.Lock()
+		maps.Copy(all, k.acked)
+		k.mu.Unlock()
+	}
+	return all
+}
+
 // missing fails the test for every acknowledged volume that is not there. It
 // returns how many were acknowledged.
 func missing(t *testing.T, c *cluster.Cluster, loads []*creator, round int) int {
 	t.Helper()
-	want := map[string]string{}
-	for _, k := range loads {
-		k.mu.Lock()
-		for n, id := range k.acked {
-			want[n] = id
-		}
-		k.mu.Unlock()
-	}
+	want := ackedVolumes(loads)
 	c.Wait("every acknowledged volume is there", 60*time.Second, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()

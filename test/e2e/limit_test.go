@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -13,7 +14,8 @@ import (
 // and is lifted.
 func TestVolumeLimit(t *testing.T) {
 	t.Parallel()
-	c := cluster.New(t, 1, cluster.Profile("fast")).Up()
+	// The lease must outlast a pause of a busy machine, or the reads fail.
+	c := cluster.New(t, 1, cluster.Profile("fast"), cluster.Config("[lease]\nttl = \"10s\"\nrenew = \"100ms\"")).Up()
 	n, ctx := c.Nodes[0], t.Context()
 	iqn := n.OpenTarget(ctx, "disks")
 	if err := n.API().Do(ctx, "POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, LUN: 1}, nil); err != nil {
@@ -29,6 +31,10 @@ func TestVolumeLimit(t *testing.T) {
 	reads := func() time.Duration {
 		t.Helper()
 		p := newPath(t, c, n, "iqn.2026-11.test:a", iqn)
+		c.Wait("the LUN is ready", time.Minute, func() (bool, string) {
+			code := p.ready()
+			return code == 0, fmt.Sprint(code)
+		})
 		began := time.Now()
 		for i := range 30 {
 			if res := p.exec(scsi.Read(uint64(i), 1), nil, make([]byte, 512)); res.Err() != nil {

@@ -123,6 +123,7 @@ func TestLockRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.contend(testproc.Count(t, 30))
+	allOnline(c, c.Leader()) // a node that was reset may still be rejoining
 	r.freeze()
 }
 
@@ -131,13 +132,13 @@ func TestLockRunWithoutLUNs(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	r := &lockRuns{t: t, c: c, dir: t.TempDir(), running: map[int]bool{}, seen: map[int]bool{}}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	lost := c.Nodes[2]
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_, _ = r.run(ctx, lost, "touch first; exec sleep 60")
+		_, _ = r.run(ctx, lost, "touch first; exec sleep 240")
 	}()
 	c.Wait("the command runs", time.Minute, func() (bool, string) {
 		_, err := os.Stat(filepath.Join(r.dir, "first"))
@@ -177,7 +178,7 @@ func (r *lockRuns) contend(total int) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(total)*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute+time.Duration(total)*time.Second)
 	defer cancel()
 
 	var wg sync.WaitGroup

@@ -46,9 +46,9 @@ func (s *section) enter(l *dlm.Lock, node string) {
 	s.inside.Add(-1)
 }
 
-// contend takes the lock again and again until enough is closed, and says how often it was inside. What is lost
-// is taken anew.
-func contend(ctx context.Context, n *cluster.Node, s *section, enough <-chan struct{}) (times int, err error) {
+// contend takes the lock again and again until enough is closed, and counts in times how often it was inside.
+// A lost lock is taken again.
+func contend(ctx context.Context, n *cluster.Node, s *section, times *atomic.Int64, enough <-chan struct{}) error {
 	once := func() error {
 		k, err := dlm.Open(ctx, filepath.Join(n.Run, dlm.SocketName))
 		if err != nil {
@@ -65,7 +65,7 @@ func contend(ctx context.Context, n *cluster.Node, s *section, enough <-chan str
 			var l *dlm.Lock
 			if l, err = sp.Lock(ctx, "counter", dlm.EX); err == nil {
 				s.enter(l, n.Name)
-				times++
+				times.Add(1)
 				err = l.Unlock(ctx)
 			}
 		}
@@ -74,7 +74,7 @@ func contend(ctx context.Context, n *cluster.Node, s *section, enough <-chan str
 	for {
 		err := once()
 		if err == nil || !errors.Is(err, dlm.ErrLost) || ctx.Err() != nil {
-			return times, err
+			return err
 		}
 		time.Sleep(50 * time.Millisecond) // its lock manager is being replaced, or its node is down
 	}
@@ -107,10 +107,11 @@ func TestClusterLocks(t *testing.T) {
 	var s section
 	var wg sync.WaitGroup
 	enough := make(chan struct{})
-	for i := range 6 {
+	var times [6]atomic.Int64
+	for i := range times {
 		wg.Go(func() {
-			if n, err := contend(ctx, c.Nodes[i%3], &s, enough); err != nil || n == 0 {
-				t.Errorf("%s was inside %d times: %v", c.Nodes[i%3].Name, n, err)
+			if err := contend(ctx, c.Nodes[i%3], &s, &times[i], enough); err != nil {
+				t.Errorf("%s was inside %d times: %v", c.Nodes[i%3].Name, times[i].Load(), err)
 			}
 		})
 	}
@@ -147,6 +148,13 @@ func TestClusterLocks(t *testing.T) {
 		other.Stop()
 		goesOn("a node was stopped") // nobody waits for its fence
 		other.Start()
+	}
+	// The restarted node is back only when its own clients get the lock again.
+	for i := range times {
+		from := times[i].Load()
+		c.Wait("a client on "+c.Nodes[i%3].Name+" gets the lock", time.Minute, func() (bool, string) {
+			return times[i].Load() > from, fmt.Sprintf("%d times before", from)
+		})
 	}
 	goesOn("everybody was back")
 	close(enough)

@@ -77,7 +77,7 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm lock spaces")
 		return err == nil && strings.Contains(out, "fence of "+name), out
 	})
-	c.Wait("it is said why the cut is not enough", 20*time.Second, func() (bool, string) {
+	c.Wait("it is said why the cut is not enough", time.Minute, func() (bool, string) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm fence list")
 		return err == nil && strings.Contains(out, "volume group vg0 on disks that no target here serves"), out
 	})

@@ -53,9 +53,11 @@ func TestTheWayToSharedDisksIsLost(t *testing.T) {
 	if err == nil {
 		t.Error("written to a disk that is gone")
 	}
+	var by string
 	s.c.Wait("another node serves the volume", 90*time.Second, func() (bool, string) {
 		v := s.volume(1)
-		return v.Primary != n1.Name && v.Health == api.HealthOK, cluster.JSON(v)
+		by = v.Primary
+		return by != n1.Name && v.Health == api.HealthOK, cluster.JSON(v)
 	})
 	t.Logf("after %v", time.Since(died).Round(time.Second))
 	l.write(10)
@@ -63,7 +65,6 @@ func TestTheWayToSharedDisksIsLost(t *testing.T) {
 
 	// What is mended stays where it is.
 	disk.Mend()
-	by := s.volume(1).Primary
 	time.Sleep(5 * time.Second)
 	s.served(0, by)
 }

@@ -227,7 +227,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	if !strings.Contains(out, "Volume db of the cluster has grown") {
 		t.Errorf("lv extend says %s", out)
 	}
-	s.c.Wait("the host sees 8 MiB", 20*time.Second, func() (bool, string) {
+	s.c.Wait("the host sees 8 MiB", time.Minute, func() (bool, string) {
 		n := d.Info().Size
 		return n == 8<<20, fmt.Sprint(n)
 	})
@@ -373,7 +373,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	s.must(1, "lv", "remove", "-f", "vg0/data")
 
 	// No node that has served it keeps anything that looks like a lost volume.
-	s.c.Wait("nothing is left of it", 20*time.Second, func() (bool, string) {
+	s.c.Wait("nothing is left of it", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.LostVolume]](t.Context(), n1.API(), api.PathLost)
 		return err == nil && len(l.Items) == 0, fmt.Sprint(err, l.Items)
 	})
