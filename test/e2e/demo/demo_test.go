@@ -213,8 +213,15 @@ func TestDemo(t *testing.T) {
 			t.Errorf("up did not say %s", want)
 		}
 	}
-	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "errors: no known problems") {
+	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "errors: ") {
 		t.Error("up did not end with the status")
+	}
+	// On a busy machine a lease renewal may be late at that moment, which status reports.
+	for begin, out := time.Now(), up.out; !strings.Contains(out, "errors: no known problems"); out = d.adm("status").out {
+		if time.Since(begin) > time.Minute {
+			t.Fatal("the new demo has a problem that does not go away")
+		}
+		time.Sleep(200 * time.Millisecond)
 	}
 	if n := len(d.processes()); n < 9 {
 		t.Errorf("%d processes, want three nodes of three", n)
@@ -250,27 +257,22 @@ func TestDemo(t *testing.T) {
 	if r := d.must("up"); !strings.Contains(r.err, "started again: n1") {
 		t.Error("up did not start n1")
 	}
-	st = d.until("three votes again, and every copy", func(s api.Status) bool {
+	d.until("three votes again, and every copy", func(s api.Status) bool {
 		return online(s) == 3 && len(s.Quorum.Online) == 3 && s.Health == api.HealthOK
 	})
 
+	// With --for the writer exits without a signal. On a busy machine the time may expire during the login.
+	if r := d.adm("write", "--for", "1s"); r.code < 0 || r.code != 0 && !strings.Contains(r.err, "deadline exceeded") {
+		t.Errorf("write --for: exit %d", r.code)
+	}
+
 	// The node that serves the disk goes while it is written to: another one does, and
 	// nothing that was acknowledged is missing.
-	wrote := make(chan result, 1)
-	go func() { wrote <- d.adm("write", "--for", "12s", "-o", "json") }()
-	time.Sleep(3 * time.Second)
-	victim := ""
-	for _, v := range st.Volumes {
-		if v.Name == "disk2" {
-			victim = v.Primary
-		}
-	}
-	d.must("kill", victim)
+	victim, r := d.killUnderWriter()
 	var w struct {
 		Writes, Checked, Lost uint64
 		Pause                 time.Duration `json:"longest_pause_ns"`
 	}
-	r := <-wrote
 	if err := json.Unmarshal([]byte(r.out), &w); err != nil || r.code != 0 || w.Lost != 0 || w.Checked == 0 || w.Checked > w.Writes {
 		t.Errorf("%s was killed: %+v, %v", victim, w, err)
 	}
@@ -282,6 +284,59 @@ func TestDemo(t *testing.T) {
 	if r := d.must("down"); !strings.Contains(r.err, "there is no demo") {
 		t.Error("a second down")
 	}
+}
+
+// killUnderWriter runs demo write, kills the node that serves the disk, and interrupts the writer
+// when another node has taken over. It returns the name of the killed node and the writer's result.
+func (d *demo) killUnderWriter() (victim string, r result) {
+	t := d.t
+	t.Helper()
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	var out bytes.Buffer
+	c := d.as(filepath.Join(d.bin, "clusteradm"), "demo", "--dir", d.dir, "write", "-o", "json")
+	c.Stdout, c.Stderr = &out, log
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if c.ProcessState == nil {
+			_ = c.Process.Kill()
+			_ = c.Wait()
+		}
+	}()
+	printed := func() string {
+		b, _ := os.ReadFile(log.Name())
+		return string(b)
+	}
+	// await waits for a match of pattern after the first skip bytes, and returns its group.
+	await := func(skip int, pattern string) string {
+		t.Helper()
+		re := regexp.MustCompile(pattern)
+		for begin := time.Now(); time.Since(begin) < 2*time.Minute; time.Sleep(50 * time.Millisecond) {
+			if m := re.FindStringSubmatch(printed()[skip:]); m != nil {
+				return m[1]
+			}
+		}
+		t.Fatalf("demo write never printed %s:\n%s", pattern, printed())
+		return ""
+	}
+
+	victim = await(0, ` [1-9]\d* writes acknowledged, by (n\d)`)
+	before := len(printed())
+	d.must("kill", victim)
+	others := strings.Replace("123", victim[1:], "", 1)
+	await(before, ` (n[`+others+`]) serves the disk; it stood still`)
+	if err := c.Process.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	_ = c.Wait() // the caller checks the exit code
+	r = result{c.ProcessState.ExitCode(), out.String(), printed()}
+	t.Logf("demo write: exit %d\n%s%s", r.code, r.out, r.err)
+	return victim, r
 }
 
 // down ends the demo and looks what is left.

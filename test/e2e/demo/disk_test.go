@@ -91,6 +91,7 @@ func TestServedDisk(t *testing.T) {
 	time.Sleep(2 * time.Second)
 	d.must("kill", "n3")
 	<-wrote
+	led.Read(0, make([]byte, ledger.Unit)) // waits for the failover, even if fio finished before the kill
 	gap, _ := led.Since()
 	led.Halt()
 	if w := led.Verify(); len(w) > 0 {

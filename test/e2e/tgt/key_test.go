@@ -19,7 +19,7 @@ import (
 // lies on the node that was asked, also when another leads.
 func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 	c := cluster.New(t, 3).Up()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	lead := c.Leader()
 	var old *cluster.Node

@@ -227,7 +227,7 @@ func theirs(t *testing.T) *side {
 	s.second = fmt.Sprintf("127.0.0.1:%d", testproc.FreePort(t))
 	p := testproc.Start(t, testproc.Spec{Name: "tgtd", Env: s.env, Grace: time.Millisecond,
 		Args: []string{"tgtd", "-f", "-C", "7799", "--iscsi", fmt.Sprintf("portal=127.0.0.1:%d", port)}})
-	for range 100 {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
 		if out := s.run(t, "tgtadm --op show --mode portal"); len(out) == 2 && strings.HasPrefix(out[0], "Portal: ") {
 			// A busy portal makes tgtd serve every address instead: not on this host.
 			if want := fmt.Sprintf("Portal: 127.0.0.1:%d,1", port); out[0] != want {

@@ -61,7 +61,7 @@ func TestTutorial(t *testing.T) {
 	s.expect(t, "tgt-admin --dump", "default-driver iscsi\n\n<target "+iqn+">\n\tbacking-store $DEV/sda5\n\tincominguser christina PLEASE_CORRECT_THE_PASSWORD\n"+
 		"\toutgoinguser clyde PLEASE_CORRECT_THE_PASSWORD\n\tinitiator-address 127.0.0.0/8\n</target>\n")
 
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	portal := c.Nodes[0].IP + ":3260"
 	login := func(cr *iscsi.CHAPCredentials) error {
@@ -87,21 +87,22 @@ func TestTutorial(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A session is seen and ended.
-	d, err := initiator.Login(ctx, portal, iqn, initiator.Config{InitiatorName: "iqn.2026-01.org.x:me", CHAP: &iscsi.CHAPCredentials{User: "christina", Secret: []byte("123456")}})
+	// A session is seen and ended. Its initiator has another name, because the closed sessions may still be listed.
+	d, err := initiator.Login(ctx, portal, iqn, initiator.Config{InitiatorName: "iqn.2026-01.org.x:last", CHAP: &iscsi.CHAPCredentials{User: "christina", Secret: []byte("123456")}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer d.Close()
 	sid := ""
-	c.Wait("the session is shown", 20*time.Second, func() (bool, string) {
+	c.Wait("the session is shown", time.Minute, func() (bool, string) {
 		out := s.run(t, "tgtadm --lld iscsi --op show --mode conn --tid 1")
 		for _, l := range out {
 			if n, ok := strings.CutPrefix(l, "Session: "); ok {
 				sid = n
 			}
 		}
-		return sid != "" && strings.Contains(strings.Join(out, "\n"), "        Initiator: iqn.2026-01.org.x:me"), strings.Join(out, "\n")
+		text := strings.Join(out, "\n")
+		return sid != "" && strings.Count(text, "Session: ") == 1 && strings.Contains(text, "        Initiator: iqn.2026-01.org.x:last"), text
 	})
 	s.expect(t, "tgtadm --lld iscsi --op delete --mode target --tid=1", "tgtadm: this target is still active\nexit 22")
 	before, err := api.Get[api.List[api.Session]](ctx, c.Nodes[0].API(), api.PathSessions)
@@ -113,7 +114,7 @@ func TestTutorial(t *testing.T) {
 	if err := d.Close(); err != nil {
 		t.Log(err) // it was ended under us
 	}
-	c.Wait("no session", 20*time.Second, func() (bool, string) {
+	c.Wait("no session", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.Session]](ctx, c.Nodes[0].API(), api.PathSessions)
 		return err == nil && len(l.Items) == 0, "sessions"
 	})
