@@ -1,6 +1,7 @@
 package libiscsi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ const iqn = "iqn.2026-01.net.blockhouse:conformance"
 
 // unit is how the logical unit and its target are set up.
 type unit struct {
+	log       *zap.Logger // receives the log of the target; may be nil
 	blockSize int
 	size      int64
 	paths     int // portals, 0 = 1
@@ -83,8 +85,8 @@ func serve(t *testing.T, u unit) *Runner {
 	if u.size == 0 {
 		u.size = 1 << 30
 	}
-	log := zap.NewNop()
-	if os.Getenv("LIBISCSI_LOG") != "" {
+	log := cmp.Or(u.log, zap.NewNop())
+	if u.log == nil && os.Getenv("LIBISCSI_LOG") != "" {
 		log = zaptest.NewLogger(t)
 	}
 	dev := u.store(t, log)

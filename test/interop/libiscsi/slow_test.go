@@ -3,14 +3,17 @@ package libiscsi
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net"
 	"os/exec"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
@@ -23,21 +26,20 @@ func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsi-perf")
 	const (
-		// The timeout is long, because the link also stands still while a busy machine does not
-		// run the proxy.
-		timeout = 10 * time.Second
-		rate    = 200e3   // bytes per second
+		// The link also stands still while a busy machine does not run the proxy, so the timeout is as
+		// long as possible. iscsi-perf shows that it is alive by a ping of its own every 5 s.
+		timeout = 3 * time.Second
+		rate    = 700e3   // bytes per second
 		size    = 4 << 20 // one read takes two timeouts
 	)
-	r := serve(t, unit{target: func(g *target.Target) { g.NopInterval, g.NopTimeout = time.Second, timeout }})
+	core, logs := observer.New(zap.InfoLevel)
+	r := serve(t, unit{log: zap.New(core), target: func(g *target.Target) { g.NopInterval, g.NopTimeout = time.Second, timeout }})
 	to, path, _ := strings.Cut(strings.TrimPrefix(r.URL, "iscsi://"), "/")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var connections atomic.Int32
 	p := testnet.StartProxy(t, ln, func(ctx context.Context) (net.Conn, error) {
-		connections.Add(1)
 		return new(net.Dialer).DialContext(ctx, "tcp", to)
 	})
 	p.SetRate(rate)
@@ -50,8 +52,15 @@ func TestSlowLink(t *testing.T) {
 	out := &reads{begin: func() { time.AfterFunc(2*timeout, cancel) }}
 	cmd.Stdout, cmd.Stderr = out, out
 	_ = cmd.Run() // the error is the signal
-	if n := connections.Load(); n != 1 || !out.begun {
-		t.Errorf("%d connections:\n%s", n, out.text)
+	if !out.begun {
+		t.Fatalf("iscsi-perf did not begin to read:\n%s", out.text)
+	}
+	// The number of connections proves nothing. iscsi-perf reconnects by itself when its own pings
+	// wait for 20 s, and a read can take that long on a busy machine.
+	for _, e := range logs.All() {
+		if fields := fmt.Sprint(e.ContextMap()); strings.Contains(fields, "NOP-In") {
+			t.Errorf("%s: %s", e.Message, fields)
+		}
 	}
 }
 
