@@ -76,7 +76,7 @@ func TestNewerKernel(t *testing.T) {
 // machine, so only a console that stays silent counts as a hang. The script in the guest limits
 // each of its own waits.
 func awaitGuest(p *testproc.Proc, console string) error {
-	const silence = 4 * time.Minute
+	const silence = 10 * time.Minute // on a busy machine, the boot alone can be silent for four
 	for size := int64(0); ; {
 		err := p.Wait(silence)
 		if err == nil || p.ExitCode() >= 0 {
