@@ -104,8 +104,9 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 		return err
 	}
 
-	// clusterd reads the file every second.
-	for end := time.Now().Add(5 * time.Second); l.Cluster == "" && time.Now().Before(end) && ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+	// clusterd reads the file every second. The loop counts requests, so a slow host gets more time.
+	for tries := 0; l.Cluster == "" && tries < 50 && ctx.Err() == nil; tries++ {
+		time.Sleep(100 * time.Millisecond)
 		l, _ = a.lvmListing(ctx)
 	}
 	if l.Cluster == "" {
