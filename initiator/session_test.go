@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -808,7 +809,7 @@ func TestRedirect(t *testing.T) {
 // A portal that accepts and says nothing, and one that is not there.
 func TestLoginTimeout(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", testproc.FreeAddr(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 // isnsd starts open-isns' server, which shows everybody everything.
 func isnsd(t *testing.T) (addr string) {
 	testproc.Need(t, "isnsd")
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := net.Listen("tcp", testproc.FreeAddr(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -406,7 +407,7 @@ func TestBusyPort(t *testing.T) {
 // when it is free, and closing one leaves its sessions.
 func TestOptionalPortal(t *testing.T) {
 	t.Parallel()
-	held, err := net.Listen("tcp", "127.0.0.1:0")
+	held, err := net.Listen("tcp", testproc.FreeAddr(t))
 	if err != nil {
 		t.Fatal(err)
 	}

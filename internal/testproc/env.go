@@ -98,3 +98,10 @@ func FreePort(t testing.TB) int {
 	t.Fatalf("find a free port: %v", err)
 	return 0
 }
+
+// FreeAddr returns 127.0.0.1 with a FreePort. A test that closes a port and then opens it again, or
+// expects it to stay closed, needs such an address. The kernel reuses the ports that it assigns.
+func FreeAddr(t testing.TB) string {
+	t.Helper()
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(FreePort(t)))
+}

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -116,7 +117,7 @@ func (n *testNode) start() {
 		n.addr, cfg.Mux, cfg.Clock = n.name+":1", port, n.pipes
 		n.pipes.ports.Store(n.addr, port)
 	} else {
-		if err := n.mux.Listen(cmp.Or(n.addr, "127.0.0.1:0")); err != nil {
+		if err := n.mux.Listen(cmp.Or(n.addr, testproc.FreeAddr(n.t))); err != nil {
 			n.t.Fatal(err)
 		}
 		n.addr = n.mux.Addr().String()
