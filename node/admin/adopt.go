@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/google/uuid"
@@ -29,7 +30,8 @@ const PathStrays = "/v1/cluster/strays"
 func (m *Admin) lostRoutes(mux *web.Router) {
 	mux.Handle("GET "+PathStrays, web.Handler(func(*http.Request) (any, error) { return m.strays() }))
 	mux.Read(api.PathLost, func(r *http.Request) (any, error) {
-		lost := m.lost(r.Context())
+		strays, _ := m.allStrays(r.Context()) // the list shows what is known, and the adoption checks again
+		lost := lost(strays)
 		out := make([]api.LostVolume, len(lost))
 		for i, l := range lost {
 			out[i] = l.LostVolume
@@ -53,8 +55,8 @@ func (m *Admin) strays() (map[string]backup.Stray, error) {
 	})
 }
 
-// allStrays are those of every storage node that answers, by node.
-func (m *Admin) allStrays(ctx context.Context) map[string]map[string]backup.Stray {
+// allStrays returns the strays of every active storage node by node, and the nodes that did not respond.
+func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
 	var ask []host.Peer
 	m.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -65,7 +67,7 @@ func (m *Admin) allStrays(ctx context.Context) map[string]map[string]backup.Stra
 	})
 	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
 	defer cancel()
-	out := map[string]map[string]backup.Stray{}
+	out = map[string]map[string]backup.Stray{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, p := range ask {
@@ -77,17 +79,19 @@ func (m *Admin) allStrays(ctx context.Context) map[string]map[string]backup.Stra
 			} else {
 				s, err = api.Get[map[string]backup.Stray](ctx, m.Client(p), PathStrays)
 			}
-			if err != nil {
-				m.Log.Warn("a node does not say which lost volumes it has", zap.String("peer", p.Name), zap.Error(err))
-				return
-			}
 			mu.Lock()
 			defer mu.Unlock()
+			if err != nil {
+				m.Log.Warn("a node does not say which lost volumes it has", zap.String("peer", p.Name), zap.Error(err))
+				silent = append(silent, p.Name)
+				return
+			}
 			out[p.Name] = s
 		})
 	}
 	wg.Wait()
-	return out
+	slices.Sort(silent)
+	return out, silent
 }
 
 // lostVolume is one whose record was lost, and the newest of its copies.
@@ -97,8 +101,7 @@ type lostVolume struct {
 }
 
 // lost are the volumes of which nodes have files and the log knows nothing, by name.
-func (m *Admin) lost(ctx context.Context) (out []lostVolume) {
-	found := m.allStrays(ctx)
+func lost(found map[string]map[string]backup.Stray) (out []lostVolume) {
 	by := map[string]*lostVolume{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
 		for id, s := range found[node] {
@@ -176,7 +179,12 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 
 // lostOne finds a lost volume by name or uuid. As is the name that it is to have; empty: its own.
 func (m *Admin) lostOne(ctx context.Context, name, as string) (*lostVolume, error) {
-	found := slices.DeleteFunc(m.lost(ctx), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
+	strays, silent := m.allStrays(ctx)
+	if len(silent) > 0 {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list; repeat the command when that node responds or has been fenced",
+			"adopt %s: %s did not respond, and may have the newest replica", name, strings.Join(silent, " and "))
+	}
+	found := slices.DeleteFunc(lost(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
 	const list = "clusteradm volume adopt"
 	switch {
 	case len(found) == 0:
