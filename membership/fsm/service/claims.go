@@ -71,7 +71,7 @@ func (r *Resource) Claims(volume string) (out []Claim) {
 	case strings.HasPrefix(r.Type, "ocf:") && strings.HasSuffix(strings.TrimSuffix(r.Type, "2"), ":IPaddr"):
 		address = p["ip"]
 	}
-	if a, err := netip.ParseAddr(address); err == nil && a.Is4() {
+	if a, err := netip.ParseAddr(address); err == nil {
 		out = append(out, Claim{"address", a.String()})
 	}
 	return slices.DeleteFunc(out, func(c Claim) bool { return c.Name == "" })

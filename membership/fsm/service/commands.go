@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -33,6 +34,8 @@ type Define struct {
 	Spec     Spec   `json:"spec"`
 	Version  uint64 `json:"version,omitempty"` // that it changes; 0: there is no such service
 	Disabled bool   `json:"disabled,omitempty"`
+	// Live allows the change while the service has an owner, which then restarts the changed resources.
+	Live bool `json:"live,omitempty"`
 }
 
 // Remove forgets a service that nobody runs. One that is not there: no change. Value: nil.
@@ -77,6 +80,8 @@ type Report struct {
 	Phase       Phase     `json:"phase"`
 	Failure     *Failure  `json:"failure,omitempty"` // what led to it; node and time are those of the report
 	Now         time.Time `json:"now"`
+	// Applied is the Service.Version of an edit that the owner has applied.
+	Applied uint64 `json:"applied,omitempty"`
 }
 
 // Lapse says of a node that was fenced, but not by power, that its lease and KillTime after it
@@ -102,28 +107,44 @@ type Standby struct {
 }
 
 // FSMKind implements fsm.Command.
-func (Define) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Service, kindDefine, 1 }
-func (Remove) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Service, kindRemove, 1 }
-func (Wish) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Service, kindWish, 1 }
-func (Place) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindPlace, 1 }
-func (Stop) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Service, kindStop, 1 }
-func (Report) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Service, kindReport, 1 }
+func (c Define) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Service, kindDefine, version(c.Live || c.Spec.NeedsEditFormat())
+}
+func (Remove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindRemove, 1 }
+func (Wish) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindWish, 1 }
+func (Place) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Service, kindPlace, 1 }
+func (Stop) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindStop, 1 }
+func (c Report) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Service, kindReport, version(c.Applied != 0)
+}
 func (Lapse) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Service, kindLapse, 1 }
 func (Release) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindRelease, 1 }
 func (Standby) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Service, kindStandby, 1 }
+
+// version returns the payload version of a command: 2 if it uses a field of FormatWithEdits.
+func version(usesNewField bool) uint32 {
+	if usesNewField {
+		return 2
+	}
+	return 1
+}
 
 // Kinds implements fsm.Machine.
 func (*Machine) Kinds() []fsm.Kind {
 	row := func(n uint16, name string, mk func() any) fsm.Kind {
 		return fsm.Kind{Number: n, Name: name, Since: format, MaxVersion: 1, New: mk}
 	}
+	extended := func(k fsm.Kind) fsm.Kind {
+		k.MaxVersion, k.Later = 2, []uint32{FormatWithEdits}
+		return k
+	}
 	return []fsm.Kind{
-		row(kindDefine, "service-define", func() any { return new(Define) }),
+		extended(row(kindDefine, "service-define", func() any { return new(Define) })),
 		row(kindRemove, "service-remove", func() any { return new(Remove) }),
 		row(kindWish, "service-wish", func() any { return new(Wish) }),
 		row(kindPlace, "service-place", func() any { return new(Place) }),
 		row(kindStop, "service-stop", func() any { return new(Stop) }),
-		row(kindReport, "service-report", func() any { return new(Report) }),
+		extended(row(kindReport, "service-report", func() any { return new(Report) })),
 		row(kindLapse, "service-lapse", func() any { return new(Lapse) }),
 		row(kindRelease, "service-release", func() any { return new(Release) }),
 		row(kindStandby, "service-standby", func() any { return new(Standby) }),
@@ -170,7 +191,7 @@ func (c *Define) Validate() error {
 	if s.Domain.Restricted && len(s.Domain.Nodes) == 0 {
 		return fmt.Errorf("service %s may run nowhere: its restricted domain has no nodes", s.Name)
 	}
-	return check(s.Name, s.Resources, map[string]bool{}, maxDepth)
+	return cmp.Or(check(s.Name, s.Resources, map[string]bool{}, maxDepth), s.validateLimits())
 }
 
 func check(service string, rs []Resource, seen map[string]bool, depth int) error {

@@ -34,15 +34,18 @@ func (m *Machine) State() *State { return m.s.Clone() }
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Service }
 
-// Version implements fsm.Machine.
-func (*Machine) Version() uint32 { return 1 }
+// Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added.
+func (*Machine) Version() uint32 { return 2 }
 
 // SectionVersion implements fsm.Sectioned: the first format knows no services.
 func (*Machine) SectionVersion(f uint32) uint32 {
-	if f < format {
+	switch {
+	case f < format:
 		return 0
+	case f < FormatWithEdits:
+		return 1
 	}
-	return 1
+	return 2
 }
 
 // Snapshot implements fsm.Machine.
@@ -130,56 +133,6 @@ func owned(op string, s *Service) error {
 	}
 }
 
-func (m *Machine) define(index uint64, c *Define) (any, error) {
-	op, name := "change service", c.Spec.Name
-	s := m.s.Services[name]
-	switch {
-	case s != nil && s.Request == c.Request:
-		return *s.Clone(), nil
-	case c.Version == 0:
-		op = "add service"
-		if s != nil {
-			return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: name, Why: "there is one of that name", Next: "run clusteradm service show " + name}
-		}
-		s = &Service{Disabled: c.Disabled}
-	case s == nil:
-		_, err := m.get(op, name)
-		return nil, err
-	case s.Version != c.Version:
-		return nil, &fsm.Error{
-			Kind: fsm.KindConflict, Op: op, Object: name, Why: "somebody else changed it meanwhile",
-			Next: "look at it again, then repeat the command",
-		}
-	}
-	if err := owned(op, s); err != nil {
-		return nil, err
-	}
-	if d := c.Spec.Depend; d != "" {
-		if err := m.depends(op, name, d); err != nil {
-			return nil, err
-		}
-	}
-	s.Spec, s.Version, s.Request, s.Failures = c.Spec, index, c.Request, nil
-	m.s.Services[name] = s
-	return *s.Clone(), nil
-}
-
-// depends refuses a service that would wait for itself.
-func (m *Machine) depends(op, name, on string) error {
-	way := []string{name}
-	for at := on; at != ""; {
-		if way = append(way, at); at == name {
-			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: name, Why: "it would wait for itself: " + strings.Join(way, " depends on ")}
-		}
-		s, err := m.get(op, at)
-		if err != nil {
-			return err
-		}
-		at = s.Depend
-	}
-	return nil
-}
-
 func (m *Machine) remove(c *Remove) error {
 	const op = "remove service"
 	s := m.s.Services[c.Name]
@@ -187,7 +140,7 @@ func (m *Machine) remove(c *Remove) error {
 		return nil
 	}
 	for _, o := range m.s.List() {
-		if o.Depend == c.Name {
+		if slices.Contains(o.Requires(), c.Name) {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: o.Name + " depends on it", Next: "remove " + o.Name + " first"}
 		}
 	}
@@ -298,6 +251,9 @@ func (m *Machine) report(c *Report) {
 		f := *c.Failure
 		f.Node, f.Incarnation, f.At = c.Node, c.Incarnation, c.Now.UTC()
 		s.failed(f)
+	}
+	if c.Applied == s.Version {
+		o.Previous = nil
 	}
 	if c.Phase == Stopped {
 		s.free()

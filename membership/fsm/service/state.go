@@ -62,12 +62,24 @@ type Spec struct {
 	Resources []Resource `json:"resources"`
 	Domain    Domain     `json:"domain,omitzero"`
 	Recovery  Recovery   `json:"recovery,omitempty"`
-	// MaxRestarts in Window are made on one node before the service goes to another; 0: no limit.
+	// MaxRestarts in Window are made on one node before the service goes to another. With 0, the
+	// service moves after repeated failures only if another node can take it (plan.DefaultRestarts).
 	MaxRestarts int           `json:"max_restarts,omitempty"`
 	Window      time.Duration `json:"window_ns,omitempty"` // 0: a restart is never forgotten
 	Exclusive   bool          `json:"exclusive,omitempty"` // runs only where nothing else does
 	Depend      string        `json:"depend,omitempty"`    // a service that must be started, anywhere
 	Priority    int           `json:"priority,omitempty"`  // lower ones are placed first
+
+	// Interval is the time between two checks. Zero selects the default.
+	Interval time.Duration `json:"interval_ns,omitempty"`
+	// After names more services that must be started first, like Depend.
+	After []string `json:"after,omitempty"`
+	// With names a service that must be started first, on the same node.
+	With string `json:"with,omitempty"`
+	// Apart names services with which this service never shares a node.
+	Apart []string `json:"apart,omitempty"`
+	// NoProbe keeps the nodes from looking for instances that run outside the cluster.
+	NoProbe bool `json:"no_probe,omitempty"`
 }
 
 // Resource is a part of a service. It starts after its parent, and stops before it.
@@ -76,6 +88,7 @@ type Resource struct {
 	Name     string            `json:"name"` // unique in the service
 	Params   map[string]string `json:"params,omitempty"`
 	Children []Resource        `json:"children,omitempty"`
+	Timeouts Timeouts          `json:"timeouts,omitzero"`
 }
 
 // Domain is where a service may run.
@@ -107,6 +120,8 @@ type Owner struct {
 	Stop        string    `json:"stop,omitempty"` // why it shall stop; empty: it shall run
 	// Fenced: the node reaches no storage any more, but its processes may live.
 	Fenced bool `json:"fenced,omitempty"`
+	// Previous is the configuration from before an edit, until the owner has applied that edit.
+	Previous *Spec `json:"previous,omitempty"`
 }
 
 // Phase is how far an owner is.
@@ -147,7 +162,7 @@ func uncut(rs []Resource) string {
 // stopped when it was tried may well outlive both, and so may what is still to be written to a
 // disk of others.
 func (s *Service) Lapses() bool {
-	return s.Owner != nil && s.Owner.Fenced && s.Owner.Phase != Stuck && s.Uncut() == ""
+	return s.Owner != nil && s.Owner.Fenced && s.Owner.Phase != Stuck && s.InUse().Uncut() == ""
 }
 
 // Failure is one of a service.

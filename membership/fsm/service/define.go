@@ -1,0 +1,104 @@
+package service
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+)
+
+func (m *Machine) define(index uint64, c *Define) (any, error) {
+	op, name := "change service", c.Spec.Name
+	s := m.s.Services[name]
+	switch {
+	case s != nil && s.Request == c.Request:
+		return *s.Clone(), nil
+	case c.Version == 0:
+		op = "add service"
+		if s != nil {
+			return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: name, Why: "there is one of that name", Next: "run clusteradm service show " + name}
+		}
+		s = &Service{Disabled: c.Disabled}
+	case s == nil:
+		_, err := m.get(op, name)
+		return nil, err
+	case s.Version != c.Version:
+		return nil, &fsm.Error{
+			Kind: fsm.KindConflict, Op: op, Object: name, Why: "somebody else changed it meanwhile",
+			Next: "look at it again, then repeat the command",
+		}
+	}
+	changesResources := !SameResources(s.Resources, c.Spec.Resources)
+	if err := mayDefine(op, s, c.Live, changesResources); err != nil {
+		return nil, err
+	}
+	if err := m.checkRequirements(op, &c.Spec); err != nil {
+		return nil, err
+	}
+	if s.Owner != nil && changesResources {
+		previous := s.Spec
+		s.Owner.Previous = &previous
+	}
+	s.Spec, s.Version, s.Request = c.Spec, index, c.Request
+	if s.Owner == nil || s.Owner.Phase != Failed { // the planner needs the reason of a present failure
+		s.Failures = nil
+	}
+	m.s.Services[name] = s
+	return *s.Clone(), nil
+}
+
+// mayDefine returns an error if the configuration of the service cannot be replaced now.
+func mayDefine(op string, s *Service, live, changesResources bool) error {
+	refuse := func(why, next string) error {
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: why, Next: next}
+	}
+	switch o := s.Owner; {
+	case o == nil, live && !changesResources:
+		return nil
+	case !live, o.Phase == Stuck:
+		return owned(op, s)
+	case s.Frozen:
+		return refuse("the service is frozen, so its resources cannot be restarted", "run clusteradm service freeze --off "+s.Name)
+	case o.Previous != nil:
+		return refuse(o.Node+" has not applied the previous edit yet", "wait, or run clusteradm service stop "+s.Name)
+	}
+	return nil
+}
+
+// checkRequirements returns an error if the service requires an unknown service, or would wait
+// for itself.
+func (m *Machine) checkRequirements(op string, spec *Spec) error {
+	for _, other := range spec.Requires() {
+		if _, err := m.get(op, other); err != nil {
+			return err
+		}
+	}
+	if m.s.Services[spec.Name] == nil {
+		return nil // no service can require one that does not exist yet
+	}
+	if path := m.pathTo(spec.Name, spec.Requires(), map[string]bool{}); path != nil {
+		slices.Reverse(path)
+		return &fsm.Error{
+			Kind: fsm.KindRefused, Op: op, Object: spec.Name,
+			Why: "it would wait for itself: " + spec.Name + " depends on " + strings.Join(path, " depends on "),
+		}
+	}
+	return nil
+}
+
+// pathTo returns a chain of requirements that leads from one of the services in from to goal,
+// with goal first, or nil.
+func (m *Machine) pathTo(goal string, from []string, seen map[string]bool) []string {
+	for _, name := range from {
+		if name == goal {
+			return []string{name}
+		}
+		if s := m.s.Services[name]; s != nil && !seen[name] {
+			seen[name] = true
+			if path := m.pathTo(goal, s.Requires(), seen); path != nil {
+				return append(path, name)
+			}
+		}
+	}
+	return nil
+}
