@@ -49,6 +49,12 @@ func (l Local) Left(f *service.Failure) *Local { return l.now(service.Stuck, f) 
 // Unwell is l when a check of what has started says so.
 func (l Local) Unwell(f *service.Failure) *Local { return l.now(service.Failed, f) }
 
+// Reloading returns l when the changed resources have stopped and those of spec are about to start.
+func (l Local) Reloading(spec *service.Spec) *Local {
+	l.Spec = *spec
+	return l.now(service.Starting, nil)
+}
+
 func (l Local) now(p service.Phase, f *service.Failure) *Local {
 	l.Phase, l.Failure = p, f
 	return &l
@@ -60,9 +66,10 @@ type Do string
 // What a node does.
 const (
 	Nothing Do = ""
-	Start   Do = "start" // also of what a former worker was starting
-	Stop    Do = "stop"  // in order
-	Kill    Do = "kill"  // at once: others may be about to start it
+	Start   Do = "start"  // also of what a former worker was starting
+	Stop    Do = "stop"   // in order
+	Kill    Do = "kill"   // at once: others may be about to start it
+	Reload  Do = "reload" // restart the resources that an edit has changed
 )
 
 // Step is what is next with one service.
@@ -71,6 +78,7 @@ type Step struct {
 	Do   Do
 	Why  string          // of Stop and Kill
 	As   *Local          // of Start: what is to be remembered before it begins
+	To   *service.Spec   // of Reload: the new configuration
 	Say  *service.Report // to the log, for as long as it is given; Now is missing
 }
 
@@ -112,6 +120,13 @@ func next(v View, name string, l *Local) Step {
 		out.Do, out.As = Start, begin(o, s)
 	case ours && l.Phase != o.Phase && l.Phase != service.Starting:
 		say(l.Phase, l.Failure)
+	case ours && o.Previous != nil && l.Phase == service.Started && out.Do == Nothing && !s.Frozen:
+		if service.SameResources(l.Spec.Resources, s.Resources) {
+			say(service.Started, nil)
+			out.Say.Applied = s.Version
+		} else {
+			out.Do, out.To = Reload, &s.Spec
+		}
 	case ours:
 	case l.Lives():
 		// What is left of an earlier ownership is in the way of this one, and the log has to know.
@@ -122,6 +137,31 @@ func next(v View, name string, l *Local) Step {
 		say(service.Stopped, nil) // nothing of it has ever been here, or it went with the former kernel
 	case v.Leased:
 		out.Do, out.As = Start, begin(o, s)
+	}
+	return out
+}
+
+// Dependents returns the services that require the named service, directly or through others, and
+// that still run and can be stopped. They should stop first. A node must not wait for them
+// indefinitely, because their own node may be lost.
+func Dependents(v View, name string) (out []*service.Service) {
+	requiredBy := map[string][]*service.Service{}
+	for _, n := range slices.Sorted(maps.Keys(v.Services)) {
+		s := v.Services[n]
+		if o := s.Owner; o != nil && !o.Fenced && o.Phase != service.Stuck && (!s.Frozen || o.Stop != "") {
+			for _, required := range s.Requires() {
+				requiredBy[required] = append(requiredBy[required], s)
+			}
+		}
+	}
+	seen := map[string]bool{}
+	for queue := []string{name}; len(queue) > 0; queue = queue[1:] {
+		for _, s := range requiredBy[queue[0]] {
+			if !seen[s.Name] {
+				seen[s.Name] = true
+				out, queue = append(out, s), append(queue, s.Name)
+			}
+		}
 	}
 	return out
 }
@@ -147,6 +187,8 @@ func living(v View, l *Local, o *service.Owner) (Do, string) {
 		return Stop, o.Stop
 	case v.Leaves:
 		return Stop, leaves
+	case l.Phase == service.Stuck:
+		return Stop, "the last stop has failed"
 	case l.Phase == service.Starting:
 		return Start, ""
 	}

@@ -26,6 +26,7 @@ type Node struct {
 	Up          bool   // its worker for services answers, too
 	Down        string // why it takes no more services, if that is known: "n1 is being stopped"
 	Power       bool   // a fence device can switch it off
+	Leaving     bool   // the node is shutting down, so its services must stop
 }
 
 // Cluster is what a plan is made of.
@@ -34,6 +35,7 @@ type Cluster struct {
 	Services *service.State
 	Locked   bool // no service starts, anywhere
 	Now      time.Time
+	Site     Site // the zero value puts no limit on a plan
 }
 
 // Do is what a step does.
@@ -94,15 +96,13 @@ const (
 	ForUnlock  For = "unlock"   // all services are locked
 	ForOther   For = "other"    // the service on which it depends
 	ForNode    For = "node"     // one that can take it
+	ForVolume  For = "volume"   // no running node has an in-sync replica of its volume
 )
 
 func soon(format string, v ...any) Wait { return Wait{Why: fmt.Sprintf(format, v...), For: ForNothing} }
 
 // word is the operator's command for a node that has been reset.
 func word(node string) string { return "clusteradm fence_manual " + node }
-
-// Retry is when a failed start is forgotten, so that the node is tried again.
-const Retry = 10 * time.Minute
 
 // picker chooses nodes.
 type picker struct {
@@ -114,17 +114,25 @@ type picker struct {
 
 	claims map[string][]service.Claim          // by service
 	has    map[string]map[service.Claim]string // by node: whose it is there
+
+	at         map[string]string             // by service: the node where it runs, or where it is going
+	apart      map[string][]string           // by service: the services with which it must not share a node
+	followers  map[string][]*service.Service // by service: the services that must run on its node
+	fencing    []string                      // the nodes that this plan fences
+	lastResort bool                          // no node can take the service, so failed starts expire sooner
 }
 
 // newPicker knows what runs where.
 func newPicker(c Cluster) *picker {
 	p := &picker{c: c, all: c.Services.List(), nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
-		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{}}
+		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{},
+		at: map[string]string{}, apart: map[string][]string{}, followers: map[string][]*service.Service{}}
 	for _, n := range c.Nodes {
 		p.nodes[n.Name] = n
 	}
 	for _, s := range p.all {
-		p.claims[s.Name] = s.Claims()
+		p.claims[s.Name] = s.InUse().Claims()
+		p.indexConstraints(s)
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
 		}
@@ -156,6 +164,7 @@ func Next(c Cluster) Plan {
 
 func (p *picker) take(s *service.Service, node string) {
 	p.load[node]++
+	p.at[s.Name] = node
 	if p.has[node] == nil {
 		p.has[node] = map[service.Claim]string{}
 	}
@@ -179,14 +188,17 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	switch {
 	case o.Phase == service.Stuck:
 		return p.stuck(s)
-	case o.Fenced && s.Uncut() != "":
-		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off, and may still write to %s: reset it, and say so", o.Node, s.Uncut()), ForPerson, word(o.Node)}
+	case o.Fenced && s.InUse().ForeignDisk() != "":
+		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off, and may still write to %s: reset it, and say so", o.Node, s.InUse().ForeignDisk()), ForPerson, word(o.Node)}
 	case o.Fenced:
 		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off: its lease has to end first", o.Node), ForFence, ""}
 	case !p.here(o):
 		return nil, Wait{o.Node + " ran it, and is not fenced yet", ForFence, "clusteradm fence list"}
 	case o.Stop != "":
 		return nil, soon("it is being stopped on %s: %s", o.Node, o.Stop)
+	case p.nodes[o.Node].Leaving:
+		why := o.Node + " is shutting down"
+		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: why}, soon("%s", why)
 	case s.Frozen:
 		return nil, p.frozen(s)
 	}
@@ -200,7 +212,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	if s.Disabled {
 		return stop("it is disabled", ""), soon("it is being disabled")
 	}
-	if p.c.Locked {
+	if p.c.Locked && !p.requiredIsStopping(s) {
 		return nil, p.lockedOn(o, s) // what stops now would not start again
 	}
 	if w := p.waitsForOther(s); w.Why != "" {
@@ -210,7 +222,13 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case service.Starting:
 		return nil, soon("it is starting on %s", o.Node)
 	case service.Failed:
+		if w := p.waitsForVolume(s); w.Why != "" {
+			return nil, w // the stop would hang, and no node could start the service
+		}
 		return p.recover(s), soon("it has failed on %s: %s", o.Node, lastWhy(s))
+	}
+	if o.Previous != nil {
+		return nil, soon("%s is applying an edit", o.Node)
 	}
 	return p.better(s, stop)
 }
@@ -225,6 +243,13 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 			return stop("it moves to "+to, to), Wait{}
 		}
 		wait = Wait{fmt.Sprintf("it is to move to %s, and cannot: %s", to, no), ForNode, ""}
+	}
+	if why := p.misplaced(s); why != "" {
+		to, others := p.pick(s)
+		if to != "" {
+			return stop(why, to), Wait{}
+		}
+		wait = Wait{why + ", but no other node can take it: " + cmp.Or(others, "there is none"), ForNode, "clusteradm service edit " + s.Name + " --help"}
 	}
 	if p.c.Services.Standby[o.Node] {
 		to, why := p.pick(s)
@@ -276,6 +301,11 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	n := p.nodes[o.Node]
 	switch member := n.Member && n.Incarnation == o.Incarnation; {
 	case member && n.Power:
+		if loss := p.lossByFence(s, o.Node); loss != "" {
+			return nil, Wait{fmt.Sprintf("%s could not stop it, and is not fenced because %s; its last failure: %s", o.Node, loss, lastWhy(s)),
+				ForPerson, "remove the cause on " + o.Node + ", which retries the stop every second"}
+		}
+		p.fencing = append(p.fencing, o.Node)
 		return &Step{Do: Fence, Seq: o.Seq, Node: o.Node, Why: "it could not stop " + s.Name},
 			Wait{o.Node + " could not stop it, and is being fenced", ForFence, ""}
 	case member:
@@ -286,48 +316,6 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
 	}
 	return nil, Wait{fmt.Sprintf("%s could not stop it, and has not been switched off since: reset it, and say so", o.Node), ForPerson, word(o.Node)}
-}
-
-// recover is what follows when a service is not well where it runs.
-func (p *picker) recover(s *service.Service) *Step {
-	o := s.Owner
-	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastWhy(s)}
-	over := p.worn(s, o.Node)
-	switch {
-	case s.Recovery == service.Disable, s.Recovery == service.RestartDisable && over:
-		out.Disable = true
-	case s.Recovery == service.Relocate, over:
-		// Whoever is chosen when it has stopped; this node is worn out.
-	default:
-		out.To = o.Node
-	}
-	return out
-}
-
-// worn tells whether a service has failed on a node more often than it may be restarted there.
-func (p *picker) worn(s *service.Service, node string) bool {
-	n, most := 0, s.MaxRestarts
-	for i := range s.Failures {
-		f := &s.Failures[i]
-		if f.Node == node && f.During == service.Started && (s.Window == 0 || p.recent(f, s.Window)) {
-			n++
-		}
-	}
-	return most > 0 && n > most
-}
-
-// recent tells whether a failure is not older than a limit. One that seems to come from the
-// future does not count either, beyond that limit: whoever noted it had a wrong clock.
-func (p *picker) recent(f *service.Failure, limit time.Duration) bool {
-	return p.c.Now.Sub(f.At).Abs() < limit
-}
-
-// failed tells whether a service has failed on a node since that was admitted: it does not go back
-// there by itself, or it would be interrupted again and again.
-func (p *picker) failed(s *service.Service, node string) bool {
-	return slices.ContainsFunc(s.Failures, func(f service.Failure) bool {
-		return f.Node == node && f.Incarnation == p.nodes[node].Incarnation
-	})
 }
 
 func lastWhy(s *service.Service) string {
@@ -350,7 +338,7 @@ func (p *picker) free(s *service.Service) (*Step, Wait) {
 	case p.c.Locked:
 		return nil, Wait{"services are locked", ForUnlock, unlock}
 	}
-	if w := p.waitsForOther(s); w.Why != "" {
+	if w := cmp.Or(p.waitsForOther(s), p.waitsForVolume(s)); w.Why != "" {
 		return nil, w
 	}
 	to, why := s.To, ""
@@ -363,6 +351,9 @@ func (p *picker) free(s *service.Service) (*Step, Wait) {
 				to = n
 			}
 		}
+	}
+	if to == "" {
+		to = p.retryNode(s)
 	}
 	if to == "" {
 		return nil, p.nowhere(s, why)
@@ -379,7 +370,7 @@ func (p *picker) nowhere(s *service.Service, why string) Wait {
 		return w
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.c.Services.Standby)) {
-		if p.c.Services.Standby[n] && (!s.Domain.Restricted || rank(&s.Domain, n) != outside) {
+		if p.c.Services.Standby[n] && s.Domain.Allows(n) {
 			w.Next = "clusteradm node standby --off " + n
 		}
 	}
@@ -391,17 +382,6 @@ func (p *picker) frozen(s *service.Service) Wait {
 		return Wait{}
 	}
 	return Wait{"it is frozen", ForThaw, "clusteradm service freeze --off " + s.Name}
-}
-
-// waitsForOther says which service has to be started first.
-func (p *picker) waitsForOther(s *service.Service) Wait {
-	if s.Depend == "" {
-		return Wait{}
-	}
-	if o := p.c.Services.Services[s.Depend]; o != nil && o.Owner != nil && o.Owner.Phase == service.Started && o.Owner.Stop == "" && p.here(o.Owner) {
-		return Wait{}
-	}
-	return Wait{s.Depend + " has to run first", ForOther, "clusteradm service show " + s.Depend}
 }
 
 // outside is the rank of nodes that are not in a domain.
@@ -446,41 +426,28 @@ func (p *picker) cannot(s *service.Service, node string) string {
 		return node + " has not the role host"
 	case !n.Up, n.Down != "":
 		return cmp.Or(n.Down, node+" is down")
-	case s.Domain.Restricted && rank(&s.Domain, node) == outside:
+	case !s.Domain.Allows(node):
 		return node + " may not run it"
 	case s.Exclusive && others > 0:
 		return node + " runs other services"
 	case alone != "" && alone != s.Name:
 		return node + " is " + alone + "'s alone"
 	}
+	if why := p.violation(s, node); why != "" {
+		return why
+	}
 	for _, c := range p.claims[s.Name] {
 		if by := p.has[node][c]; by != "" && by != s.Name {
 			return fmt.Sprintf("%s has %s for %s", node, c, by)
 		}
 	}
-	for i := range slices.Backward(s.Failures) {
-		f := &s.Failures[i]
-		switch {
-		case f.Node != node:
-		case f.Hard && f.Incarnation == n.Incarnation,
-			f.During != service.Started && p.recent(f, Retry):
-			return f.Text()
-		}
+	if f := p.ban(s, node); f != nil {
+		return f.Text()
 	}
 	if p.left(s, node) {
 		return "it has failed too often on " + node
 	}
 	return ""
-}
-
-// left tells whether a service has gone from a node because it failed there, a while ago.
-func (p *picker) left(s *service.Service, node string) bool {
-	if s.Owner != nil && s.Owner.Node == node || len(s.Failures) == 0 {
-		return false
-	}
-	f := &s.Failures[len(s.Failures)-1]
-	return f.Node == node && f.During == service.Started && p.recent(f, Retry) &&
-		(s.Recovery == service.Relocate || p.worn(s, node))
 }
 
 // whys are reasons of nodes, each said once.
@@ -530,7 +497,7 @@ func (p *picker) takers(s *service.Service) (ok []string, why string) {
 		}
 		if w := p.refuses(s, n); w == "" {
 			ok = append(ok, n)
-		} else if !s.Domain.Restricted || rank(&s.Domain, n) != outside {
+		} else if s.Domain.Allows(n) {
 			not.add(n, w)
 		}
 	}
@@ -538,7 +505,7 @@ func (p *picker) takers(s *service.Service) (ok []string, why string) {
 		return nil, not.String()
 	}
 	slices.SortStableFunc(ok, func(a, b string) int {
-		return cmp.Or(rank(&s.Domain, a)-rank(&s.Domain, b), p.load[a]-p.load[b])
+		return cmp.Or(p.strandedFollowers(s, a)-p.strandedFollowers(s, b), rank(&s.Domain, a)-rank(&s.Domain, b), p.load[a]-p.load[b])
 	})
 	return ok, ""
 }

@@ -72,6 +72,24 @@ func fails(node string, during service.Phase, at time.Duration, hard bool) func(
 	}
 }
 
+func keepsFailing(node string, times int) func(*service.Service) {
+	return func(s *service.Service) {
+		for range times {
+			fails(node, service.Started, time.Minute, false)(s)
+		}
+	}
+}
+
+func with(name string) func(*service.Service) { return func(s *service.Service) { s.With = name } }
+
+func apartFrom(name string) func(*service.Service) {
+	return func(s *service.Service) { s.Apart = []string{name} }
+}
+
+func only(node string) func(*service.Service) {
+	return func(s *service.Service) { s.Domain = service.Domain{Nodes: map[string]int{node: 1}, Restricted: true} }
+}
+
 // nodes are up, but for those that begin with '-', which are off.
 func nodes(names ...string) (out []Node) {
 	for _, n := range names {
@@ -89,6 +107,8 @@ func TestNext(t *testing.T) {
 	weak[0].Power = false
 	leaving := nodes("n1", "n2")
 	leaving[0].Down = "n1 is being stopped"
+	shuttingDown := slices.Clone(leaving)
+	shuttingDown[0].Leaving = true
 	for _, c := range []struct {
 		name    string
 		nodes   []Node
@@ -145,10 +165,41 @@ func TestNext(t *testing.T) {
 			"stop a on n1: it has failed: n1: check of ip:a: no (disabled) | a: it has failed on n1: n1: check of ip:a: no"},
 		{"a start has failed", nodes("n1", "n2"), []*service.Service{one("a", fails("n1", service.Starting, time.Second, false))}, "", "start a on n2 | a: it is about to start on n2"},
 		{"a node that is being stopped takes none", leaving, []*service.Service{one("a"), one("b", on("n1"))}, "", "start a on n2 | a: it is about to start on n2"},
-		{"everywhere", nodes("n1", "n2"), []*service.Service{one("a", fails("n1", service.Starting, time.Second, false), fails("n2", service.Starting, time.Hour, true))}, "",
+		{"everywhere", nodes("n1", "n2"), []*service.Service{one("a", fails("n1", service.Starting, time.Second, false), fails("n2", service.Starting, time.Second, true))}, "",
 			"| a: n1, n2: start of ip:a: no"},
 		{"10 minutes later", nodes("n1", "n2"), []*service.Service{one("a", fails("n1", service.Starting, Retry, false), fails("n2", service.Starting, time.Hour, true))}, "",
 			"start a on n1 | a: it is about to start on n1"},
+		{"a hard failure expires like any other", nodes("n1"), []*service.Service{one("a", fails("n1", service.Starting, 30*24*time.Hour, true))}, "",
+			"start a on n1 | a: it is about to start on n1"},
+		{"the last node is retried after a minute", nodes("n1"), []*service.Service{one("a", fails("n1", service.Starting, time.Minute, false))}, "",
+			"start a on n1 | a: it is about to start on n1"},
+		{"and then after two", nodes("n1"), []*service.Service{one("a", fails("n1", service.Starting, 3*time.Minute, false), fails("n1", service.Starting, time.Minute, false))}, "",
+			"| a: n1: start of ip:a: no"},
+		{"but not while another node can take it", nodes("n1", "n2"), []*service.Service{one("a", database(false), fails("n1", service.Starting, 5*time.Minute, false))}, "",
+			"start a on n2 | a: it is about to start on n2"},
+		{"without a limit it is restarted twice", three, []*service.Service{one("a", on("n1", phase(service.Failed)), keepsFailing("n1", 2))}, "",
+			"stop a on n1: it has failed: n1: check of ip:a: no -> n1 | a: it has failed on n1: n1: check of ip:a: no"},
+		{"and then moves to where it has not failed", three, []*service.Service{one("a", on("n1", phase(service.Failed)), keepsFailing("n2", 3), keepsFailing("n1", 3))}, "",
+			"stop a on n1: it has failed: n1: check of ip:a: no -> n3 | a: it has failed on n1: n1: check of ip:a: no"},
+		{"or keeps restarting on the only node", nodes("n1"), []*service.Service{one("a", on("n1", phase(service.Failed)), keepsFailing("n1", 5))}, "",
+			"stop a on n1: it has failed: n1: check of ip:a: no -> n1 | a: it has failed on n1: n1: check of ip:a: no"},
+		{"a frozen service keeps its dependents running", three, []*service.Service{one("a", on("n1", phase(service.Failed)), frozen), one("b", on("n2"), after("a"))}, "", "|"},
+		{"a node that shuts down stops even a frozen service", shuttingDown, []*service.Service{one("a", on("n1"), frozen)}, "",
+			"stop a on n1: n1 is shutting down | a: n1 is shutting down"},
+		{"a frozen service gets no node fenced", three, []*service.Service{one("a", on("n1", phase(service.Stuck)), frozen)}, "",
+			"| a: n1 could not stop it, and is not fenced because the service is frozen; its last failure: no reason is known"},
+		{"a colocated service follows", three, []*service.Service{one("a", on("n2")), one("b", with("a"))}, "", "start b on n2 | b: it is about to start on n2"},
+		{"a service starts where its follower can run", three, []*service.Service{one("a"), one("b", with("a"), only("n3"))}, "",
+			"start a on n3 | a: it is about to start on n3 | b: a has to run first"},
+		{"anti-colocation binds both services", nodes("n1"), []*service.Service{one("a"), one("b", on("n1"), apartFrom("a"))}, "",
+			"| a: n1 runs b, from which it must stay apart"},
+		{"a new anti-colocation moves one of them", three, []*service.Service{one("a", on("n1")), one("b", on("n1"), apartFrom("a"))}, "",
+			"stop a on n1: it must stay apart from b -> n2 |"},
+		{"a new colocation moves the follower", three, []*service.Service{one("a", on("n3")), one("b", on("n1"), with("a"))}, "",
+			"stop b on n1: it must share a node with a -> n3 |"},
+		{"a new list of nodes moves the service", three, []*service.Service{one("a", on("n1"), only("n3"))}, "", "stop a on n1: n1 may no longer run it -> n3 |"},
+		{"but does not stop it", nodes("n1", "-n3"), []*service.Service{one("a", on("n1"), only("n3"))}, "",
+			"| a: n1 may no longer run it, but no other node can take it: n3 is down"},
 		{"whoever noted it had a clock that was a year ahead", nodes("n1"), []*service.Service{one("a", fails("n1", service.Starting, -8760*time.Hour, false))}, "",
 			"start a on n1 | a: it is about to start on n1"},
 		{"the same, of a check", nodes("n1"), []*service.Service{one("a", recovery(service.Relocate, 0), fails("n1", service.Started, -8760*time.Hour, false))}, "",

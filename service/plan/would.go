@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,11 +11,11 @@ import (
 )
 
 // If is the cluster after something has happened, or several things, separated by commas: "n1 down",
-// when it is fenced and nothing of it runs; "n1 standby"; "n1 up", when it is back, or its standby
+// when it has failed and is fenced as far as the cluster can do that alone; "n1 standby"; "n1 up", when it is back, or its standby
 // over; "locked" and "unlocked" of all services.
 func If(c Cluster, what string) (Cluster, error) {
 	out := c
-	out.Services, out.Nodes = c.Services.Clone(), slices.Clone(c.Nodes)
+	out.Services, out.Nodes, out.Site.Up = c.Services.Clone(), slices.Clone(c.Nodes), maps.Clone(c.Site.Up)
 	for x := range strings.SplitSeq(what, ",") {
 		if err := out.happens(strings.Fields(x)); err != nil {
 			return c, err
@@ -32,6 +33,12 @@ func (c *Cluster) happens(w []string) error {
 		return fmt.Errorf(`%q: write "NODE down", "NODE standby", "NODE up", "locked" or "unlocked"`, strings.Join(w, " "))
 	}
 	i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == w[0] })
+	if _, member := c.Site.Up[w[0]]; member && w[1] != "standby" {
+		c.Site.Up[w[0]] = w[1] == "up"
+		if i < 0 {
+			return nil // the node runs no services, but it may vote or hold replicas
+		}
+	}
 	if i < 0 {
 		return fmt.Errorf("no node that runs services is called %s", w[0])
 	}
@@ -48,8 +55,12 @@ func (c *Cluster) happens(w []string) error {
 		st.Standby[n.Name] = true
 	}
 	for _, s := range st.Services {
-		if s.Owner != nil && s.Owner.Node == n.Name && (!n.Up && w[1] == "down" || !was.Up && n.Up) {
+		switch o := s.Owner; {
+		case o == nil || o.Node != n.Name:
+		case !was.Up && n.Up, w[1] == "down" && c.takesOver(s, n):
 			s.Last, s.Owner = n.Name, nil
+		case w[1] == "down":
+			o.Fenced = c.Site.TargetFencing
 		}
 	}
 	if w[1] == "standby" || !was.Up && n.Up { // or it is back, in an incarnation that nobody knows yet
@@ -58,12 +69,25 @@ func (c *Cluster) happens(w []string) error {
 	return nil
 }
 
+// takesOver reports whether the cluster releases a service of a lost node without an operator.
+func (c *Cluster) takesOver(s *service.Service, lost *Node) bool {
+	return lost.Power || c.Site.TargetFencing && s.Owner.Phase != service.Stuck && s.InUse().ForeignDisk() == ""
+}
+
 // Settled is the cluster when every step is done and has worked, and the plan that is left: why
 // what does not run does not.
 func Settled(c Cluster) (*service.State, Plan) {
 	st := c.Services.Clone()
 	c.Services = st
-	for range 10 { // services that wait for others come later
+	if !c.Site.quorate() {
+		p := Plan{Waits: map[string]Wait{}}
+		for _, s := range st.Services {
+			s.Owner = nil // every service is killed when its node's lease expires
+			p.Waits[s.Name] = Wait{"the cluster would have no quorum", ForNode, "clusteradm quorum show"}
+		}
+		return st, p
+	}
+	for range 10 + 2*len(st.Services) { // a chain of dependents stops and starts one by one
 		p := Next(c)
 		if len(p.Steps) == 0 {
 			break
@@ -79,17 +103,44 @@ func Settled(c Cluster) (*service.State, Plan) {
 			}
 		}
 	}
-	return st, Next(c)
+	return st, interrupted(c)
+}
+
+// interrupted returns the plan of a settled cluster. It removes the owner of every service that
+// would not run although it has one, because its node is lost or its volume is down.
+func interrupted(c Cluster) Plan {
+	left, p := Next(c), newPicker(c)
+	for _, s := range p.all {
+		o := s.Owner
+		if o == nil {
+			continue
+		}
+		if w := p.waitsForVolume(s); w.Why != "" {
+			left.Waits[s.Name], s.Owner = w, nil
+		} else if !p.here(o) {
+			if left.Waits[s.Name].For == ForFence && !c.takesOver(s, c.node(o.Node)) {
+				left.Waits[s.Name] = Wait{"no fence device can switch " + o.Node + " off, so an operator must confirm that it is off", ForPerson, word(o.Node)}
+			}
+			s.Owner = nil
+		}
+	}
+	return left
 }
 
 // incarnation is that of a node that is up, else 0.
 func (c *Cluster) incarnation(name string) uint64 {
-	for _, n := range c.Nodes {
-		if n.Name == name && n.Up {
-			return n.Incarnation
-		}
+	if n := c.node(name); n.Up {
+		return n.Incarnation
 	}
 	return 0
+}
+
+// node returns the named node, or an empty one if no such node runs services.
+func (c *Cluster) node(name string) *Node {
+	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == name }); i >= 0 {
+		return &c.Nodes[i]
+	}
+	return &Node{}
 }
 
 // Refuses says why a node does not take a service now; "": it does.

@@ -29,12 +29,13 @@ import (
 
 // Outcome of a run.
 type Outcome struct {
-	Broken string // the promise that was not kept; "" none
-	Trace  []string
-	Starts int // of services
-	Deaths int // evictions
-	Kills  int // of workers
-	Lapses int // owners that were given up because their lease was over
+	Broken  string // the promise that was not kept; "" none
+	Trace   []string
+	Starts  int // of services
+	Deaths  int // evictions
+	Kills   int // of workers
+	Reloads int // edits that a running service has applied
+	Lapses  int // owners that were given up because their lease was over
 }
 
 const (
@@ -66,6 +67,7 @@ type host struct {
 type work struct {
 	do    keep.Do
 	as    *keep.Local
+	to    *service.Spec
 	until time.Duration
 }
 
@@ -164,7 +166,7 @@ func (w *world) arrive() {
 func (w *world) found() {
 	one := func(i int) members.NewNode {
 		n := fmt.Sprintf("n%d", i)
-		return members.NewNode{Name: n, BootID: "b1", Format: 2, Roles: members.Roles{Host: true}, Addresses: members.Addresses{Raft: n + ":7421"}}
+		return members.NewNode{Name: n, BootID: "b1", Format: service.FormatWithEdits, Roles: members.Roles{Host: true}, Addresses: members.Addresses{Raft: n + ":7421"}}
 	}
 	w.must(members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: one(1)})
 	sum := strings.Repeat("ab", 32)
@@ -174,7 +176,7 @@ func (w *world) found() {
 		w.must(members.AddNode{Request: n.Name, Now: w.wall(), Token: "t", Proof: sum, Node: n})
 		w.must(members.Admit{Now: w.wall(), Node: n.Name, BootID: "b1"})
 	}
-	w.must(settings.Activate{Format: 2})
+	w.must(settings.Activate{Format: service.FormatWithEdits})
 	for i := 1; i <= nodes; i++ {
 		h := &host{name: fmt.Sprintf("n%d", i), inc: 1, boot: 1}
 		w.hosts = append(w.hosts, h)
@@ -189,6 +191,8 @@ func (w *world) found() {
 		{Name: "c", Resources: ip, Recovery: service.Relocate,
 			Domain: service.Domain{Nodes: map[string]int{"n1": 1, "n2": 2}, Ordered: true, Restricted: true, Failback: true}},
 		{Name: "d", Resources: disk, Exclusive: true},
+		{Name: "e", Resources: ip, With: "a", After: []string{"b"}},
+		{Name: "f", Resources: ip, Apart: []string{"a"}},
 	} {
 		w.must(service.Define{Request: s.Name, Spec: s})
 	}
@@ -223,7 +227,7 @@ func (w *world) services() *service.State {
 // event is what happens to a cluster.
 func (w *world) event() {
 	h := w.hosts[w.rnd.IntN(len(w.hosts))]
-	names := []string{"a", "b", "c", "d"}
+	names := []string{"a", "b", "c", "d", "e", "f"}
 	name := names[w.rnd.IntN(len(names))]
 	yes := w.rnd.IntN(3) == 0
 	switch n := w.rnd.IntN(1000); {
@@ -247,10 +251,22 @@ func (w *world) event() {
 		_ = w.apply(service.Wish{Name: name, Frozen: &yes})
 	case n < 48:
 		_ = w.apply(service.Standby{Node: h.name, On: yes})
-	case n < 60 && h.mem[name] != nil && h.mem[name].Phase == service.Started && h.busy[name] == nil && h.up:
+	case n < 53:
+		w.edit(name)
+	case n < 65 && h.mem[name] != nil && h.mem[name].Phase == service.Started && h.busy[name] == nil && h.up:
 		w.log("%s: %s is not well", h.name, name)
 		h.mem[name] = h.mem[name].Unwell(&service.Failure{During: service.Started, Why: "no answer"})
 	}
+}
+
+// edit gives the first resource of a service a new parameter.
+func (w *world) edit(name string) {
+	s := w.services().Services[name]
+	spec := s.Spec
+	spec.Resources = slices.Clone(spec.Resources)
+	spec.Resources[0].Params = map[string]string{"device": spec.Resources[0].Params["device"], "edit": w.now.String()}
+	err := w.apply(service.Define{Request: w.now.String(), Spec: spec, Version: s.Version, Live: true})
+	w.log("%s is edited: %v", name, err)
 }
 
 // turn is one step of everybody.
@@ -420,7 +436,7 @@ func (w *world) keep(h *host) {
 }
 
 func (w *world) begin(h *host, s keep.Step) {
-	x := &work{do: s.Do, as: s.As, until: w.now + time.Duration(w.rnd.IntN(8))*step}
+	x := &work{do: s.Do, as: s.As, to: s.To, until: w.now + time.Duration(w.rnd.IntN(8))*step}
 	if s.Do == keep.Start {
 		if s.As != nil {
 			h.mem[s.Name] = s.As
@@ -437,6 +453,11 @@ func (w *world) done(h *host, name string, x *work) {
 	luck := w.rnd.IntN(100)
 	if w.calm {
 		luck = 99
+	}
+	if x.do == keep.Reload && luck >= 20 { // otherwise a resource does not stop cleanly, and all of them stop
+		w.out.Reloads++
+		h.mem[name] = l.Reloading(x.to)
+		return
 	}
 	var f *service.Failure
 	if x.do == keep.Start {
@@ -465,6 +486,15 @@ func (w *world) check() {
 			}
 		}
 	}
+	if len(on["a"]) == 1 && slices.Equal(on["a"], on["f"]) && w.owns(on["a"][0], "a") && w.owns(on["f"][0], "f") {
+		w.broken("a and f must stay apart, and both run on %v", on["a"])
+	}
+}
+
+// owns reports whether the cluster has placed a service on a node.
+func (w *world) owns(node, name string) bool {
+	o := w.services().Services[name].Owner
+	return o != nil && o.Node == node
 }
 
 // settle ends all trouble: then everything must run that can.
@@ -492,9 +522,14 @@ func (w *world) settle() {
 			w.broken("nothing stands in the way of %s, and it does not run: %+v %+v", s.Name, *s, s.Owner)
 			continue
 		}
+		if s.With != "" && !w.owns(s.Owner.Node, s.With) {
+			w.broken("%s runs on %s, and %s does not", s.Name, s.Owner.Node, s.With)
+		}
 		for _, h := range w.hosts {
 			if h.name == s.Owner.Node && h.procs[s.Name] != s.Seq {
 				w.broken("%s is said to run on %s, and does not", s.Name, h.name)
+			} else if h.name == s.Owner.Node && (s.Owner.Previous != nil || !service.SameResources(h.mem[s.Name].Spec.Resources, s.Resources)) {
+				w.broken("%s has not applied the last edit of %s", h.name, s.Name)
 			}
 		}
 	}

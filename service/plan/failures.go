@@ -1,0 +1,145 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+const (
+	// DefaultRestarts is how often a service without a restart limit is restarted on one node
+	// within Retry before it moves. If no other node can take it, it keeps restarting.
+	DefaultRestarts = 2
+	// firstRetry is when a failed start is repeated if no other node can take the service. The
+	// delay doubles with each failure, up to Retry.
+	firstRetry = time.Minute
+)
+
+// recover is what follows when a service is not well where it runs.
+func (p *picker) recover(s *service.Service) *Step {
+	o := s.Owner
+	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastWhy(s)}
+	over := p.worn(s, o.Node)
+	switch {
+	case s.Recovery == service.Disable, s.Recovery == service.RestartDisable && over:
+		out.Disable = true
+	case s.Recovery == service.Relocate, over:
+		// Whoever is chosen when it has stopped; this node is worn out.
+	default:
+		out.To = cmp.Or(p.refuge(s), o.Node)
+	}
+	return out
+}
+
+// worn tells whether a service has failed on a node more often than it may be restarted there.
+func (p *picker) worn(s *service.Service, node string) bool {
+	n, most := 0, s.MaxRestarts
+	for i := range s.Failures {
+		f := &s.Failures[i]
+		if f.Node == node && f.During == service.Started && (s.Window == 0 || p.recent(f, s.Window)) {
+			n++
+		}
+	}
+	return most > 0 && n > most
+}
+
+// recent tells whether a failure is not older than a limit. One that seems to come from the
+// future does not count either, beyond that limit: whoever noted it had a wrong clock.
+func (p *picker) recent(f *service.Failure, limit time.Duration) bool {
+	return p.c.Now.Sub(f.At).Abs() < limit
+}
+
+// failed tells whether a service has failed on a node since that was admitted: it does not go back
+// there by itself, or it would be interrupted again and again.
+func (p *picker) failed(s *service.Service, node string) bool {
+	return slices.ContainsFunc(s.Failures, func(f service.Failure) bool {
+		return f.Node == node && f.Incarnation == p.nodes[node].Incarnation
+	})
+}
+
+// left tells whether a service has gone from a node because it failed there, a while ago.
+func (p *picker) left(s *service.Service, node string) bool {
+	if s.Owner != nil && s.Owner.Node == node || len(s.Failures) == 0 {
+		return false
+	}
+	f := &s.Failures[len(s.Failures)-1]
+	return f.Node == node && f.During == service.Started && p.recent(f, Retry) &&
+		(s.Recovery == service.Relocate || p.worn(s, node))
+}
+
+// Retry is when a failed start is forgotten, so that the node is tried again.
+const Retry = 10 * time.Minute
+
+// RecentFailures returns the failed checks of a service within the last Retry, oldest first.
+func RecentFailures(s *service.Service, now time.Time) []service.Failure {
+	return slices.DeleteFunc(slices.Clone(s.Failures), func(f service.Failure) bool {
+		return f.During != service.Started || now.Sub(f.At).Abs() >= Retry
+	})
+}
+
+// refuge returns the node to which a failed service without a restart limit moves, or "" if the
+// service restarts where it is.
+func (p *picker) refuge(s *service.Service) string {
+	failures := map[string]int{}
+	for _, f := range RecentFailures(s, p.c.Now) {
+		failures[f.Node]++
+	}
+	if s.MaxRestarts > 0 || failures[s.Owner.Node] <= DefaultRestarts {
+		return ""
+	}
+	nodes, _ := p.takers(s)
+	for _, n := range nodes {
+		if failures[n] <= DefaultRestarts {
+			return n
+		}
+	}
+	return ""
+}
+
+// ban returns the failure that excludes a node for now, or nil.
+func (p *picker) ban(s *service.Service, node string) *service.Failure {
+	var last *service.Failure
+	delay := firstRetry / 2
+	for i := range s.Failures {
+		if f := &s.Failures[i]; f.Node == node && (f.Hard || f.During != service.Started) && p.recent(f, time.Hour) {
+			last, delay = f, min(2*delay, Retry)
+		}
+	}
+	if !p.lastResort {
+		delay = Retry
+	}
+	if last == nil || !p.recent(last, delay) {
+		return nil
+	}
+	return last
+}
+
+// retryNode returns a node on which the start has failed and is due to be repeated, or "". The
+// caller has found no other node for the service.
+func (p *picker) retryNode(s *service.Service) string {
+	if len(s.Failures) == 0 {
+		return ""
+	}
+	p.lastResort = true
+	defer func() { p.lastResort = false }()
+	node, _ := p.pick(s)
+	return node
+}
+
+// LostStandby returns, by service, why a running service could not fail over now. It covers
+// only services whose every standby node has recently failed to start them.
+func LostStandby(c Cluster) map[string]string {
+	out, p := map[string]string{}, newPicker(c)
+	for _, s := range p.all {
+		if s.Owner == nil || s.With != "" {
+			continue
+		}
+		banned := slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Name != s.Owner.Node && p.ban(s, n.Name) != nil })
+		if node, why := p.pick(s); banned && node == "" {
+			out[s.Name] = why
+		}
+	}
+	return out
+}

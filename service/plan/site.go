@@ -1,0 +1,79 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+// Site describes the parts of the cluster on which all services depend.
+type Site struct {
+	// Up has an entry for every member, also for those that run no services.
+	Up map[string]bool
+	// Voters are the members that vote in Raft.
+	Voters []string
+	// Arbiter is true if one of two voters can continue alone.
+	Arbiter bool
+	// TargetFencing is true if the cluster can fence a node without a fence device.
+	TargetFencing bool
+	// Volumes are the volumes that the cluster stores itself, sorted by name.
+	Volumes []Volume
+}
+
+// Volume is a volume and the nodes that have an in-sync replica of it.
+type Volume struct {
+	Name, UUID string
+	InSync     []string
+}
+
+// running counts the nodes that are up and not among lost.
+func (s *Site) running(nodes, lost []string) (n int) {
+	for _, name := range nodes {
+		if s.Up[name] && !slices.Contains(lost, name) {
+			n++
+		}
+	}
+	return n
+}
+
+// quorate reports whether the cluster has a quorum without the lost nodes.
+func (s *Site) quorate(lost ...string) bool {
+	votes := s.running(s.Voters, lost)
+	return len(s.Voters) == 0 || 2*votes > len(s.Voters) || s.Arbiter && len(s.Voters) == 2 && votes == 1
+}
+
+// lossByFence returns why fencing the node for a stuck service would do more harm than good, or "".
+func (p *picker) lossByFence(s *service.Service, node string) string {
+	site, lost := &p.c.Site, append(slices.Clone(p.fencing), node)
+	for _, n := range p.c.Nodes {
+		if n.Leaving {
+			lost = append(lost, n.Name)
+		}
+	}
+	if s.Frozen {
+		return "the service is frozen"
+	}
+	if !site.quorate(lost...) {
+		return "the cluster would lose its quorum"
+	}
+	for _, v := range site.Volumes {
+		if slices.Contains(v.InSync, node) && site.running(v.InSync, lost) == 0 {
+			return "it has the last in-sync replica of volume " + v.Name
+		}
+	}
+	return p.waitsForVolume(s).Why
+}
+
+// waitsForVolume returns the wait for a volume of the service that no running node can serve.
+func (p *picker) waitsForVolume(s *service.Service) Wait {
+	for _, name := range s.Volumes() {
+		for _, v := range p.c.Site.Volumes {
+			if (v.Name == name || v.UUID == name) && len(v.InSync) > 0 && p.c.Site.running(v.InSync, nil) == 0 {
+				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " + strings.Join(v.InSync, ", "),
+					ForVolume, "clusteradm volume show " + v.Name}
+			}
+		}
+	}
+	return Wait{}
+}
