@@ -1,4 +1,4 @@
-// Package floating moves IPv4 addresses between machines: it finds out whether anybody
+// Package floating moves IP addresses between machines: it finds out whether anybody
 // has one, puts it on the interface that its network is on, tells the neighbours, and
 // takes it off. It needs CAP_NET_ADMIN and CAP_NET_RAW.
 //
@@ -26,7 +26,7 @@ var ErrTaken = errors.New("another machine has it")
 
 // Has tells whether this machine has the address.
 func Has(a netip.Addr) (bool, error) {
-	as, err := netlink.AddrList(nil, unix.AF_INET)
+	as, err := netlink.AddrList(nil, family(a))
 	if err != nil {
 		return false, fmt.Errorf("list addresses: %w", err)
 	}
@@ -36,6 +36,22 @@ func Has(a netip.Addr) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+func family(a netip.Addr) int {
+	if a.Is6() {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
+}
+
+// Carrier returns an error unless the interface on the address's network is up and has a link.
+func Carrier(a netip.Addr) error {
+	l, err := network(a)
+	if err == nil && l.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
+		err = fmt.Errorf("interface %s has no carrier", l.Attrs().Name)
+	}
+	return err
 }
 
 // network finds the interface whose own network holds the address, and one of the
@@ -50,7 +66,7 @@ func network(a netip.Addr) (netlink.Link, error) {
 		if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || len(at.HardwareAddr) != 6 {
 			continue
 		}
-		as, err := netlink.AddrList(l, unix.AF_INET)
+		as, err := netlink.AddrList(l, family(a))
 		if err != nil {
 			return nil, fmt.Errorf("list addresses of %s: %w", at.Name, err)
 		}
@@ -88,7 +104,12 @@ func Take(ctx context.Context, a netip.Addr) error {
 			return err
 		}
 		// A host's prefix: no route comes or goes with it.
-		x := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)}}
+		x := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
+		if a.Is6() {
+			// Taken has just done the duplicate address detection. The preferred lifetime is zero,
+			// so that the node's own connections do not use an address that will move away.
+			x.Flags, x.ValidLft = unix.IFA_F_NODAD, forever
+		}
 		if err := netlink.AddrAdd(l, x); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add %s to %s: %w", a, l.Attrs().Name, err)
 		}
@@ -113,6 +134,9 @@ func Announce(a netip.Addr) error {
 const AnnounceInterval = 2 * time.Second
 
 func tell(l netlink.Link, a netip.Addr) error {
+	if a.Is6() {
+		return advertise(l, a)
+	}
 	s, err := open(l)
 	if err != nil {
 		return err
@@ -129,12 +153,12 @@ func Drop(a netip.Addr) error { return drop(a, true) }
 func Remove(a netip.Addr) error { return drop(a, false) }
 
 func drop(a netip.Addr, ours bool) error {
-	as, err := netlink.AddrList(nil, unix.AF_INET)
+	as, err := netlink.AddrList(nil, family(a))
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
 	}
 	for _, x := range as {
-		if ones, _ := x.Mask.Size(); ours && ones != 32 || !x.IP.Equal(a.AsSlice()) {
+		if ones, _ := x.Mask.Size(); ours && ones != a.BitLen() || !x.IP.Equal(a.AsSlice()) {
 			continue
 		}
 		l, err := netlink.LinkByIndex(x.LinkIndex)
@@ -154,6 +178,9 @@ func Taken(ctx context.Context, a netip.Addr) error {
 	l, err := network(a)
 	if err != nil {
 		return err
+	}
+	if a.Is6() {
+		return solicit(ctx, l, a)
 	}
 	s, err := open(l)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"strings"
@@ -22,6 +23,7 @@ func TestMain(m *testing.M) {
 		err := map[string]func() error{
 			"take": func() error { return Take(context.Background(), a) }, "drop": func() error { return Drop(a) }, "taken": func() error { return Taken(context.Background(), a) },
 			"announce": func() error { return Announce(a) }, "hear": func() error { return hear(a) },
+			"carrier": func() error { return Carrier(a) },
 		}[os.Args[2]]()
 		if err != nil {
 			fmt.Print(err)
@@ -68,31 +70,38 @@ func TestMove(t *testing.T) {
 			t.Fatalf("%s %s at %s: %q %v, want %q", verb, addr, p.IP(), out, err, want)
 		}
 	}
-	reach := func(p *testnet.Port) {
+	reach := func(p *testnet.Port, moving string) {
 		t.Helper()
-		l, err := p.Node().Listen("tcp", moving+":3260")
+		l, err := p.Node().Listen("tcp", net.JoinHostPort(moving, "3260"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer l.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c, err := client.Node().Dial(ctx, "tcp", moving+":3260")
+		c, err := client.Node().Dial(ctx, "tcp", net.JoinHostPort(moving, "3260"))
 		if err != nil {
 			t.Fatalf("the client does not find %s at %s: %v", moving, p.IP(), err)
 		}
 		_ = c.Close()
 	}
 	do(a, "taken", moving, "")
-	for range 3 {
+	for i, p := range []*testnet.Port{a, b, client} {
+		const setUp = `echo 0 >/proc/sys/net/ipv6/conf/$0/disable_ipv6 && ip addr add $1 dev $0 nodad &&
+			ip ntable change name ndisc_cache dev $0 base_reachable 3600000 delay_probe 3600000 gc_stale 3600000`
+		if out, err := p.Node().Run("sh", "-c", setUp, p.If, fmt.Sprintf("fd82::%d/64", i+1)); err != nil {
+			t.Fatal(out, err)
+		}
+	}
+	for _, moving := range []string{moving, moving, moving, "fd82::50"} {
 		do(a, "take", moving, "")
 		do(a, "take", moving, "") // again changes nothing
-		reach(a)
+		reach(a, moving)
 		do(b, "take", moving, ErrTaken.Error())
 		do(a, "drop", moving, "")
 		do(a, "drop", moving, "")
 		do(b, "take", moving, "")
-		reach(b)
+		reach(b, moving)
 		do(b, "drop", moving, "")
 	}
 	// Who has it tells the neighbours as often as asked, and nobody else does.
@@ -135,7 +144,9 @@ func TestMove(t *testing.T) {
 		defer l.Close()
 		defer c.Close()
 	}
+	do(a, "carrier", moving, "")
 	a.Down()
+	do(a, "carrier", moving, "has no carrier")
 	do(b, "take", a.IP(), "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
