@@ -65,6 +65,12 @@ func (h Holder) removeSocket() error {
 	return nil
 }
 
+// SetAddresses replaces the addresses that the holder removes when the lease expires.
+func (h Holder) SetAddresses(ctx context.Context, addresses []netip.Addr) error {
+	_, err := h.ask(ctx, request{Do: "hello", Addresses: addresses})
+	return err
+}
+
 // Holds is nil if the holder answers. Without it nobody ends the service with the lease.
 func (h Holder) Holds(ctx context.Context) error {
 	_, err := h.ask(ctx, request{Do: "answer"})
@@ -78,6 +84,9 @@ func (h Holder) Holds(ctx context.Context) error {
 // the timeout is over, or ctx.
 func (h Holder) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (Result, error) {
 	r, err := h.ask(ctx, request{Do: "run", Args: args, Env: env, Timeout: timeout})
+	if errors.Is(err, errNoReply) { // for example, the program waits in the kernel and ignores SIGKILL
+		return Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
+	}
 	return r.Result, err
 }
 
@@ -149,19 +158,27 @@ func (h Holder) Ended() bool {
 	return err == nil
 }
 
+// replyTime is how long a holder may take to reply, in addition to the timeout of the request.
+var replyTime = grace + 30*time.Second
+
+// errNoReply is the error of a request that has exceeded its timeout and replyTime.
+var errNoReply = errors.New("it did not reply in time")
+
 func (h Holder) ask(ctx context.Context, q request) (r reply, err error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(h.Dir, socketName))
 	if err != nil {
 		return r, fmt.Errorf("ask the holder of a service: %w", err)
 	}
 	defer c.Close()
+	ctx, cancel := context.WithTimeoutCause(ctx, q.Timeout+replyTime, errNoReply)
+	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
 	if err = json.NewEncoder(c).Encode(q); err == nil {
 		err = json.NewDecoder(c).Decode(&r)
 	}
 	if err != nil {
-		return r, fmt.Errorf("ask the holder of a service: %w", errors.Join(err, ctx.Err()))
+		return r, fmt.Errorf("ask the holder of a service: %w", errors.Join(err, context.Cause(ctx)))
 	}
 	if r.Error != "" {
 		return r, errors.New(r.Error)

@@ -72,6 +72,8 @@ type holder struct {
 	in   *cgroup // of what it runs; nil: there is none
 	drop func(netip.Addr) error
 
+	journal *journal
+
 	mu        sync.Mutex // guards all below, and the start of each action
 	addresses []netip.Addr
 	over      bool // everything is being ended: nothing may begin
@@ -83,7 +85,7 @@ type holder struct {
 func Run(ctx context.Context, dir string, incarnation uint64) error {
 	// Its worker ends it, or the lease: what it holds must not go on without it. Signals that were ignored
 	// would be so in all that it starts, too, and no init script could end its daemon.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
 	t, err := newTree()
 	if err != nil {
 		return err
@@ -111,7 +113,8 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	ln.SetUnlinkOnClose(false) // by then the path may be the next holder's
 
-	h := &holder{dir: dir, root: root, tree: t, in: in, drop: floating.Drop, servers: map[string]*server{}}
+	h := &holder{dir: dir, root: root, tree: t, in: in, drop: floating.Drop, journal: newJournal(filepath.Base(dir), os.Stderr),
+		servers: map[string]*server{}}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() { t.reap(done) })
@@ -224,30 +227,26 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 // plain undoes what a daemon of the cluster has and a service must not inherit.
 const plain = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"`
 
-// run has one action done, for as long as somebody waits for it. Its output goes to a file, not a
-// pipe: what it leaves behind may keep that open for ever.
+// run executes one action, for as long as the client waits for it.
 func (h *holder) run(q request, left <-chan struct{}) (Result, error) {
 	if len(q.Args) == 0 {
 		return Result{}, errors.New("nothing to run")
 	}
-	out, err := os.CreateTemp(h.dir, "output")
+	out, w, err := newOutput(h.journal)
 	if err != nil {
 		return Result{}, fmt.Errorf("run %s: %w", q.Args[0], err)
 	}
-	defer out.Close()
-	defer os.Remove(out.Name()) //nolint:errcheck // the folder goes with the service
-
 	h.mu.Lock()
-	pid, ended, err := h.start(q, out)
+	pid, ended, err := h.start(q, w)
 	h.mu.Unlock()
+	_ = w.Close() // the action has its own descriptor, and nothing was written through this one
 	if err != nil {
 		return Result{}, err
 	}
 	ws, late := await(pid, ended, q.Timeout, left)
 	r := resultOf(ws)
-	r.TimedOut = late
-	r.Output, err = tail(out)
-	return r, err
+	r.TimedOut, r.Output = late, out.finish()
+	return r, nil
 }
 
 // start begins a program of the service. h.mu is held.
@@ -298,17 +297,4 @@ func await(pid int, ended <-chan syscall.WaitStatus, limit time.Duration, left <
 		_ = syscall.Kill(-pid, next.sig) // its leader is not collected yet, or has just ended
 	}
 	return <-ended, late
-}
-
-func tail(f *os.File) (string, error) {
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
-		return "", err
-	}
-	b := make([]byte, min(size, maxOutput))
-	n, err := f.ReadAt(b, size-int64(len(b)))
-	if err != nil && !errors.Is(err, io.EOF) {
-		return "", err
-	}
-	return string(b[:n]), nil
 }
