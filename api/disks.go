@@ -95,6 +95,9 @@ type DiskGrant struct {
 	User       string       `json:"user" yaml:"user"`           // CHAP
 	Secret     string       `json:"secret" yaml:"secret"`
 	Portals    []DiskPortal `json:"portals" yaml:"portals"` // of every node with a copy
+	// Service is the HA service that the volume belongs to, if any. For a shared disk it is set only on
+	// the node that runs the service.
+	Service string `json:"service,omitempty" yaml:"service,omitempty"`
 }
 
 // DiskPortal is one path to a disk.

@@ -225,6 +225,9 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	text := fmt.Sprintf("%s gets a copy of volume %s; its progress: clusteradm volume status %s", q.Node, v.Name, v.Name)
 	if q.Replaces != "" {
 		text += "; that on " + q.Replaces + " goes when it is in sync"
+		if v.Disk != nil && len(v.Disk.Hosts) > 0 {
+			text += " and every attached host has another path"
+		}
 	}
 	m.Event("replica.added", fmt.Sprintf("volume %s gets a copy on %s", v.Name, q.Node), map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
 	return web.Done(res, nil, text)
@@ -248,6 +251,10 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
+		return nil, err
+	}
+	spots, _ := m.Lead.Spots()
+	if err := placement.RefuseLastPath(&v, spots, r.PathValue("node")); err != nil {
 		return nil, err
 	}
 	res, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: r.PathValue("node")})

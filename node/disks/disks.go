@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/part"
@@ -32,7 +34,7 @@ type disks struct{ part.Needs }
 // New is what disks, and the hosts that have them, are to the control process.
 func New(n part.Needs) part.Part {
 	d := &disks{n}
-	return part.Part{Routes: d.routes, Nodes: []api.Route{{Method: "POST", Path: pathForHost, Who: api.ForMembers,
+	return part.Part{Routes: d.routes, Problems: blockedReplacements, Nodes: []api.Route{{Method: "POST", Path: pathForHost, Who: api.ForMembers,
 		In: request{}, Out: api.DiskGrant{},
 		Text: "from the node that a host with a token has asked"}}}
 }
@@ -278,6 +280,7 @@ func (d *disks) grant(ctx context.Context, v *storage.Volume, name string, rec *
 		if found := x.Storage.Shared().Accounts[h.Account]; found != nil {
 			a = found.Clone()
 		}
+		g.Service = serviceOf(x.Services.State(), v, name)
 		for _, n := range v.Paths(x.Members.State().Storage()) {
 			rec, _ := x.Members.Get(n)
 			for _, at := range slices.Concat(rec.Addresses.ISCSI, rec.Portals) {
@@ -299,6 +302,15 @@ func (d *disks) grant(ctx context.Context, v *storage.Volume, name string, rec *
 	}
 	g.Secret = string(secret)
 	return g, nil
+}
+
+// serviceOf returns the service that a host's disk belongs to, or "". Other hosts may use a shared disk
+// next to the service, so it belongs to the service only on the node that runs the service.
+func serviceOf(s *service.State, v *storage.Volume, host string) string {
+	if v.Disk.Shared {
+		maps.DeleteFunc(s.Services, func(_ string, x *service.Service) bool { return x.Owner == nil || x.Owner.Node != host })
+	}
+	return s.UserOf(v.Name, v.Config.UUID)
 }
 
 func (d *disks) detach(r *http.Request) (any, error) {

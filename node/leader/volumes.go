@@ -36,7 +36,11 @@ func (ld *Leader) storageNodes() map[string]placement.Spot {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(link.Storage)]
 				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
-				nodes[r.Name] = placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest, Online: here && w.State != "down", Starting: here && w.State == "down"}
+				s := placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest, Online: here && w.State != "down", Starting: here && w.State == "down"}
+				if leases[r.Name].Left > 0 {
+					s.Sessions = leases[r.Name].Sessions
+				}
+				nodes[r.Name] = s
 			}
 		}
 	})

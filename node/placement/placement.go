@@ -27,6 +27,7 @@ type Spot struct {
 	Largest   int64 // file that can lie there; 0: not known
 	Bytes     int64 // of the copies that it has
 	Primaries int
+	Sessions  []api.Session // iSCSI sessions that the node has reported under its current lease
 }
 
 // Spots lists the storage nodes, by name.
@@ -104,11 +105,25 @@ func roughly(n int64) int64 {
 }
 
 // Heir is to whom a volume's primary may be moved: the in-sync member that is online and
-// serves the fewest volumes, "" if there is none.
+// serves the fewest volumes, "" if there is none. It prefers members to which every attached
+// host has a path.
 func Heir(v *storage.Volume, spots []Spot) string {
+	if to := reachableHeir(v, spots); to != "" {
+		return to
+	}
+	return heirAmong(v, spots, func(string) bool { return true })
+}
+
+// reachableHeir is like Heir, but returns "" rather than a node to which an attached host has no path.
+func reachableHeir(v *storage.Volume, spots []Spot) string {
+	return heirAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
+}
+
+func heirAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool) string {
 	var best *Spot
 	for i, s := range spots {
-		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) {
+		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) &&
+			eligible(s.Node) {
 			best = &spots[i]
 		}
 	}
@@ -187,13 +202,13 @@ func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spo
 func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command {
 	c := &v.Config
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
-		if by := v.Replacing[old]; !c.InSync(by) {
+		if by := v.Replacing[old]; !c.InSync(by) || len(LastPathOf(v, spots, old)) > 0 {
 			continue
 		}
 		if old != c.Primary {
 			return storage.ReplicaRemove{Request: fmt.Sprintf("replaced/%s/%d", old, c.Epoch), UUID: c.UUID, Node: old}
 		}
-		if to := Heir(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
+		if to := reachableHeir(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}
 		}
 	}
@@ -215,7 +230,7 @@ func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 	most := 1
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
-		to := Heir(v, spots)
+		to := reachableHeir(v, spots)
 		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
 			continue // a resync is not disturbed
 		}

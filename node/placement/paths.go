@@ -1,0 +1,62 @@
+package placement
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// Stranded returns the hosts that have a volume attached, are logged in at the node from, and are logged in
+// at none of the nodes to. Their I/O would hang if the volume moved from the first node to the others.
+func Stranded(v *storage.Volume, spots []Spot, from string, to ...string) (hosts []string) {
+	if v.Disk == nil {
+		return nil
+	}
+	for _, h := range v.Disk.Hosts {
+		loggedIn := func(node string) bool {
+			i := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == node })
+			return i >= 0 && slices.ContainsFunc(spots[i].Sessions, func(s api.Session) bool {
+				return s.Target == v.Disk.Target && strings.EqualFold(s.Initiator, h.Initiator)
+			})
+		}
+		if loggedIn(from) && !slices.ContainsFunc(to, loggedIn) {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	return hosts
+}
+
+// LastPathOf returns the attached hosts that are logged in at node and at no other node with an in-sync replica.
+func LastPathOf(v *storage.Volume, spots []Spot, node string) []string {
+	return Stranded(v, spots, node, othersInSync(v, node)...)
+}
+
+func othersInSync(v *storage.Volume, node string) []string {
+	return slices.DeleteFunc(slices.Clone(v.Config.ISR), func(n string) bool { return n == node })
+}
+
+// RefuseLastPath returns an error if removing the replica on node would leave an attached host without a path.
+// It accepts the last in-sync replica, which the state machine refuses for a better reason.
+func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
+	hosts := LastPathOf(v, spots, node)
+	if len(hosts) == 0 || len(othersInSync(v, node)) == 0 {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm disk attach "+v.Name+", on "+hosts[0],
+		"remove the replica of volume %s on %s: it is the last path of %s", v.Name, node, strings.Join(hosts, ", "))
+}
+
+// BlockingHosts returns the attached hosts for which the replacement of the replica on old is waiting. It
+// returns nil until the new replica is in sync.
+func BlockingHosts(v *storage.Volume, spots []Spot, old string) []string {
+	by := v.Replacing[old]
+	if !v.Config.InSync(by) {
+		return nil
+	}
+	if old == v.Config.Primary && reachableHeir(v, spots) == "" {
+		return Stranded(v, spots, old, by)
+	}
+	return LastPathOf(v, spots, old)
+}
