@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
@@ -20,6 +20,59 @@ const (
 	unitDir  = "/etc/systemd/system"
 	bootUnit = "blockhouse-disks.service"
 )
+
+// Further units: followUnit and logoutUnit run while an operator has a disk attached, and the mount unit
+// of a GFS2 filesystem requires an instance of admitUnit.
+const (
+	followUnit = "blockhouse-disks-follow.service"
+	logoutUnit = "blockhouse-disks-logout.service"
+	admitUnit  = "blockhouse-gfs2-admit@.service"
+)
+
+// madeBy begins every file that this package writes for another program.
+const madeBy = "# Made by clusteradm disk attach"
+
+const followText = madeBy + `, and removed with the last disk.
+[Unit]
+Description=Follow the replicas and sizes of Blockhouse disks
+Documentation=man:clusteradm-disk(8)
+After=` + logoutUnit + `
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=%s disk follow
+Restart=always
+RestartSec=5s
+`
+
+// logoutText is needed because open-iscsi.service logs out only if it found records at boot, and a node
+// that shuts down with sessions is fenced.
+const logoutText = madeBy + `, and removed with the last disk.
+[Unit]
+Description=Log out of Blockhouse disks at shutdown
+Documentation=man:clusteradm-disk(8)
+Wants=remote-fs-pre.target
+After=network-online.target iscsid.service multipathd.service clusterd.service
+# These are stopped first. They unmount filesystems and deactivate logical volumes on the disks.
+Before=remote-fs-pre.target open-iscsi.service blk-availability.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/true
+ExecStop=%s disk logout
+TimeoutStopSec=6min
+`
+
+const admitText = madeBy + `, and removed with the last disk.
+[Unit]
+Description=Check that the cluster admits a GFS2 mount of %%i
+After=` + bootUnit + ` clusterd.service dev-disk-by\x2did-dm\x2duuid\x2dmpath\x2d%%i.device
+
+[Service]
+Type=oneshot
+ExecStart=%s compat mount.gfs2 -f /dev/disk/by-id/dm-uuid-mpath-%%i /
+`
 
 const bootText = `# Made by clusteradm disk attach, and removed with the last disk.
 [Unit]
@@ -45,7 +98,7 @@ const mountText = `# Made by clusteradm disk attach; clusteradm disk detach %[1]
 [Unit]
 Description=Disk %[1]s
 After=%[2]s iscsid.service multipathd.service
-
+%[6]s
 [Mount]
 What=%[3]s
 Where=%[4]s
@@ -57,7 +110,7 @@ func booted() bool { return exists("/run/systemd/system") }
 
 // comeBack has a disk attached at each boot. Without systemd, whatever boots the host runs
 // clusteradm disk attach --all.
-func (h *Host) comeBack(ctx context.Context, w *Wish) error {
+func (h *Host) comeBack(ctx context.Context, w *Wish, d *Disk) error {
 	var old kept
 	var was held
 	if err := errors.Join(read(wishDir, w.Volume, &old), read(runDir, w.Volume, &was)); err != nil {
@@ -73,7 +126,20 @@ func (h *Host) comeBack(ctx context.Context, w *Wish) error {
 	if !booted() {
 		return nil
 	}
-	program, err := exec.LookPath("clusteradm")
+	clustered := false
+	if d.Filesystem == "gfs2" {
+		proto, err := lockProto(d.Device, w.Options)
+		if err != nil {
+			return err
+		}
+		clustered = proto == "lock_dlm"
+	}
+	return withSetupLock(ctx, func() error { return h.writeBootUnits(ctx, &now.Wish, clustered) })
+}
+
+// writeBootUnits writes the units that attach and mount a disk at boot. clustered is set for GFS2 with lock_dlm.
+func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) error {
+	program, err := clusteradm()
 	if err != nil {
 		return fmt.Errorf("attach disks at boot: %w", err)
 	}
@@ -93,12 +159,109 @@ func (h *Host) comeBack(ctx context.Context, w *Wish) error {
 	if err != nil {
 		return err
 	}
-	if changed, err = unit(name, fmt.Sprintf(mountText, w.Volume, bootUnit, byID(was.WWID), w.Mount,
-		mountOptions(w))); err != nil ||
-		!changed {
+	admitChanged := false
+	if clustered && !h.External {
+		if admitChanged, err = unit(admitUnit, fmt.Sprintf(admitText, program)); err != nil {
+			return err
+		}
+	}
+	if changed, err = unit(name, h.mountUnitText(w, clustered)); err != nil || !changed && !admitChanged {
 		return err
 	}
 	return reload(ctx)
+}
+
+// mountUnitText returns the mount unit of a disk. systemd mounts without our mount helper, so the unit of a
+// clustered GFS2 filesystem carries errors=panic itself, and on a node also the admission checks.
+func (h *Host) mountUnitText(w *Wish, clustered bool) string {
+	options, requires := mountOptions(w), ""
+	if clustered {
+		options = panicOptions(w)
+	}
+	if clustered && !h.External {
+		admit := strings.Replace(admitUnit, "@", "@"+w.WWID, 1)
+		requires = "Requires=" + admit + "\nAfter=" + admit + "\n"
+	}
+	return fmt.Sprintf(mountText, w.Volume, bootUnit, byID(w.WWID), w.Mount, options, requires)
+}
+
+// startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because every
+// boot attaches the disks again.
+func startHostUnits(ctx context.Context) error {
+	if !booted() {
+		return nil
+	}
+	program, err := clusteradm()
+	if err != nil {
+		return fmt.Errorf("write the units of attached disks: %w", err)
+	}
+	changed := false
+	for name, text := range map[string]string{followUnit: followText, logoutUnit: logoutText} {
+		written, err := unit(name, fmt.Sprintf(text, program))
+		if err != nil {
+			return err
+		}
+		changed = changed || written
+	}
+	if changed {
+		if err := reload(ctx); err != nil {
+			return err
+		}
+	}
+	if _, err := run(ctx, "systemctl", "start", "--no-block", logoutUnit, followUnit); err != nil {
+		return fmt.Errorf("start the units of attached disks: %w", err)
+	}
+	return nil
+}
+
+// UpdateUnits rewrites the systemd units of the disks that are attached at boot, and restarts the unit that
+// follows them. A package upgrade calls it. It neither attaches nor mounts a disk, but it adds errors=panic
+// to a mounted GFS2 filesystem.
+func (h *Host) UpdateUnits(ctx context.Context) error {
+	wishes, err := h.Wishes()
+	if err != nil || len(wishes) == 0 || !booted() {
+		return err
+	}
+	for _, w := range wishes {
+		if failed := h.updateUnitsOf(ctx, w.Volume); failed != nil {
+			err = errors.Join(err, fmt.Errorf("update the units of disk %s: %w", w.Volume, failed))
+		}
+	}
+	return errors.Join(err, withSetupLock(ctx, func() error {
+		if err := startHostUnits(ctx); err != nil {
+			return err
+		}
+		_, err := run(ctx, "systemctl", "try-restart", "--no-block", followUnit)
+		return err
+	}))
+}
+
+func (h *Host) updateUnitsOf(ctx context.Context, volume string) error {
+	unlock, err := lockVolume(ctx, volume)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	var w Wish
+	var was held
+	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
+		return err
+	}
+	dm := mapOf(was.WWID)
+	if w.Volume == "" || dm == "" {
+		return nil // the next attach writes the units
+	}
+	if !up(was.Target) {
+		return api.Errorf(api.CodeUnreachable, "clusteradm disk attach "+volume, "no path to %s is up", volume)
+	}
+	d := Disk{Device: byID(was.WWID)}
+	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
+		return err
+	}
+	if err := h.comeBack(ctx, &w, &d); err != nil {
+		return err
+	}
+	return ensurePanic(ctx, d.Device, mountOn(dm, w.Mount), w.Options)
 }
 
 // mountUnit is the name that systemd wants for the mount on a folder.
@@ -115,7 +278,7 @@ func unit(name, text string) (changed bool, err error) {
 	path := filepath.Join(unitDir, name)
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
 		return false, nil
-	} else if err == nil && !strings.HasPrefix(string(old), "# Made by clusteradm disk attach") {
+	} else if err == nil && !strings.HasPrefix(string(old), madeBy) {
 		return false, fmt.Errorf("%s is there already and not ours", path)
 	}
 	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -135,8 +298,7 @@ func reload(ctx context.Context) error {
 func drop(name string) (gone bool, err error) {
 	path := filepath.Join(unitDir, name)
 	old, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !strings.HasPrefix(string(old),
-		"# Made by clusteradm disk attach") {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !strings.HasPrefix(string(old), madeBy) {
 		return false, nil
 	}
 	if err == nil {
@@ -163,16 +325,41 @@ func (h *Host) stayAway(ctx context.Context, w *Wish) error {
 	return reload(ctx)
 }
 
-// dropBoot removes the unit that attaches disks at boot.
-func dropBoot(ctx context.Context) error {
-	if !booted() || !exists(filepath.Join(unitDir, bootUnit)) {
+// dropUnits stops and removes the units that all disks share. During a shutdown it leaves them, because
+// systemd stops them only after the services, and the caller may be a service that is stopping.
+func dropUnits(ctx context.Context) error {
+	if !booted() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
 		return nil
 	}
-	if _, err := run(ctx, "systemctl", "disable", "--now", bootUnit); err != nil {
-		return fmt.Errorf("attach no disks at boot: %w", err)
+	if state, _ := run(ctx, "systemctl", "is-system-running"); strings.TrimSpace(state) == "stopping" {
+		return nil
 	}
-	if gone, err := drop(bootUnit); err != nil || !gone {
-		return err
+	changed := false
+	for _, u := range []struct {
+		name string
+		stop []string
+	}{
+		{bootUnit, []string{"disable", "--now"}},
+		{logoutUnit, []string{"stop"}},
+		{admitUnit, nil},
+		{followUnit, []string{"stop", "--no-block"}}, // last and without waiting: it may be the caller
+	} {
+		if !exists(filepath.Join(unitDir, u.name)) {
+			continue
+		}
+		if u.stop != nil {
+			if _, err := run(ctx, "systemctl", append(u.stop, u.name)...); err != nil {
+				return fmt.Errorf("stop %s: %w", u.name, err)
+			}
+		}
+		gone, err := drop(u.name)
+		if err != nil {
+			return err
+		}
+		changed = changed || gone
+	}
+	if !changed {
+		return nil
 	}
 	return reload(ctx)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -33,6 +34,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		return d, nil, err
 	}
 	again := "clusteradm disk attach " + volume
+	if was.WWID == "" && was.Target != "" {
+		return d, []Fault{{"it is detached, but the logout has failed", "clusteradm disk detach " + volume}}, nil
+	}
 	if was.WWID == "" {
 		what := "this host does not have it"
 		if w.Volume != "" {
@@ -47,7 +51,16 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if err != nil {
 		return d, nil, err
 	}
-	d.Size = g.Size
+	d.Size, d.Service = g.Size, g.Service
+	if g.Service != "" && w.Volume != "" {
+		faults = append(faults, Fault{"it is recorded for boot, although it belongs to the service " + g.Service, again})
+	}
+	for _, at := range slices.Sorted(maps.Keys(sessions(g.Target))) {
+		if s := sessions(g.Target)[at]; s != nil && s.failsTooSoon() {
+			faults = append(faults, Fault{fmt.Sprintf("the path over %s fails in less than %d s, which can reorder writes",
+				at, minRecovery), fixRecovery + ", then " + again})
+		}
+	}
 
 	for _, s := range []struct{ socket, unit string }{{iscsidSocket, "iscsid"}, {multipathdSocket, "multipathd"}} {
 		if !listens(s.socket) {
@@ -71,7 +84,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	if how := queueing(ctx, g.WWID); how != "on" && how != "" {
 		faults = append(faults, Fault{"programs get errors when all paths are lost for a moment: multipathd does not wait " +
-			"for them (queueing: " + how + ")", again + "; if that is no help, take no_path_retry out of /etc/multipath.conf"})
+			"for them (queueing: " + how + ")", again})
 	}
 	up := slices.ContainsFunc(d.Paths, func(p Path) bool { return p.Up })
 	if !exists(d.Device) {
@@ -84,6 +97,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if dir := was.Mount; dir != "" {
 		if mounted(dir) == numberOf(dm) {
 			d.Mount = dir
+			if up && lacksPanic(d.Device, mountOn(dm, dir), was.Options) {
+				faults = append(faults, Fault{"its GFS2 filesystem is mounted without errors=panic", again})
+			}
 		} else {
 			faults = append(faults, Fault{"it is not mounted on " + dir, again})
 		}

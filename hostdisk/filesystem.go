@@ -92,14 +92,17 @@ func mounted(dir string) (dev string) {
 }
 
 // mountpoint is where a disk is mounted, and as what.
-type mountpoint struct{ dir, kind string }
+type mountpoint struct {
+	dir, kind string
+	options   []string // of the mount and of its superblock
+}
 
 // mountsOf are the places where the disk of a device number is mounted.
 func mountsOf(dev string) (out []mountpoint) {
 	for l := range strings.Lines(line("/proc/self/mountinfo")) {
 		f := strings.Fields(l)
-		if i := slices.Index(f, "-"); i > 4 && len(f) > i+1 && dev != "" && f[2] == dev {
-			out = append(out, mountpoint{unescape(f[4]), f[i+1]})
+		if i := slices.Index(f, "-"); i > 5 && len(f) > i+3 && dev != "" && f[2] == dev {
+			out = append(out, mountpoint{unescape(f[4]), f[i+1], strings.Split(f[5]+","+f[i+3], ",")})
 		}
 	}
 	return out
@@ -134,15 +137,25 @@ func unescape(s string) string {
 // numberOf is the device number of a disk, as mountinfo writes it.
 func numberOf(dm string) string { return line("/sys/block", dm, "dev") }
 
-// mount mounts the filesystem of a disk, unless it is.
-func (h *Host) mount(ctx context.Context, w *Wish, d *Disk) error {
+// mountOn returns the mount of a multipath device on a directory, or nil.
+func mountOn(dm, dir string) *mountpoint {
+	for _, m := range mountsOf(numberOf(dm)) {
+		if m.dir == dir {
+			return &m
+		}
+	}
+	return nil
+}
+
+// mount mounts the filesystem of a disk, unless it is. A patient mount waits for the cluster to admit it.
+func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error {
 	to, err := filepath.EvalSymlinks(d.Device)
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
 	}
 	switch on := mounted(w.Mount); {
 	case on != "" && on == numberOf(filepath.Base(to)):
-		return nil
+		return ensurePanic(ctx, d.Device, mountOn(filepath.Base(to), w.Mount), w.Options)
 	case on != "":
 		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "something else is mounted on %s", w.Mount)
 	}
@@ -153,7 +166,18 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk) error {
 	if err := os.MkdirAll(w.Mount, 0o755); err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
 	}
+	if !d.Made && needsFsck(w, d) && len(mountsOf(numberOf(filepath.Base(to)))) == 0 {
+		return h.checkAndMount(ctx, w, d)
+	}
+	return h.mountDevice(ctx, w, d, patient)
+}
+
+// mountDevice mounts a filesystem on a directory that exists.
+func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) error {
 	h.log("mounts it on %s", w.Mount)
+	if d.Filesystem == "gfs2" {
+		return h.mountGFS2(ctx, w, d.Device, patient)
+	}
 	if _, err := run(ctx, "mount", "-t", d.Filesystem, "-o", mountOptions(w), d.Device, w.Mount); err != nil {
 		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
 	}

@@ -18,13 +18,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
 // Cluster is whom a host asks for its disks. Through makes one of a client of the API.
@@ -46,6 +45,7 @@ type Wish struct {
 	// Mkfs is the filesystem that an empty disk gets, ext4 or xfs; "": none. One that is there already stays.
 	Mkfs string `json:"-"`
 	// Boot: the disk comes back after a reboot. Services leave it out: they decide anew where they run.
+	// A volume that belongs to a service is attached, but never recorded for boot.
 	Boot bool `json:"boot,omitempty"`
 	// WWID is the disk that it was when it was attached; another volume may have the name since. "": any.
 	WWID string `json:"wwid,omitempty"`
@@ -60,6 +60,7 @@ type Disk struct {
 	Mount      string `json:"mount,omitempty" yaml:"mount,omitempty"`
 	Made       bool   `json:"made,omitempty" yaml:"made,omitempty"` // the filesystem is new
 	Paths      []Path `json:"paths" yaml:"paths"`
+	Service    string `json:"service,omitempty" yaml:"service,omitempty"` // the HA service that the volume belongs to
 }
 
 // Path is a way to the disk, through a node with a copy.
@@ -75,13 +76,19 @@ type Path struct {
 type Host struct {
 	// Log is told of steps that take long; nil: nobody is.
 	Log func(format string, a ...any)
+	// Warn receives problems that do not make an operation fail. If it is nil, Log receives them.
+	Warn func(format string, a ...any)
+	// Socket is the socket of this host's clusterd, which admits GFS2 mounts. "" means the default.
+	Socket string
+	// External is set on a host that is not a node and uses a token. No clusterd runs there, so GFS2 is
+	// mounted without the admission checks.
+	External bool
 }
 
 // Folders of our own. What is in runDir ends with the kernel, as the sessions do.
 const (
-	wishDir  = "/etc/blockhouse/disks"
-	runDir   = "/run/blockhouse-disks"
-	lockFile = "/run/lock/blockhouse-disks"
+	wishDir = "/etc/blockhouse/disks"
+	runDir  = "/run/blockhouse-disks"
 )
 
 // kept is what the host remembers of a disk that comes back after a reboot.
@@ -91,14 +98,26 @@ type kept struct {
 	MadeIt bool   `json:"made_mount,omitempty"` // the folder of Mount was made for it
 }
 
-// held is what the host remembers of a disk for as long as its kernel runs.
+// held is what the host remembers of a disk for as long as its kernel runs. A record with a Target
+// and no WWID belongs to a detached disk whose logout has failed.
 type held struct {
 	Grant  uint64 `json:"grant"`
 	WWID   string `json:"wwid"`
 	Target string `json:"target"`
 	MadeIt bool   `json:"made_mount,omitempty"` // the folder of Mount was made for it
 	Mount  string `json:"mount,omitempty"`
+	// Options are the options with which Mount was mounted.
+	Options string `json:"options,omitempty"`
+	// Manual is set if an operator attached the disk, and not a service.
+	Manual bool `json:"manual,omitempty"`
+	// Grown is the device size in bytes to which the filesystem was last grown.
+	Grown int64 `json:"grown,omitempty"`
+	// Detached is the WWID of a detached disk whose logout has failed.
+	Detached string `json:"detached,omitempty"`
 }
+
+// mapWWID returns the WWID for which multipathd may have a map, even if the disk is detached.
+func (was *held) mapWWID() string { return cmp.Or(was.WWID, was.Detached) }
 
 // Has tells whether this host has attached a volume since it was booted, and not detached it.
 func (h *Host) Has(volume string) (bool, error) {
@@ -113,34 +132,12 @@ func (h *Host) log(format string, a ...any) {
 	}
 }
 
-// lock keeps other programs of this package out, until ctx ends.
-func (h *Host) lock(ctx context.Context) (unlock func(), err error) {
-	if unix.Geteuid() != 0 {
-		return nil, api.Errorf(api.CodeDenied, "run it as root", "disks of this host are for root")
+func (h *Host) warn(format string, a ...any) {
+	if h.Warn == nil {
+		h.log(format, a...)
+		return
 	}
-	f, err := os.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("lock the disks of this host: %w", err)
-	}
-	for {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			if err := openiscsi.Unlock(openiscsi.RecordLock); err != nil { // of who was killed before
-				_ = f.Close()
-				return nil, fmt.Errorf("unlock the records of open-iscsi: %w", err)
-			}
-			return func() { _ = f.Close() }, nil
-		}
-		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
-			_ = f.Close()
-			return nil, fmt.Errorf("lock the disks of this host: %w", err)
-		}
-		if sleep(ctx, 50*time.Millisecond) != nil {
-			_ = f.Close()
-			return nil, api.Errorf(api.CodeTimeout, "ps -ef | grep 'clusteradm disk'",
-				"another command changes the disks of this host")
-		}
-	}
+	h.Warn(format, a...)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -178,17 +175,36 @@ func write(dir, volume string, v any) error {
 	return durable.WriteFile(filepath.Join(dir, volume+".json"), append(b, '\n'), 0o600)
 }
 
+// volumesIn returns the sorted names of the volumes that have a file in any of the directories.
+func volumesIn(dirs ...string) ([]string, error) {
+	var names []string
+	for _, dir := range dirs {
+		files, err := filepath.Glob(filepath.Join(dir, "*.json"))
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range files {
+			names = append(names, strings.TrimSuffix(filepath.Base(f), ".json"))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// Volumes returns the sorted names of all disks of this host: those that are attached, also by a
+// service, and those that are attached at boot.
+func (h *Host) Volumes() ([]string, error) { return volumesIn(wishDir, runDir) }
+
 // Wishes are the disks that come back after a reboot.
 func (h *Host) Wishes() ([]Wish, error) {
-	files, err := filepath.Glob(filepath.Join(wishDir, "*.json"))
+	names, err := volumesIn(wishDir)
 	if err != nil {
 		return nil, err
 	}
 	var out []Wish
-	for _, f := range files {
-		name := filepath.Base(f)
+	for _, name := range names {
 		w := Wish{}
-		if err := read(wishDir, name[:len(name)-len(".json")], &w); err != nil {
+		if err := read(wishDir, name, &w); err != nil {
 			return nil, err
 		}
 		if w.Volume != "" {
@@ -203,7 +219,7 @@ func (h *Host) Wishes() ([]Wish, error) {
 // the filesystem, as w says. One path is enough: the others come up by themselves when they can.
 // If the host did not have the disk before, a failure leaves nothing behind.
 func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
-	unlock, err := h.lock(ctx)
+	unlock, err := lockVolume(ctx, w.Volume)
 	if err != nil {
 		return Disk{}, err
 	}
@@ -218,9 +234,12 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		return Disk{}, err
 	}
 	if w.Mount == "" {
-		w.Mount = before.Mount
+		w.Mount, w.Options = cmp.Or(before.Mount, was.Mount), cmp.Or(w.Options, before.Options, was.Options)
 	}
-	w.Shared, w.Boot = w.Shared || before.Shared, w.Boot || before.Boot
+	w.Shared = w.Shared || before.Shared
+	if err := mayChangeForService(ctx, c, &w, &was); err != nil {
+		return Disk{}, err
+	}
 	if err := h.mayChange(ctx, &w, &before, &was); err != nil {
 		return Disk{}, err
 	}
@@ -239,10 +258,18 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	return d, err
 }
 
+// checkName refuses a volume name that cannot be the name of a file.
+func checkName(volume string) error {
+	if volume == "" || volume != filepath.Base(volume) || volume[0] == '.' || volume == "/" {
+		return api.Errorf(api.CodeUsage, "clusteradm volume list", "%q is no name of a volume", volume)
+	}
+	return nil
+}
+
 // check refuses wishes that cannot come true, before anything is changed.
 func (h *Host) check(w *Wish) error {
-	if w.Volume == "" || w.Volume != filepath.Base(w.Volume) || w.Volume[0] == '.' {
-		return api.Errorf(api.CodeUsage, "clusteradm volume list", "%q is no name of a volume", w.Volume)
+	if err := checkName(w.Volume); err != nil {
+		return err
 	}
 	if w.Mkfs != "" && w.Mkfs != "ext4" && w.Mkfs != "xfs" {
 		return api.Errorf(api.CodeUsage, "", "filesystem %q: ext4 and xfs can be made; for gfs2 run mkfs-gfs", w.Mkfs)
@@ -309,13 +336,14 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 		return d, g, err
 	}
 	now := *was
-	now.Grant, now.WWID, now.Target = g.Grant, g.WWID, g.Target
-	if err := write(runDir, w.Volume, now); err != nil {
+	now.Grant, now.WWID, now.Target, now.Detached = g.Grant, g.WWID, g.Target, ""
+	now.Manual = was.Manual || w.Boot && (g.Service == "" || was.WWID == "")
+	if err := h.leaveToService(ctx, c, w, &g, was); err != nil {
 		return d, g, err
 	}
 
-	d = Disk{Volume: g.Volume, Size: g.Size}
-	if err := h.services(ctx); err != nil {
+	d = Disk{Volume: g.Volume, Size: g.Size, Service: g.Service}
+	if err := h.prepare(ctx, w.Volume, &g, &now); err != nil {
 		return d, g, err
 	}
 	if d.Paths, err = h.login(ctx, &g); err != nil {
@@ -326,6 +354,7 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	}
 	d.Size = h.grow(ctx, &g)
 	h.queue(ctx, g.WWID)
+	h.raiseRecoveryTimeouts(&g)
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return d, g, err
 	}
@@ -351,22 +380,41 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 			return d, g, err
 		}
 		now.Mount, now.MadeIt = w.Mount, !exists(w.Mount) || before.MadeIt && before.Mount == w.Mount
+		now.Options = w.Options
 		if err := write(runDir, w.Volume, now); err != nil {
 			return d, g, err
 		}
 	}
-	if w.Boot {
-		if err := h.comeBack(ctx, w); err != nil {
+	if w.Boot = w.Boot || exists(filepath.Join(wishDir, w.Volume+".json")); w.Boot {
+		if err := h.comeBack(ctx, w, &d); err != nil {
 			return d, g, err
 		}
 	}
 	if w.Mount != "" {
-		if err := h.mount(ctx, w, &d); err != nil {
+		// Only the wish of a disk that comes back at boot has a WWID.
+		if err := h.mount(ctx, w, &d, !now.Manual || w.WWID != ""); err != nil {
 			return d, g, err
 		}
 	}
 	d.Mount = w.Mount
 	return d, g, nil
+}
+
+// prepare records a disk as attached, and sets up the daemons and units for it. The record is written
+// under the setup lock, so that the detach of another disk does not remove the setup.
+func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now *held) error {
+	return withSetupLock(ctx, func() error {
+		if err := write(runDir, volume, now); err != nil {
+			return err
+		}
+		if err := h.services(ctx, g); err != nil {
+			return err
+		}
+		if err := named(ctx, g.Initiator); err != nil || !now.Manual {
+			return err
+		}
+		return startHostUnits(ctx)
+	})
 }
 
 // sharing refuses to mount a filesystem of one machine from a disk that is shared. gfs2: the cluster is to be told that
@@ -392,9 +440,10 @@ func exists(path string) bool { _, err := os.Lstat(path); return err == nil }
 
 // Detach unmounts a disk, logs out, removes what Attach has set up, and gives the volume back. With
 // force it goes on where programs still use the disk or no path is left: what they have not written is
-// lost. Repeated, it does what is left to do.
+// lost. Repeated, it does what is left to do. Once the device is gone, this host cannot write to the
+// volume, so a failed logout is only a warning; Follow and the next Detach repeat the logout.
 func (h *Host) Detach(ctx context.Context, c Cluster, volume string, force bool) error {
-	unlock, err := h.lock(ctx)
+	unlock, err := lockVolume(ctx, volume)
 	if err != nil {
 		return err
 	}
@@ -423,13 +472,25 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 	if was.WWID == "" && w.WWID != "" { // it was not attached since the host was booted
 		_, _ = run(ctx, "multipath", "-w", w.WWID)
 	}
+	var pending string // the target at which this host is still logged in
 	if target := cmp.Or(was.Target, w.Target); target != "" {
-		if err := h.logout(ctx, target); err != nil {
+		err := h.logout(ctx, target)
+		if err != nil && stuck != nil {
 			return err
+		}
+		if err != nil {
+			pending = target
+			h.warn("disk %s is detached, but its iSCSI sessions remain: %s; to retry, run clusteradm disk detach %s",
+				volume, strings.ReplaceAll(err.Error(), "\n", " "), volume)
 		}
 	}
 	if stuck != nil {
 		failWithoutPath(ctx, was.WWID) // again: multipathd has changed the map as it lost its paths
+	} else if was.mapWWID() != "" {
+		// Unless find_multipaths is strict, multipathd may have recreated the map before the logout.
+		if err := h.dropMap(ctx, was.mapWWID(), true); err != nil {
+			return err
+		}
 	}
 	if err := h.stayAway(ctx, &w.Wish); err != nil {
 		return err
@@ -437,7 +498,7 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 
 	// Last, so that no target cuts off what is still written.
 	err := c.Detach(ctx, volume)
-	if err != nil && (api.AsError(err).Code != api.CodeNotFound || was.WWID == "" && w.Volume == "") {
+	if err != nil && (api.AsError(err).Code != api.CodeNotFound || was.Target == "" && w.Volume == "") {
 		return err
 	}
 	if stuck != nil {
@@ -445,24 +506,42 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 		return api.Errorf(api.CodeConflict, "end them, then clusteradm disk detach "+volume+" --force",
 			"%s is given back. Programs here still use it, and what they write is lost: %v", volume, stuck)
 	}
-	return h.tidy(ctx, volume)
+	return h.tidy(ctx, volume, cmp.Or(was.mapWWID(), w.WWID), pending)
 }
 
-// tidy removes our files of a disk, and with the last one those for all disks.
-func (h *Host) tidy(ctx context.Context, volume string) error {
-	for _, dir := range []string{wishDir, runDir} {
-		if err := os.Remove(filepath.Join(dir, volume+".json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("forget disk %s: %w", volume, err)
-		}
+// tidy removes the files of a detached disk, and with the last disk the setup that all disks share.
+// If pending names a target, a record of it remains until the logout has succeeded.
+func (h *Host) tidy(ctx context.Context, volume, wwid, pending string) error {
+	err := errors.Join(remove(filepath.Join(wishDir, volume+".json")), remove(multipathFileOf(wwid)))
+	if err == nil && pending != "" {
+		return write(runDir, volume, held{Target: pending, Detached: wwid})
 	}
-	for _, dir := range []string{wishDir, runDir} {
-		if left, err := filepath.Glob(filepath.Join(dir, "*.json")); err != nil || len(left) > 0 {
+	if err == nil {
+		err = remove(filepath.Join(runDir, volume+".json"))
+	}
+	if err != nil {
+		return fmt.Errorf("forget disk %s: %w", volume, err)
+	}
+	err = withSetupLock(ctx, func() error {
+		if left, err := h.Volumes(); err != nil || len(left) > 0 {
 			return err
 		}
+		_ = os.Remove(wishDir) // unless somebody else has put something there
+		_ = os.Remove(runDir)
+		return h.dropSetup(ctx)
+	})
+	if err != nil {
+		h.warn("disk %s is detached, but the iSCSI and multipath setup could not be removed: %v", volume, err)
 	}
-	_ = os.Remove(wishDir) // unless somebody else has put something there
-	_ = os.Remove(runDir)
-	return h.dropSetup(ctx)
+	return nil
+}
+
+// remove removes a file if it exists.
+func remove(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // through is a Cluster that is reached by the API.

@@ -88,6 +88,8 @@ func TestOtherDefaultsOfTheHost(t *testing.T) {
 	t.Parallel()
 	record := []byte(`# BEGIN RECORD 2.1.8
 node.startup = automatic
+node.conn[0].startup = automatic
+node.session.reopen_max = 32
 node.session.nr_sessions = 4
 node.session.scan = manual
 node.session.auth.username_in = other
@@ -97,6 +99,7 @@ node.session.timeo.replacement_timeout = 120
 `)
 	record = openiscsi.Set(record, settings(&api.DiskGrant{User: "u", Secret: "s"}))
 	for name, want := range map[string]string{"node.startup": "manual", "node.session.nr_sessions": "1",
+		"node.conn[0].startup": "manual", "node.session.reopen_max": "0",
 		"node.session.scan": "auto", "node.session.timeo.replacement_timeout": "3", "node.session.auth.password": "s"} {
 		if got := openiscsi.Value(record, name); got != want {
 			t.Errorf("%s = %q, want %q", name, got, want)

@@ -27,6 +27,8 @@ const (
 	sessionExists = 15
 	noRecords     = 21
 	authFailed    = 24
+	// notConnected: iscsid does not close a session that has not reconnected since iscsid was restarted.
+	notConnected = 32
 )
 
 // Timeouts of a login. What is not up after loginTime goes on trying by itself.
@@ -34,6 +36,12 @@ const (
 	dialTime  = 2 * time.Second
 	loginTime = 15 * time.Second
 )
+
+// logoutTime limits a logout, which hangs if iscsid is stopped meanwhile.
+const logoutTime = 30 * time.Second
+
+// minRecovery is the lowest safe replacement_timeout in seconds; see settings.
+const minRecovery = 3
 
 // settings are those of a session. A dead path fails within seconds; the target gives a silent
 // connection up after 2 s, and a write may be repeated on another path only behind that (SAFETY §4):
@@ -47,9 +55,11 @@ func settings(g *api.DiskGrant) [][2]string {
 		// What iscsid.conf of this host may say for other targets.
 		{"node.session.auth.username_in", ""},
 		{"node.session.auth.password_in", ""},
+		{"node.conn[0].startup", "manual"},
+		{"node.session.reopen_max", "0"}, // never give up on a lost session
 		{"node.session.nr_sessions", "1"},
 		{"node.session.scan", "auto"},
-		{"node.session.timeo.replacement_timeout", "3"},
+		{"node.session.timeo.replacement_timeout", strconv.Itoa(minRecovery)},
 		{"node.conn[0].timeo.noop_out_interval", "2"},
 		{"node.conn[0].timeo.noop_out_timeout", "2"},
 		// A node that is off is tried until it is back.
@@ -113,6 +123,31 @@ func up(target string) bool {
 	return false
 }
 
+// raiseRecoveryTimeouts restores minRecovery on the sessions of a disk. multipathd overwrites the timeout
+// with fast_io_fail_tmo, and no per-disk setting takes precedence over the overrides section for that one.
+func (h *Host) raiseRecoveryTimeouts(g *api.DiskGrant) {
+	for _, s := range sessions(g.Target) {
+		if !s.failsTooSoon() {
+			continue
+		}
+		outcome := "the timeout was raised"
+		if err := os.WriteFile(filepath.Join(s.dir, "recovery_tmo"), []byte(strconv.Itoa(minRecovery)), 0); err != nil {
+			outcome = err.Error()
+		}
+		h.warn("the path to %s over %s fails in less than %d s, which can reorder writes (%s); %s", g.Volume, s.address,
+			minRecovery, outcome, fixRecovery)
+	}
+}
+
+const fixRecovery = "remove fast_io_fail_tmo from the overrides section of /etc/multipath.conf"
+
+// failsTooSoon reports whether the kernel would resend a write on another path before the target has
+// discarded it.
+func (s *session) failsTooSoon() bool {
+	n, err := strconv.Atoi(line(s.dir, "recovery_tmo"))
+	return err == nil && n >= 0 && n < minRecovery
+}
+
 // listens tells whether a daemon has a socket of that abstract name.
 func listens(socket string) bool {
 	return strings.Contains(line("/proc/net/unix"), "@"+socket)
@@ -124,8 +159,8 @@ const (
 )
 
 // services has both daemons run, with what they must know of our disks.
-func (h *Host) services(ctx context.Context) error {
-	if err := h.configure(ctx); err != nil {
+func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
+	if err := configure(ctx, g.WWID); err != nil {
 		return err
 	}
 	for _, s := range []struct{ socket, unit string }{{iscsidSocket, "iscsid"}, {multipathdSocket, "multipathd"}} {
@@ -256,9 +291,6 @@ func node(target string, p api.DiskPortal) []string {
 
 // login logs in at every portal side by side. It is an error if none of them is up then.
 func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
-	if err := named(ctx, g.Initiator); err != nil {
-		return nil, err
-	}
 	h.log("logs in at %d portals of %s", len(g.Portals), g.Target)
 	paths, errs, changed := make([]Path, len(g.Portals)), make([]error, len(g.Portals)), make([]bool, len(g.Portals))
 	for i, p := range g.Portals { // before the first login, which may hold the lock of the records
@@ -276,7 +308,7 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 	why := "no node has a copy of it"
 	for i := range paths {
 		if paths[i].Up {
-			return paths, h.leave(ctx, g)
+			return paths, h.leave(ctx, g, former(g))
 		}
 		if errs[i] != nil {
 			return paths, errs[i]
@@ -299,7 +331,9 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 			return x, nil // iscsid goes on trying
 		}
 		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-u")...); err != nil && codeOf(err) != noRecords {
-			x.Why = err.Error()
+			if x.Why = err.Error(); codeOf(err) == notConnected {
+				x.Why = "iscsid cannot close an old session; restart iscsid, so that it reconnects with the current secret"
+			}
 			return x, ctx.Err()
 		}
 	}
@@ -353,8 +387,8 @@ func former(g *api.DiskGrant) (out []string) {
 }
 
 // leave has open-iscsi forget former portals, which it would try for ever.
-func (h *Host) leave(ctx context.Context, g *api.DiskGrant) error {
-	for _, at := range former(g) {
+func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) error {
+	for _, at := range portals {
 		h.log("logs out at %s, where %s is no more", at, g.Volume)
 		for _, what := range [][]string{{"-u"}, {"-o", "delete"}} {
 			args := append([]string{"-m", "node", "-T", g.Target, "-p", at, "-I", iface}, what...)
@@ -389,8 +423,16 @@ func closed(ctx context.Context, address string) string {
 
 // logout ends the sessions with a target and has open-iscsi forget it.
 func (h *Host) logout(ctx context.Context, target string) error {
+	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !booted() {
+		return fmt.Errorf("log out of %s: iscsid is not running", target)
+	}
+	ctx, cancel := context.WithTimeout(ctx, logoutTime)
+	defer cancel()
 	if len(sessions(target)) > 0 || len(records(target)) > 0 {
-		if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); err != nil && codeOf(err) != noRecords {
+		if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); codeOf(err) == notConnected {
+			return fmt.Errorf("log out of %s: iscsid was restarted, and keeps the session until it has reconnected or "+
+				"this host reboots", target)
+		} else if err != nil && codeOf(err) != noRecords {
 			return fmt.Errorf("log out of %s: %w", target, err)
 		}
 	}

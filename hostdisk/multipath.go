@@ -1,10 +1,9 @@
 package hostdisk
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,55 +12,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
-
-// MultipathDevices is what dm-multipath must know of our LUNs. They are ALUA with implicit
-// transitions: the node that serves a volume is active/optimized, the others standby.
-const MultipathDevices = `devices {
-	device {
-		vendor "BLKHOUSE"
-		product ".*"
-		path_grouping_policy group_by_prio
-		prio alua
-		path_checker tur
-		failback immediate
-		# multipathd puts it in the place of iscsid.conf's replacement_timeout. Not below 3.
-		fast_io_fail_tmo 3
-		# I/O waits while no path is there. With a number in its place programs get an
-		# error after as many checks.
-		no_path_retry queue
-	}
-}
-`
-
-// multipathFile is our drop-in. Whatever else the host has there stays.
-const multipathFile = "/etc/multipath/conf.d/blockhouse-disks.conf"
-
-// configure has multipathd know our LUNs.
-func (h *Host) configure(ctx context.Context) error {
-	const text = "# Made by clusteradm disk attach, and removed with the last disk.\n" + MultipathDevices
-	if old, err := os.ReadFile(multipathFile); err == nil && string(old) == text {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(multipathFile), 0o755); err != nil {
-		return fmt.Errorf("configure multipathd: %w", err)
-	}
-	if err := durable.WriteFile(multipathFile, []byte(text), 0o644); err != nil {
-		return fmt.Errorf("configure multipathd: %w", err)
-	}
-	return reconfigure(ctx)
-}
-
-func reconfigure(ctx context.Context) error {
-	if !listens(multipathdSocket) {
-		return nil
-	}
-	if _, err := run(ctx, "multipathd", "reconfigure"); err != nil {
-		return fmt.Errorf("have multipathd read its files: %w", err)
-	}
-	return nil
-}
 
 // mapOf is the kernel's multipath disk of a LUN, dm-N; "" if there is none.
 func mapOf(wwid string) string {
@@ -75,6 +26,15 @@ func mapOf(wwid string) string {
 		}
 	}
 	return ""
+}
+
+// mapName returns the name of a LUN's map, which the commands of multipath-tools expect. It differs from
+// the WWID if the host uses user_friendly_names or an alias.
+func mapName(wwid string) string {
+	if dm := mapOf(wwid); dm != "" {
+		return cmp.Or(line("/sys/block", dm, "dm/name"), wwid)
+	}
+	return wwid
 }
 
 // pathsOf are the disks in a map: sda, sdb, ….
@@ -141,7 +101,11 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 			}
 		}
 		if sleep(ctx, 100*time.Millisecond) != nil {
-			return "", api.Errorf(api.CodeTimeout, "clusteradm disk check "+g.Volume,
+			next := "clusteradm disk check " + g.Volume
+			if strings.Contains(why, "blacklisted") {
+				next = "remove the devnode, property or protocol entry that matches it from the blacklist in /etc/multipath.conf"
+			}
+			return "", api.Errorf(api.CodeTimeout, next,
 				"the device of %s does not appear: %s", g.Volume, why)
 		}
 	}
@@ -166,7 +130,7 @@ func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 	for _, sd := range pathsOf(dm) {
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0) // seen below
 	}
-	_, _ = run(ctx, "multipathd", "resize", "map", g.WWID)
+	_, _ = run(ctx, "multipathd", "resize", "map", mapName(g.WWID))
 	return sizeOf(dm)
 }
 
@@ -187,7 +151,7 @@ func queueing(ctx context.Context, wwid string) string {
 // queue has I/O wait again for a path, which a detach by force has ended.
 func (h *Host) queue(ctx context.Context, wwid string) {
 	if queueing(ctx, wwid) == "off" {
-		_, _ = run(ctx, "multipathd", "restorequeueing", "map", wwid) // Check tells if it is in vain
+		_, _ = run(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check tells if it is in vain
 	}
 }
 
@@ -197,7 +161,7 @@ const deviceTime = 4 * time.Minute
 // adopt has multipathd take disks as paths, and says why it does not. By default it takes only what
 // somebody has named (find_multipaths), and it knows a disk by what udev has found out.
 func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
-	_, _ = run(ctx, "udevadm", "settle", "-t", "30") // what is not settled then is seen below
+	awaitUdev(ctx, disks)
 	if _, err := run(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
 		return err.Error()
 	}
@@ -207,6 +171,17 @@ func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
 		}
 	}
 	return why
+}
+
+// awaitUdev waits up to 30 s until udev has processed the given disks. "udevadm settle" would also wait
+// for the events of all other disks, which can hang while such a disk has no path.
+func awaitUdev(ctx context.Context, disks []string) {
+	unknown := func(sd string) bool { return numberOf(sd) != "" && !exists("/run/udev/data/b"+numberOf(sd)) }
+	for end := time.Now().Add(30 * time.Second); slices.ContainsFunc(disks, unknown) && time.Now().Before(end); {
+		if sleep(ctx, 50*time.Millisecond) != nil {
+			return
+		}
+	}
 }
 
 func contains(s []string, v string) bool {
@@ -221,10 +196,9 @@ func contains(s []string, v string) bool {
 // failWithoutPath ends that I/O waits for a path, also where multipathd does not run. What comes of it
 // is seen by who goes on with the disk.
 func failWithoutPath(ctx context.Context, wwid string) {
-	_, _ = run(ctx, "multipathd", "disablequeueing", "map", wwid)
-	if name := line("/sys/block", mapOf(wwid), "dm/name"); name != "" {
-		_, _ = run(ctx, "dmsetup", "message", name, "0", "fail_if_no_path")
-	}
+	name := mapName(wwid)
+	_, _ = run(ctx, "multipathd", "disablequeueing", "map", name)
+	_, _ = run(ctx, "dmsetup", "message", name, "0", "fail_if_no_path")
 }
 
 // dropMap removes the multipath disk. With force, what still waits for a path fails first.
@@ -238,7 +212,7 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	_, _ = run(ctx, "multipath", "-w", wwid) // or multipathd makes it again; a name that is not there is no harm
 	var err error
 	for end := time.Now().Add(5 * time.Second); mapOf(wwid) != ""; {
-		if _, err = run(ctx, "multipath", "-f", wwid); err == nil {
+		if _, err = run(ctx, "multipath", "-f", mapName(wwid)); err == nil {
 			continue
 		}
 		if time.Now().After(end) || sleep(ctx, 100*time.Millisecond) != nil {
@@ -248,26 +222,22 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 			}
 			return api.Errorf(api.CodeConflict, "fuser -v "+dev, "%s is in use: %v", dev, err)
 		}
+		if force { // The attach of another disk may have reconfigured multipathd, which restores queueing.
+			failWithoutPath(ctx, wwid)
+		}
 	}
 	return nil
 }
 
 // dropSetup removes what was set up for all disks.
 func (h *Host) dropSetup(ctx context.Context) error {
-	if err := dropBoot(ctx); err != nil {
-		return err
-	}
 	if ifaceFile() != "" {
 		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {
 			return fmt.Errorf("remove our name from open-iscsi: %w", err)
 		}
 	}
-	err := os.Remove(multipathFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err := unconfigure(ctx); err != nil {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("remove our part of multipathd's configuration: %w", err)
-	}
-	return reconfigure(ctx)
+	return dropUnits(ctx)
 }

@@ -42,6 +42,17 @@ func tools(mkfs string) error {
 	return nil
 }
 
+// clusteradm returns the path of clusteradm, from PATH or next to the running binary.
+func clusteradm() (string, error) {
+	path, err := exec.LookPath("clusteradm")
+	if self, unknown := os.Executable(); err != nil && unknown == nil {
+		if sibling := filepath.Join(filepath.Dir(self), "clusteradm"); exists(sibling) {
+			return sibling, nil
+		}
+	}
+	return path, err
+}
+
 // failed is a program that ended with another status than 0.
 type failed struct {
 	what string
@@ -65,7 +76,7 @@ func run(ctx context.Context, name string, args ...string) (string, error) {
 // finish is run of a program that is ready to start with ctx.
 func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 	name := filepath.Base(c.Args[0])
-	c.Env = append(os.Environ(), "LC_ALL=C")
+	c.Env = append(c.Environ(), "LC_ALL=C")
 	var out, errs strings.Builder
 	c.Stdout, c.Stderr = &out, &errs
 	err := c.Start()

@@ -18,9 +18,12 @@ umask 077
 mkdir -p /etc/multipath/conf.d
 cat >%s <<'END'
 %sEND
+cat >%[7]s <<'END'
+%[8]sEND
 iscsiadm -m iface -I %[5]s -o new >/dev/null 2>&1 || true
 iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
-for portal in`, g.Volume, g.Host, multipathFile, MultipathDevices, iface, g.Initiator)
+for portal in`, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
+		multipathFileOf(g.WWID), multipathDisk(g.WWID))
 	for _, p := range g.Portals {
 		fmt.Fprintf(&b, " %s,%d", p.Address, p.Group)
 	}

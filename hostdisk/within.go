@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// DetachWithin is Detach that has to be done within limit once no other program changes the disks of this
-// host. For that it waits until ctx ends: another disk that is attached may have its filesystem repaired.
+// DetachWithin is like Detach, but must complete within limit. The limit starts once no other process is
+// changing this disk; DetachWithin waits for that until ctx ends.
 func (h *Host) DetachWithin(ctx context.Context, limit time.Duration, c Cluster, volume string, force bool) error {
-	unlock, err := h.lock(ctx)
+	unlock, err := lockVolume(ctx, volume)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -50,7 +51,8 @@ func (a *app) diskCmd() *cobra.Command {
 		return printList(a, l, diskView())
 	})
 	return a.group(&cobra.Command{Use: "disk", Short: "volumes as disks of this host"}, a.patient(a.diskAttachCmd()),
-		list, a.diskCheckCmd(), a.patient(a.diskDetachCmd()), a.diskServeCmd())
+		list, a.diskCheckCmd(), a.patient(a.diskDetachCmd()), a.diskServeCmd(), a.diskFollowCmd(),
+		a.patient(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
 }
 
 // patient gives a command more time than others have, unless the user says how much.
@@ -65,10 +67,14 @@ func (a *app) patient(c *cobra.Command) *cobra.Command {
 
 // host is this machine, which says what it does while that lasts.
 func (a *app) host() *hostdisk.Host {
-	return &hostdisk.Host{Log: func(format string, v ...any) {
+	_, noSocket := os.Lstat(a.socket)
+	_, noToken := os.Lstat(hostTokenFile)
+	return &hostdisk.Host{Socket: a.socket, External: noSocket != nil && noToken == nil, Log: func(format string, v ...any) {
 		if isTerminal(a.In) {
 			fmt.Fprintf(a.Err, format+"\n", v...)
 		}
+	}, Warn: func(format string, v ...any) {
+		fmt.Fprintln(a.Err, "warning: "+clean(fmt.Sprintf(format, v...)))
 	}}
 }
 
@@ -94,6 +100,11 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		}
 		return a.printAttached(d)
 	})
+	attach := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		c.SetContext(hostdisk.KeepCancellation(c.Context()))
+		return attach(c, args)
+	}
 	c.Args = func(_ *cobra.Command, args []string) error {
 		if len(args) > 1 || all == (len(args) == 1) {
 			return usagef("clusteradm disk attach --help", "disk attach: name one volume, or give --all")
@@ -102,7 +113,7 @@ func (a *app) diskAttachCmd() *cobra.Command {
 	}
 	c.Long = `Give this host a volume as a disk, by iSCSI over every node that has a copy. It sets up
 open-iscsi and multipath-tools in files of its own, and prints the name of the device. The
-disk is there again after a reboot.
+disk is there again after a reboot, unless the volume belongs to a service.
 
 One host has a volume at a time, because two that mount one ext4 destroy it. Another one gets
 it when this one has detached it or is fenced. --shared is for filesystems that several hosts
@@ -167,6 +178,9 @@ func (a *app) printAttached(d hostdisk.Disk) error {
 		text += ", mounted on " + clean(d.Mount)
 	}
 	fmt.Fprintln(a.Err, text)
+	if d.Service != "" {
+		fmt.Fprintf(a.Err, "%s belongs to the service %s, so it is not attached at boot\n", clean(d.Volume), clean(d.Service))
+	}
 	for _, p := range d.Paths {
 		if !p.Up {
 			fmt.Fprintf(a.Err, "warning: no path over %s (%s): %s\n", clean(p.Node), clean(p.Address), clean(p.Why))
@@ -317,12 +331,8 @@ func (a *app) diskCheckCmd() *cobra.Command {
 				return err
 			}
 			if len(args) == 0 {
-				wishes, err := a.host().Wishes()
-				if err != nil {
+				if args, err = a.host().Volumes(); err != nil {
 					return err
-				}
-				for _, w := range wishes {
-					args = append(args, w.Volume)
 				}
 			}
 			var all []checkedDisk
@@ -382,6 +392,9 @@ func (a *app) printChecked(all []checkedDisk) {
 			state = "not attached"
 		case said.Len() == 0:
 			state = "well, " + state
+		}
+		if d.Service != "" {
+			state += " (service " + clean(d.Service) + ")"
 		}
 		fmt.Fprintf(a.Out, "%s: %s\n%s", clean(d.Volume), state, said.String())
 	}

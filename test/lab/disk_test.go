@@ -101,6 +101,7 @@ func TestDiskAttach(t *testing.T) {
 	c := twoPortals(t, l, br)
 	hs := l.tokens(t, c, br, 2)
 	one, two := hs[0], hs[1]
+	one.MustRun(vendorMultipathConf)
 	before := one.MustRun(traces)
 	step("two hosts with a token")
 

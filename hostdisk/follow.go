@@ -1,0 +1,235 @@
+package hostdisk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+)
+
+const (
+	// askTime limits one request for the current portals and size of a disk.
+	askTime = 10 * time.Second
+	// followTime limits one update of a disk, for which a detach has to wait.
+	followTime = 2 * time.Minute
+	// maxBackoff is the longest pause before Watch repeats an update that has failed.
+	maxBackoff = 30 * time.Second
+)
+
+// Watch calls follow for each volume that list returns, at the given interval, until ctx ends. The volumes are
+// followed concurrently, so a slow one delays no other. After a failure Watch pauses longer for that volume,
+// and calls report unless the error is the same as before. For an error of list, the volume is "".
+func Watch(ctx context.Context, interval time.Duration, list func() ([]string, error),
+	follow func(ctx context.Context, volume string) error, report func(volume string, err error)) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running := map[string]context.CancelFunc{}
+	repeat(ctx, interval, func() error {
+		volumes, err := list()
+		if err != nil {
+			return err
+		}
+		for volume, stop := range running {
+			if !slices.Contains(volumes, volume) {
+				stop()
+				delete(running, volume)
+			}
+		}
+		for _, volume := range volumes {
+			if running[volume] != nil {
+				continue
+			}
+			listed, stop := context.WithCancel(ctx)
+			running[volume] = stop
+			wg.Go(func() {
+				// An update in progress may have removed the volume from the list itself, so it gets ctx.
+				repeat(listed, interval, func() error { return follow(ctx, volume) }, func(err error) { report(volume, err) })
+			})
+		}
+		return nil
+	}, func(err error) { report("", err) })
+}
+
+// repeat calls f until ctx ends, with a pause that doubles after each failure.
+func repeat(ctx context.Context, interval time.Duration, f func() error, report func(error)) {
+	for pause, last := interval, ""; ; {
+		if err := f(); err == nil {
+			pause, last = interval, ""
+		} else if ctx.Err() == nil {
+			if err.Error() != last {
+				report(err)
+			}
+			pause, last = max(interval, min(2*pause, maxBackoff)), err.Error()
+		}
+		if sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// Follow brings an attached disk up to date with its volume. It logs in at new portals, logs out of former
+// ones, and grows the device. If a service has the disk mounted, it also grows ext4 or XFS. For a detached disk
+// it repeats a logout that has failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
+func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {
+	if todo, err := h.outdated(ctx, c, volume); err != nil || todo == nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, followTime)
+	defer cancel()
+	unlock, err := lockVolume(ctx, volume)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	todo, err := h.outdated(ctx, c, volume) // the disk may have been detached meanwhile
+	if err != nil || todo == nil {
+		return err
+	}
+	return todo(ctx)
+}
+
+// outdated returns the function that updates a disk, or nil if the disk is up to date.
+func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(context.Context) error, error) {
+	var was held
+	if err := read(runDir, volume, &was); err != nil || was.Target == "" {
+		return nil, err
+	}
+	if was.WWID == "" {
+		return func(ctx context.Context) error {
+			if err := h.disconnect(ctx, &was); err != nil {
+				return err
+			}
+			return h.tidy(ctx, volume, "", "")
+		}, nil
+	}
+	dm := mapOf(was.WWID)
+	if dm == "" {
+		return nil, nil // it is being attached or detached, or LogoutAll has removed it
+	}
+	ask, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	g, err := c.Attach(ask, api.DiskAttach{Volume: volume, Held: true})
+	if err != nil {
+		return nil, err
+	}
+	if !sameGrant(&g, &was) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm disk check "+volume,
+			"the access of this host to %s has changed since the disk was attached, so its paths are not updated", volume)
+	}
+	h.raiseRecoveryTimeouts(&g)
+	missing, obsolete := missingPaths(ctx, &g, dm), obsoletePortals(&g)
+	var grow []string
+	if g.Service != "" && !was.Manual && was.Grown < g.Size {
+		grow = growCommand(byID(g.WWID), mountOn(dm, was.Mount))
+	}
+	if len(missing) == 0 && len(obsolete) == 0 && sizeOf(dm) >= g.Size && grow == nil {
+		return nil, nil
+	}
+	return func(ctx context.Context) error {
+		err := errors.Join(h.addPaths(ctx, &g, missing), h.leave(ctx, &g, obsolete))
+		if !up(g.Target) { // a resize would hang
+			return err
+		}
+		return errors.Join(err, h.growMounted(ctx, volume, &g, &was, grow))
+	}, nil
+}
+
+// sameGrant reports whether a grant continues the one under which the disk was attached. A host that was fenced
+// may have stale data in memory, so only Attach, which checks for that, may let it in again.
+func sameGrant(g *api.DiskGrant, was *held) bool {
+	if g.WWID != was.WWID || g.Target != was.Target || !g.Shared && g.Grant != was.Grant {
+		return false
+	}
+	for _, path := range records(g.Target) {
+		b, err := os.ReadFile(path)
+		if err == nil && openiscsi.Value(b, "node.session.auth.password") == g.Secret {
+			return true
+		}
+	}
+	return false
+}
+
+// missingPaths returns the portals that answer and are not a path of the map. It leaves out sessions that
+// iscsid is recovering.
+func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []api.DiskPortal) {
+	all, paths := sessions(g.Target), pathsOf(dm)
+	for _, p := range g.Portals {
+		s := all[p.Address]
+		if s == nil && closed(ctx, p.Address) == "" || s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
+			missing = append(missing, p)
+		}
+	}
+	return missing
+}
+
+// obsoletePortals returns the former portals that can be left without risk. A session that still works is
+// kept until all current portals are up, because it may be the only path to the primary.
+func obsoletePortals(g *api.DiskGrant) []string {
+	all, paths := sessions(g.Target), pathsOf(mapOf(g.WWID))
+	works := func(at string) bool {
+		return all[at] != nil && all[at].state == "LOGGED_IN" && contains(paths, all[at].disk(g.LUN))
+	}
+	if !up(g.Target) {
+		return nil // multipathd would remove the map with its last path
+	}
+	if !slices.ContainsFunc(g.Portals, func(p api.DiskPortal) bool { return !works(p.Address) }) {
+		return former(g)
+	}
+	return slices.DeleteFunc(former(g), works)
+}
+
+// addPaths logs in at portals and adds their disks to the map.
+func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.DiskPortal) (err error) {
+	if len(portals) == 0 {
+		return nil
+	}
+	old := sessions(g.Target)
+	for _, p := range portals {
+		h.log("adds a path to %s over %s (%s)", g.Volume, p.Node, p.Address)
+		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // it was opened before the node had the LUN
+			_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", filepath.Base(s.dir)[len("session"):], "--rescan") // checked below
+		}
+		changed, failed := record(ctx, g, p)
+		if failed != nil {
+			return failed
+		}
+		x, failed := h.path(ctx, g, p, changed)
+		if failed != nil {
+			return failed
+		}
+		if !x.Up {
+			err = errors.Join(err, fmt.Errorf("log in to %s at %s: %s", g.Volume, p.Address, x.Why))
+		}
+	}
+	_, failed := h.device(ctx, g)
+	for _, p := range portals { // the disk of a new session may still be appearing
+		if s := old[p.Address]; s != nil && !contains(pathsOf(mapOf(g.WWID)), s.disk(g.LUN)) {
+			err = errors.Join(err, api.Errorf(api.CodeTimeout, "clusteradm disk check "+g.Volume,
+				"the session at %s has not become a path to %s", p.Address, g.Volume))
+		}
+	}
+	return errors.Join(err, failed)
+}
+
+// growMounted grows the device of a disk, and then its filesystem with the given command, which may be nil.
+func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *held, command []string) error {
+	if size := h.grow(ctx, g); size < g.Size {
+		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,
+			"grow the device of %s to %d bytes: it still has %d", volume, g.Size, size)
+	}
+	if command == nil {
+		return nil
+	}
+	if _, err := run(ctx, command[0], command[1:]...); err != nil {
+		return fmt.Errorf("grow the filesystem of %s: %w", volume, err)
+	}
+	was.Grown = g.Size
+	return write(runDir, volume, was)
+}

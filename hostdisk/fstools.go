@@ -1,0 +1,76 @@
+package hostdisk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// fsckRepaired are the bits in the exit status of e2fsck that mean "errors were corrected".
+const fsckRepaired = 1 | 2
+
+func isExt(kind string) bool { return kind == "ext2" || kind == "ext3" || kind == "ext4" }
+
+// mountTime limits the mount that follows a check.
+const mountTime = 10 * time.Minute
+
+func needsFsck(w *Wish, d *Disk) bool {
+	return isExt(d.Filesystem) && !slices.Contains(strings.Split(w.Options, ","), "ro")
+}
+
+// checkAndMount checks and mounts an ext filesystem. It ignores the deadline of ctx, because an interrupted check
+// starts from the beginning, so a large filesystem would never be mounted.
+func (h *Host) checkAndMount(ctx context.Context, w *Wish, d *Disk) error {
+	ctx, stop := withoutDeadline(ctx)
+	defer stop()
+	if err := h.fsck(ctx, w, d); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, mountTime)
+	defer cancel()
+	return h.mountDevice(ctx, w, d, false)
+}
+
+// fsck runs "e2fsck -p" before a read-write mount of an ext filesystem. That checks the whole filesystem only
+// if the kernel has recorded errors in it. XFS and GFS2 have no such automatic repair.
+func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
+	if !needsFsck(w, d) {
+		return nil
+	}
+	h.log("checks the filesystem of %s", w.Volume)
+	out, err := run(ctx, "e2fsck", "-p", d.Device)
+	code := codeOf(err)
+	switch {
+	case errors.Is(err, exec.ErrNotFound):
+		h.warn("the filesystem of %s is mounted without a check; install e2fsprogs", w.Volume)
+	case code > 0 && code&^fsckRepaired == 0:
+		h.warn("e2fsck has repaired the filesystem of %s: %s", w.Volume, strings.Join(strings.Fields(out), " "))
+	case code != 0:
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm disk attach %s, then e2fsck -f %s", w.Volume, d.Device),
+			"the filesystem of %s cannot be repaired automatically, so it is not mounted: %s", w.Volume,
+			strings.Join(strings.Fields(err.Error()), " "))
+	case err != nil:
+		return fmt.Errorf("check the filesystem of %s: %w", w.Volume, err)
+	}
+	return nil
+}
+
+// growCommand returns the command that grows a mounted filesystem to the size of its device, or nil if
+// the filesystem is not grown automatically. m may be nil.
+func growCommand(device string, m *mountpoint) []string {
+	switch {
+	case m == nil || slices.Contains(m.options, "ro"):
+		return nil
+	case m.kind == "ext3" || m.kind == "ext4":
+		return []string{"resize2fs", device}
+	case m.kind == "xfs":
+		return []string{"xfs_growfs", m.dir}
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package hostdisk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// admissionTime is how long a service or a booting host waits for the cluster to admit a GFS2 mount. Both often
+// follow the loss of a node, and mounts are refused until every lost node is fenced.
+const admissionTime = time.Minute
+
+// mountRefused is the exit status of a mount helper whose arguments were valid.
+const mountRefused = 32
+
+// mountGFS2 mounts a GFS2 filesystem through the mount helper in clusteradm, which runs the admission checks
+// and sets errors=panic. mount(8) would call that helper only where it is installed as mount.gfs2.
+func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bool) error {
+	if h.External {
+		return mountExternalGFS2(ctx, w, device)
+	}
+	program, err := clusteradm()
+	if err != nil {
+		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
+	}
+	for end := time.Now().Add(admissionTime); ; {
+		c := exec.CommandContext(ctx, program, "compat", "mount.gfs2", device, w.Mount, "-o", mountOptions(w))
+		if h.Socket != "" {
+			c.Env = append(os.Environ(), "BLOCKHOUSE_SOCKET="+h.Socket)
+		}
+		_, err := finish(ctx, c)
+		var refusal *failed
+		if !errors.As(err, &refusal) {
+			return err
+		}
+		if !patient || refusal.code != mountRefused || time.Now().After(end) || sleep(ctx, time.Second) != nil {
+			why, next, _ := strings.Cut(strings.TrimSpace(strings.ReplaceAll(refusal.said, "mount.gfs2: ", "")), "\nnext: ")
+			code := api.CodeRefused
+			if patient && ctx.Err() != nil { // The wait was cut short, so another attempt may succeed.
+				code = api.CodeTimeout
+			}
+			return api.Errorf(code, next, "mount %s on %s: %s", w.Volume, w.Mount, strings.ReplaceAll(why, "\n", "; "))
+		}
+	}
+}
+
+// mountExternalGFS2 mounts a GFS2 filesystem on a host that is not a node. Other cluster software, such as corosync,
+// controls the locks there, so the mount helper would refuse.
+func mountExternalGFS2(ctx context.Context, w *Wish, device string) error {
+	proto, err := lockProto(device, w.Options)
+	if err != nil {
+		return err
+	}
+	options := mountOptions(w)
+	if proto == "lock_dlm" {
+		options = panicOptions(w)
+	}
+	if _, err := run(ctx, "mount", "-i", "-t", "gfs2", "-o", options, device, w.Mount); err != nil {
+		return fmt.Errorf("mount %s on %s: %w", w.Volume, w.Mount, err)
+	}
+	return nil
+}
+
+// panicOptions returns the mount options of a clustered GFS2 filesystem.
+func panicOptions(w *Wish) string {
+	if choosesErrors(w.Options) {
+		return mountOptions(w)
+	}
+	return mountOptions(w) + ",errors=panic"
+}
+
+// choosesErrors reports whether mount options already say what GFS2 does after an error.
+func choosesErrors(options string) bool {
+	return slices.ContainsFunc(strings.Split(options, ","), func(o string) bool {
+		return strings.HasPrefix(o, "errors=") || o == "debug" || o == "oopses_ok"
+	})
+}
+
+// lacksPanic reports whether m is a mount of a clustered GFS2 filesystem that should have errors=panic and does
+// not. options are the options that were requested for it. m may be nil.
+func lacksPanic(device string, m *mountpoint, options string) bool {
+	if m == nil || m.kind != "gfs2" || choosesErrors(options) || choosesErrors(strings.Join(m.options, ",")) {
+		return false
+	}
+	proto, err := lockProto(device, strings.Join(m.options, ","))
+	return err != nil || proto == "lock_dlm"
+}
+
+// ensurePanic adds errors=panic to a mount that lacks it, such as one that release 0.2.0 made.
+func ensurePanic(ctx context.Context, device string, m *mountpoint, options string) error {
+	if !lacksPanic(device, m, options) {
+		return nil
+	}
+	if _, err := run(ctx, "mount", "-i", "-o", "remount,errors=panic", m.dir); err != nil {
+		return fmt.Errorf("remount %s with errors=panic: %w", m.dir, err)
+	}
+	return nil
+}

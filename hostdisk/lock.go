@@ -1,0 +1,73 @@
+package hostdisk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+)
+
+// setupLock protects the files and units that all disks share. Each volume has a lock of its own in
+// lockDir. A caller that needs both takes the volume's lock first.
+const setupLock = "/run/lock/blockhouse-disks"
+
+// lockDir is not below /run/lock, where any user could create the lock of a volume first and hold it.
+const lockDir = "/run/blockhouse-disk-locks"
+
+// lockVolume excludes other processes from changing one disk. It waits until ctx ends.
+func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
+	if unix.Geteuid() != 0 {
+		return nil, api.Errorf(api.CodeDenied, "run it as root", "disks of this host are for root")
+	}
+	if err := checkName(volume); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(lockDir, 0o700); err != nil {
+		return nil, fmt.Errorf("lock disk %s: %w", volume, err)
+	}
+	if unlock, err = lockFile(ctx, lockDir+"/"+volume+".lock", "disk "+volume); err != nil {
+		return nil, err
+	}
+	if err := openiscsi.Unlock(openiscsi.RecordLock); err != nil { // left by a process that was killed
+		unlock()
+		return nil, fmt.Errorf("unlock the records of open-iscsi: %w", err)
+	}
+	return unlock, nil
+}
+
+// withSetupLock calls f under setupLock. f must not wait for a disk, because all disks need the lock.
+func withSetupLock(ctx context.Context, f func() error) error {
+	unlock, err := lockFile(ctx, setupLock, "the iSCSI and multipath setup")
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return f()
+}
+
+func lockFile(ctx context.Context, path, what string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("lock %s: %w", what, err)
+	}
+	for {
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
+			return func() { _ = f.Close() }, nil
+		}
+		if !errors.Is(err, unix.EWOULDBLOCK) && !errors.Is(err, unix.EINTR) {
+			_ = f.Close()
+			return nil, fmt.Errorf("lock %s: %w", what, err)
+		}
+		if sleep(ctx, 50*time.Millisecond) != nil {
+			_ = f.Close()
+			return nil, api.Errorf(api.CodeTimeout, "fuser -v "+path, "another process is changing %s", what)
+		}
+	}
+}

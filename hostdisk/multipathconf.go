@@ -1,0 +1,127 @@
+package hostdisk
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+)
+
+// MultipathDevices is what dm-multipath must know of our LUNs. They are ALUA with implicit
+// transitions: the node that serves a volume is active/optimized, the others standby.
+const MultipathDevices = `devices {
+	device {
+		vendor "BLKHOUSE"
+		product ".*"
+		path_grouping_policy group_by_prio
+		prio alua
+		path_checker tur
+		failback immediate
+		# multipathd puts it in the place of iscsid.conf's replacement_timeout. Not below 3.
+		fast_io_fail_tmo 3
+		# I/O waits while no path is there. With a number in its place programs get an
+		# error after as many checks.
+		no_path_retry queue
+	}
+}
+`
+
+// multipathFile is the drop-in for all disks. The host's other files are never changed.
+const multipathFile = "/etc/multipath/conf.d/blockhouse-disks.conf"
+
+// multipathFileOf returns the path of the drop-in for one disk.
+func multipathFileOf(wwid string) string {
+	return "/etc/multipath/conf.d/blockhouse-disk-" + wwid + ".conf"
+}
+
+// multipathShared returns the text of multipathFile. It pins uid_attribute, because another value in the
+// defaults section would give the disk another WWID.
+func multipathShared() string {
+	const last = "\t\tno_path_retry queue\n"
+	return strings.Replace(MultipathDevices, last, last+"\t\tuid_attribute ID_SERIAL\n", 1) + `blacklist_exceptions {
+	device {
+		vendor "BLKHOUSE"
+		product ".*"
+	}
+}
+`
+}
+
+// multipathDisk returns the drop-in for one disk. Storage vendors ship files that blacklist every WWID but
+// their own, or that have an overrides section. Only a multipaths section takes precedence over overrides.
+func multipathDisk(wwid string) string {
+	return fmt.Sprintf(`blacklist_exceptions {
+	wwid "^%[1]s$"
+}
+multipaths {
+	multipath {
+		wwid %[1]s
+		path_grouping_policy group_by_prio
+		prio alua
+		failback immediate
+		no_path_retry queue
+		flush_on_last_del no
+	}
+}
+`, wwid)
+}
+
+// configure writes the drop-ins that a disk needs, and makes multipathd read them if they have changed.
+func configure(ctx context.Context, wwid string) error {
+	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): multipathDisk(wwid)}
+	return writeDropIns(files, lockDir+"/reconfigure", func() error { return reconfigure(ctx) })
+}
+
+// writeDropIns writes the files that have changed, and calls apply. The file marker exists from the first change
+// until apply has succeeded, so that the next call repeats an apply that has failed or was interrupted.
+func writeDropIns(files map[string]string, marker string, apply func() error) error {
+	for path, text := range files {
+		text = madeBy + ", and removed by clusteradm disk detach.\n" + text
+		if old, err := os.ReadFile(path); err == nil && string(old) == text {
+			continue
+		}
+		if err := os.WriteFile(marker, nil, 0o600); err != nil {
+			return fmt.Errorf("configure multipathd: %w", err)
+		}
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return fmt.Errorf("configure multipathd: %w", err)
+		}
+		if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
+			return fmt.Errorf("configure multipathd: %w", err)
+		}
+	}
+	if !exists(marker) {
+		return nil
+	}
+	if err := apply(); err != nil {
+		return err
+	}
+	return remove(marker)
+}
+
+// unconfigure removes all drop-ins, including those of disks that a service had when the host crashed.
+func unconfigure(ctx context.Context) error {
+	files, err := filepath.Glob(multipathFileOf("*"))
+	if err != nil || !exists(multipathFile) {
+		return err
+	}
+	for _, path := range append(files, multipathFile) {
+		if err := remove(path); err != nil {
+			return fmt.Errorf("remove a multipathd drop-in: %w", err)
+		}
+	}
+	return reconfigure(ctx)
+}
+
+func reconfigure(ctx context.Context) error {
+	if !listens(multipathdSocket) {
+		return nil
+	}
+	if _, err := run(ctx, "multipathd", "reconfigure"); err != nil {
+		return fmt.Errorf("have multipathd read its files: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,54 @@
+package hostdisk
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// mayChangeForService refuses an operator's request to change a disk that a service has attached.
+// Repairing the disk is allowed.
+func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *held) error {
+	if !w.Boot || was.WWID == "" || was.Manual || w.Mount == was.Mount && !w.Shared && w.Mkfs == "" {
+		return nil
+	}
+	g, err := c.Attach(ctx, api.DiskAttach{Volume: w.Volume, Held: true})
+	switch {
+	case err != nil && !gone(err):
+		return err
+	case err != nil, g.Service == "", w.Mount == was.Mount && (g.Shared || !w.Shared) && w.Mkfs == "":
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm disk attach "+w.Volume+" to repair it, or clusteradm service stop "+g.Service,
+		"%s is attached by the service %s, which decides how it is mounted", w.Volume, g.Service)
+}
+
+// leaveToService makes sure that a volume of a service is not attached at boot, where the host would compete
+// with the service for it. It removes an existing record. If that record has caused this attach, it returns
+// the volume to the cluster and fails.
+func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.DiskGrant, was *held) error {
+	if g.Service == "" {
+		return nil
+	}
+	w.Boot = false
+	var recorded Wish
+	if err := read(wishDir, w.Volume, &recorded); err != nil || recorded.Volume == "" {
+		return err
+	}
+	atBoot := w.WWID != "" && was.WWID == ""
+	if atBoot {
+		if err := c.Detach(ctx, w.Volume); err != nil {
+			return fmt.Errorf("return %s to the service %s: %w", w.Volume, g.Service, err)
+		}
+	}
+	if err := h.stayAway(ctx, &recorded); err != nil {
+		return err
+	}
+	if err := remove(filepath.Join(wishDir, w.Volume+".json")); err != nil || !atBoot {
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm service show "+g.Service,
+		"%s belongs to the service %s, so it is no longer attached at boot", w.Volume, g.Service)
+}
