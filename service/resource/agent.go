@@ -63,7 +63,7 @@ type script struct{}
 func (script) check(r placed) error { return absolute(r, "path") }
 
 func (script) run(ctx context.Context, j job, action string) (hold.Result, error) {
-	return j.holder.Run(ctx, actionTime, []string{"PATH=" + path, "LC_ALL=C"}, j.Params["path"], action)
+	return j.holder.Run(ctx, j.timeout(action, actionTime), []string{"PATH=" + path, "LC_ALL=C"}, j.Params["path"], action)
 }
 
 func (s script) start(ctx context.Context, _ *Machine, j job) error {
@@ -143,9 +143,6 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 	return out
 }
 
-// Interval is the time between two checks of a service.
-const Interval = 10 * time.Second
-
 // exits are the codes that no repetition on the same machine mends.
 var exits = map[int]string{
 	2: "a parameter is wrong", 3: "the agent cannot do that", 4: "it lacks a right", 5: "a program is not installed", 6: "its configuration is wrong",
@@ -156,7 +153,7 @@ var exits = map[int]string{
 const probe = "probe"
 
 func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
-	limit := a.limit(ctx, m, j, action)
+	limit := j.timeout(action, a.limit(ctx, m, j, action))
 	env := a.env(m, j, action, limit)
 	if action == probe {
 		action = "monitor"
@@ -227,7 +224,7 @@ func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, k
 			continue // it never did anything
 		}
 		a, ok := k.(asked)
-		j := job{r, s.Name, h}
+		j := job{placed: r, service: s.Name, holder: h}
 		if !ok || killed && a.gone(ctx, m, j) {
 			continue
 		}
@@ -301,7 +298,7 @@ func (a agent) clear(ctx context.Context, m *Machine, r placed, late bool) error
 			return fs{}.clear(ctx, m, r, late)
 		}
 	case "IPaddr", "IPaddr2":
-		if ip, err := netip.ParseAddr(r.Params["ip"]); err == nil && ip.Is4() {
+		if ip, err := netip.ParseAddr(r.Params["ip"]); err == nil {
 			return m.Addresses.Remove(ip)
 		}
 	}

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -20,7 +21,7 @@ func claims(r placed) []service.Claim {
 
 // folderOf is where a resource mounts something, "": nowhere.
 func folderOf(r placed) string {
-	if a, ok := agentOf(r.Type); r.Type == "fs" || ok && a.name == "Filesystem" {
+	if r.Mounts() {
 		return r.Params["directory"]
 	}
 	return ""
@@ -43,12 +44,17 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		if i := slices.IndexFunc(all, func(c service.Claim) bool { return theirs[c] != "" }); i >= 0 {
 			return failure(service.Starting, r, fmt.Errorf("service %s has %s on this node: give each its own, or other nodes", theirs[all[i]], all[i]))
 		}
-		if err := m.attachedByHand(all); err != nil {
+		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r)); err != nil {
 			return failure(service.Starting, r, err)
 		}
 		dir := folderOf(r)
 		if dir == "" {
 			continue
+		}
+		for c, other := range theirs {
+			if c.Kind == "folder" && isUnder(c.Name, resolved(dir)) {
+				return failure(service.Starting, r, fmt.Errorf("its mount on %s would hide %s of service %s on this node", dir, c.Name, other))
+			}
 		}
 		on, err := mounted(dir)
 		if err == nil && on > 0 {
@@ -59,6 +65,19 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		}
 	}
 	return nil
+}
+
+// configuredByHand refuses an address that this machine already has. A stop could not remove it.
+func (m *Machine) configuredByHand(r placed) error {
+	a, err := addressOf(r)
+	if r.Type != "ip" || err != nil {
+		return nil
+	}
+	has, err := m.Addresses.Has(a)
+	if has {
+		return fmt.Errorf("this node already has the address %s, so the service could not take it away again: remove it from the node's network configuration", a)
+	}
+	return err
 }
 
 // attachedByHand refuses volumes that are disks of this machine before their service has started.

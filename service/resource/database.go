@@ -5,13 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"net"
 	"os"
 	"os/user"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,16 +17,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// database is a server of MariaDB or MySQL: neither reads the data of the other. They are in `datadir`, a
-// folder that is made when it is missing. `config` is a file with settings of its own, `user` the one that
-// it runs as (mysql), `socket` where local programs find it (/run/mysqld/SERVICE.sock). Every other
-// parameter is an option of the server: `innodb_buffer_pool_size`.
+// database is a MariaDB or MySQL server. Neither can read the other's data.
 //
-// What it has acknowledged survives the loss of the machine, unless an option says otherwise: MariaDB alone
-// would not write its binary log through, and then takes commits back that are not in it.
+// The parameter `datadir` names the data directory, which is initialized if it is missing. `config` names an
+// additional configuration file, `user` the account that the server runs as (mysql), and `socket` its Unix socket
+// (/run/mysqld/SERVICE.sock). Every other parameter is an option of the server, such as `innodb_buffer_pool_size`.
+//
+// Acknowledged transactions survive the loss of the node, unless an option of the service weakens that.
 type database struct {
 	name  string
-	needs string // the package
+	needs string // needs is the package that contains the server.
 }
 
 var (
@@ -38,49 +34,48 @@ var (
 	mysql   = database{name: "MySQL", needs: "mysql-server"}
 )
 
-// Times of a server.
+// Time limits of a server.
 const (
-	// prepareTime is how long it may take to make the tables of a new server.
+	// prepareTime limits each step before the start, such as the initialization of the data directory.
 	prepareTime = 10 * time.Minute
-	// silence is how long a start may go on without a word of how long it takes. A recovery says so all the
-	// time, and is never broken off: it would begin anew.
+	// silence limits how long a start may continue without a sign of progress. A crash recovery reports its
+	// progress all the time, so it is never interrupted.
 	silence = 15 * time.Minute
-	// quitTime is how long it may write what it has in memory. Killed after that, it repairs itself.
-	quitTime = time.Minute
-	// greetTime is how long it may take to greet a client.
+	// upgradeTime limits mariadb-upgrade. The server accepts clients meanwhile.
+	upgradeTime = time.Hour
+	// quitTime limits a shutdown, as in Debian's unit. A server that is killed recovers at its next start.
+	quitTime = 900 * time.Second
+	// hungQuitTime limits the shutdown of a server that has stopped answering, so that it fails over soon.
+	hungQuitTime = time.Minute
+	// commitTime limits a health check. It outlasts a failover of the volume and a backup that freezes the
+	// filesystem for a moment, because a restart would not help then.
+	commitTime = 2 * time.Minute
+	// greetTime limits a login, and the check before a shutdown.
 	greetTime = 20 * time.Second
+	// holderSlack is the time that the holder gets beyond a limit to kill a process and to answer. The holder
+	// may never answer if the process is blocked in the kernel.
+	holderSlack = 30 * time.Second
 )
-
-// own are the parameters that are no options of the server.
-var own = []string{"config", "user"}
-
-var option = regexp.MustCompile(`^[a-z][a-z0-9_-]*$`)
-
-func (database) check(r placed) error {
-	for k := range r.Params {
-		if !option.MatchString(k) {
-			return fmt.Errorf("%s: %q is no option of a server", label(r), k)
-		}
-	}
-	return cmp.Or(need(r, "datadir"), absolute(r, "datadir"))
-}
 
 func (database) socket(j job) string {
 	return cmp.Or(j.Params["socket"], "/run/mysqld/"+j.service+".sock")
 }
 
-func (database) log(j job) string { return "/var/log/mysql/" + j.service + ".log" }
+// runFile returns the name of a file next to the server's socket.
+func (x database) runFile(j job, extension string) string {
+	return strings.TrimSuffix(x.socket(j), ".sock") + extension
+}
 
 func (database) user(r placed) string { return cmp.Or(r.Params["user"], "mysql") }
 
-// program finds the server. MariaDB's has MySQL's name, too.
+// program returns the server's binary. MariaDB also installs its binary under the name mysqld.
 func (x database) program(m *Machine) (string, error) {
 	for _, dir := range filepath.SplitList(m.path()) {
 		maria, err := os.Stat(filepath.Join(dir, "mariadbd"))
-		if err == nil && x.name == mariadb.name {
+		if err == nil && x == mariadb {
 			return filepath.Join(dir, "mariadbd"), nil
 		}
-		if my, err := os.Stat(filepath.Join(dir, "mysqld")); err == nil && x.name == mysql.name && !os.SameFile(my, maria) {
+		if my, err := os.Stat(filepath.Join(dir, "mysqld")); err == nil && x == mysql && !os.SameFile(my, maria) {
 			return filepath.Join(dir, "mysqld"), nil
 		}
 	}
@@ -94,95 +89,25 @@ func (x database) lacks(m *Machine, _ placed) []string {
 	return nil
 }
 
-// options are those that the user has given, as arguments.
-func (database) options(r placed) (out []string) {
-	for _, k := range slices.Sorted(maps.Keys(r.Params)) {
-		switch v := r.Params[k]; {
-		case slices.Contains(own, k) || k == "datadir" || k == "socket":
-		case v == "":
-			out = append(out, "--"+k)
-		default:
-			out = append(out, "--"+k+"="+v)
-		}
-	}
-	return out
+// launch is one attempt to start a server on this node.
+type launch struct {
+	job
+	kind     database
+	program  string
+	uid, gid int
+	env      []string
+	mounts   []string // mounts are the mount points of the service, as far as they are known.
 }
-
-// later tells whether an option has no meaning for how the data of a new server look.
-func later(option string) bool {
-	return !strings.HasPrefix(option, "--innodb") && !strings.HasPrefix(option, "--lower")
-}
-
-// prepare makes the data of a new server, in one step: a half of them would be taken for a whole. Until then
-// nothing has to be durable, and a thousand writes need not wait for every copy of the volume. On another
-// machine the user may have another number.
-const prepare = `set -eu
-program=$1 user=$2 data=$3 run=$4 log=$5 config=${6:+--defaults-extra-file=$6}
-shift 6
-fail() { echo "$1" >&2; exit 1; }
-for dir in "$run" "${log%/*}"; do
-	case $dir in
-	/run/mysqld | /var/log/mysql) ;;
-	*) [ ! -d "$dir" ] || continue ;; # such as /tmp, which is not ours
-	esac
-	mkdir -p "$dir"
-	chown "$user:" "$dir"
-done
-case $program in
-*/mariadbd) ;;
-*) # it opens its log itself; in a folder of that user nothing is followed
-	[ -e "$log" ] || install -m 640 /dev/null "$log"
-	chown -h "$user:" "$log" ;;
-esac
-if [ -n "$(ls -A "$data/" 2>/dev/null)" ]; then # a link is followed
-	case $program in
-	*/mariadbd)
-		[ ! -e "$data/mysql.ibd" ] ||
-			fail "$data holds the data of MySQL, which MariaDB cannot read: add the service with --mysql" ;;
-	*)
-		[ ! -e "$data/aria_log_control" ] ||
-			fail "$data holds the data of MariaDB, which MySQL cannot read: add the service with --mariadb" ;;
-	esac
-	[ -d "$data/mysql" ] || [ -e "$data/ibdata1" ] ||
-		fail "$data holds no data of a server, and is not empty: name another folder with datadir, such as $data/mysql"
-	if [ "$(stat -c %u "$data/")" != "$(id -u "$user")" ]; then
-		find "$data/" -mindepth 1 -exec chown -h "$user:" {} +
-		chown "$user:" "$data"
-	fi
-	exit 0
-fi
-[ ! -L "$data" ] || fail "$data is a link to a folder that is empty or missing: mount that, or name the folder itself with datadir"
-new=$data.blockhouse-new
-rm -rf "$new"
-mkdir -p "$new"
-chmod 700 "$new"
-chown "$user:" "$new"
-case $program in
-*/mariadbd)
-	mariadb-install-db ${config:+"$config"} --user="$user" --datadir="$new" --auth-root-authentication-method=socket --skip-test-db \
-		--loose-debug-no-sync "$@" ;;
-*) # root has no password, and is nobody but root of the machine
-	printf '%s;\n' "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'" \
-		"ALTER USER root@localhost IDENTIFIED WITH auth_socket" >"$new.sql"
-	chmod 644 "$new.sql"
-	install -o "$user" /dev/null "$new.err"
-	"$program" ${config:+"$config"} --initialize-insecure --user="$user" --datadir="$new" --init-file="$new.sql" \
-		--log-error="$new.err" --innodb-flush-log-at-trx-commit=0 "$@" || fail "$(grep -m 1 -F '[ERROR]' "$new.err")"
-	rm "$new.sql" "$new.err" ;;
-esac
-sync -f "$new"
-[ ! -e "$data" ] || rmdir "$data"
-mv "$new" "$data"
-sync -f "${data%/*}"`
 
 func (x database) start(ctx context.Context, m *Machine, j job) error {
-	if x.name != mysql.name {
-		return x.begin(ctx, m, j)
+	err := x.begin(ctx, m, j, j.mounts)
+	if x == mysql {
+		return confined(err, "/etc/apparmor.d/usr.sbin.mysqld", filepath.Dir(j.Params["datadir"]))
 	}
-	return confined(x.begin(ctx, m, j), "/etc/apparmor.d/usr.sbin.mysqld", filepath.Dir(j.Params["datadir"]))
+	return err
 }
 
-// confined says what to do where MySQL's package keeps its server from files that are elsewhere than its own.
+// confined adds advice to an error that the AppArmor profile of MySQL's package may have caused.
 func confined(err error, profile, dir string) error {
 	if err == nil || !strings.Contains(err.Error(), "ermission denied") {
 		return err
@@ -195,59 +120,116 @@ func confined(err error, profile, dir string) error {
 		dir+"/** rwk, /run/mysqld/** rwk,", own, profile, err)
 }
 
-func (x database) begin(ctx context.Context, m *Machine, j job) error {
-	program, err := x.program(m)
+// begin starts the server. The filesystem of the data directory and those in mounts count as the service's.
+func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string) error {
+	l, err := x.newLaunch(m, j, mounts)
 	if err != nil {
 		return hardError{err}
+	}
+	s, err := l.settings(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.refuseDowngrade(); err != nil {
+		return hardError{err}
+	}
+	fixes, err := l.corrections(ctx, s)
+	if err != nil {
+		return err
+	}
+	if err := l.prepare(ctx, fixes); err != nil {
+		return err
+	}
+	if err := l.apply(ctx, fixes); err != nil {
+		return err
+	}
+	if err := l.serveWithAccount(ctx, s, slices.Concat(l.command(), argumentsOf(fixes))); err != nil {
+		return err
+	}
+	return l.upgrade(ctx, s)
+}
+
+func (x database) newLaunch(m *Machine, j job, mounts []string) (*launch, error) {
+	program, err := x.program(m)
+	if err != nil {
+		return nil, err
 	}
 	u, err := user.Lookup(x.user(j.placed))
 	if err != nil {
-		return hardError{err}
+		return nil, err
 	}
-	uid, err := strconv.ParseUint(u.Uid, 10, 32)
-	if err != nil {
-		return hardError{fmt.Errorf("user %s: %w", u.Username, err)}
+	uid, uidErr := strconv.Atoi(u.Uid)
+	gid, gidErr := strconv.Atoi(u.Gid)
+	if err := errors.Join(uidErr, gidErr); err != nil {
+		return nil, fmt.Errorf("user %s: %w", u.Username, err)
 	}
-	env := []string{"PATH=" + m.path(), "LC_ALL=C"}
-	args := append([]string{"/bin/sh", "-c", prepare, "sh", program, u.Username, j.Params["datadir"],
-		filepath.Dir(x.socket(j)), x.log(j), j.Params["config"]}, slices.DeleteFunc(x.options(j.placed), later)...)
-	r, err := j.holder.Run(ctx, prepareTime, env, args...)
-	if err := outcome("make the data folder", r, err); err != nil {
-		return err
-	}
-
-	l, err := listen(uint32(uid))
-	if err != nil {
-		return err
-	}
-	defer l.c.Close()
-	args = []string{program}
-	if f := j.Params["config"]; f != "" {
-		args = append(args, "--defaults-extra-file="+f) // has to be the first
-	}
-	args = append(args, "--user="+u.Username, "--datadir="+j.Params["datadir"], "--socket="+x.socket(j),
-		"--pid-file="+strings.TrimSuffix(x.socket(j), ".sock")+".pid", "--sync-binlog=1", "--skip-name-resolve")
-	if x.name == mysql.name {
-		// Its packages log elsewhere, and its second protocol would answer at every address of the machine.
-		args = append(args, "--log-error="+x.log(j), "--loose-mysqlx=OFF")
-	}
-	before := sizeOf(x.log(j))
-	err = j.holder.Serve(ctx, hold.Server{Name: j.Name, Env: append(env, l.env()), Log: x.log(j),
-		Args: append(args, x.options(j.placed)...)})
-	if err != nil {
-		return err
-	}
-	return x.ready(ctx, j, l, before)
+	return &launch{job: j, kind: x, program: program, uid: uid, gid: gid, mounts: mounts,
+		env: []string{"PATH=" + m.path(), "LC_ALL=C"}}, nil
 }
 
-// ready waits until a server takes clients, for as long as it says that it needs.
+// command returns the server's command line without corrections.
+func (l *launch) command() []string {
+	x, args := l.kind, []string{l.program}
+	if f := l.Params["config"]; f != "" {
+		args = append(args, "--defaults-extra-file="+f) // The server accepts this option only as the first.
+	}
+	// The server has to open its log itself, or it could not reopen the log after a rotation.
+	args = append(args, "--user="+x.user(l.placed), "--datadir="+l.Params["datadir"], "--socket="+x.socket(l.job),
+		"--pid-file="+x.runFile(l.job, ".pid"), "--log-error="+x.log(l.job), "--sync-binlog=1", "--skip-name-resolve")
+	if x == mysql {
+		args = append(args, "--loose-mysqlx=OFF") // The X protocol would listen on every address of the node.
+	}
+	return append(args, x.options(l.placed)...)
+}
+
+// run runs a program in the holder and returns its output. It returns soon after limit even if the program cannot
+// be killed.
+func (l *launch) run(ctx context.Context, what string, limit time.Duration, args ...string) (string, error) {
+	bounded, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	defer cancel()
+	r, err := l.holder.Run(bounded, limit, l.env, args...)
+	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
+		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang", what, limit)
+	}
+	return r.Output, outcome(what, r, err)
+}
+
+// runAsUser runs a shell script as the server's user. Scripts that follow paths which that user controls must not
+// run as root.
+func (l *launch) runAsUser(ctx context.Context, what, script string, args ...string) error {
+	command := []string{"setpriv", "--reuid=" + strconv.Itoa(l.uid), "--regid=" + strconv.Itoa(l.gid), "--init-groups",
+		"/bin/sh", "-c", script, "sh"}
+	_, err := l.run(ctx, what, prepareTime, append(command, args...)...)
+	return err
+}
+
+// serve starts the server and waits until it accepts clients.
+func (l *launch) serve(ctx context.Context, args []string) error {
+	notify, err := listen(uint32(l.uid))
+	if err != nil {
+		return err
+	}
+	defer notify.c.Close()
+	log := l.kind.log(l.job)
+	before := sizeOf(log)
+	bounded, cancel := context.WithTimeout(ctx, holderSlack)
+	defer cancel()
+	err = l.holder.Serve(bounded, hold.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
+	if err != nil {
+		return err
+	}
+	return l.kind.ready(ctx, l.job, notify, before)
+}
+
+// ready waits until a server accepts clients, for as long as the server reports progress. logged is the size that
+// its log had before the start.
 func (x database) ready(ctx context.Context, j job, l *listener, logged int64) error {
-	ctx, cancel := context.WithCancel(ctx)
+	waiting, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer l.c.Close()
 	defer cancel()
-	words, ended := make(chan word), make(chan error, 1)
+	words, ended, answers := make(chan word), make(chan error, 1), make(chan struct{})
 	wg.Go(func() {
 		for {
 			w, err := l.next()
@@ -256,15 +238,30 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 			}
 			select {
 			case words <- w:
-			case <-ctx.Done():
+			case <-waiting.Done():
 				return
 			}
 		}
 	})
-	wg.Go(func() { ended <- x.gone(ctx, j, 24*time.Hour, logged) })
+	wg.Go(func() { ended <- x.gone(waiting, j, 24*time.Hour, logged) })
+	wg.Go(func() { // A server that was built without systemd sends no notifications.
+		for {
+			select {
+			case <-time.After(time.Second / 4):
+			case <-waiting.Done():
+				return
+			}
+			// A login in progress outlasts the wait, because the server would log it as an aborted connection.
+			if x.answers(ctx, j) {
+				close(answers)
+				return
+			}
+		}
+	})
 
+	silence := j.timeout("start", silence)
 	end, status, size := time.Now().Add(silence), "", logged
-	goesOn := func(d time.Duration) {
+	extend := func(d time.Duration) {
 		if until := time.Now().Add(d); until.After(end) {
 			end = until
 		}
@@ -278,19 +275,18 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 				return nil
 			}
 			status = cmp.Or(w.status, status)
-			goesOn(w.extend)
+			extend(w.extend)
+		case <-answers:
+			return nil
 		case err := <-ended:
-			return cmp.Or(err, ctx.Err(), errors.New("nobody knows whether it runs"))
+			return cmp.Or(err, ctx.Err(), errors.New("the server did not accept clients within a day"))
 		case <-tick.C:
-			if greets(ctx, x.socket(j), time.Second) == nil {
-				return nil // one that was built without systemd says nothing
-			}
-			if n := sizeOf(x.log(j)); n != size { // MySQL says there how far a recovery is
+			if n := sizeOf(x.log(j)); n != size { // MySQL reports the progress of a recovery in its log.
 				size = n
-				goesOn(silence)
+				extend(silence)
 			}
 			if time.Now().After(end) {
-				return fmt.Errorf("it takes no clients after %v: %s", silence, cmp.Or(status, "see "+x.log(j)))
+				return fmt.Errorf("the server does not accept clients after %v: %s", silence, cmp.Or(status, "see "+x.log(j)))
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -298,9 +294,11 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 	}
 }
 
-// gone waits for the end of a server, and says why it ended: what it wrote behind so many bytes of its
-// log. nil: it runs on.
+// gone waits up to limit for the server to exit, and returns nil if it is still running. Otherwise the error
+// contains the reason from the server's log, which is read from offset logged.
 func (x database) gone(ctx context.Context, j job, limit time.Duration, logged int64) error {
+	ctx, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	defer cancel()
 	r, err := j.holder.Await(ctx, j.Name, limit)
 	if err != nil || r.TimedOut {
 		return err
@@ -312,70 +310,25 @@ func (x database) monitor(ctx context.Context, _ *Machine, j job) error {
 	if err := x.gone(ctx, j, 0, max(0, sizeOf(x.log(j))-1<<16)); err != nil {
 		return err
 	}
-	return greets(ctx, x.socket(j), greetTime)
+	return x.probe(ctx, j, j.timeout("check", commitTime))
 }
 
-func (database) stop(ctx context.Context, _ *Machine, j job) error {
-	r, err := j.holder.Quit(ctx, j.Name, quitTime)
+func (x database) stop(ctx context.Context, _ *Machine, j job) error {
+	return x.quit(ctx, j, greetTime, j.timeout("stop", quitTime), hungQuitTime)
+}
+
+// quit shuts the server down and waits up to limit. If the server does not complete a health check within
+// checkLimit, quit waits no longer than hungLimit. That includes a server without a free connection, because the
+// clients of a hung server use up its connections.
+func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit time.Duration) error {
+	if err := x.commit(ctx, j, checkLimit); errors.Is(err, errHung) || errorNumber(err) == tooManyConnections {
+		limit = min(limit, hungLimit)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	defer cancel()
+	r, err := j.holder.Quit(ctx, j.Name, limit)
 	if err == nil && r.TimedOut {
-		err = fmt.Errorf("it does not end within %v, and is killed", quitTime)
+		err = fmt.Errorf("the server did not shut down within %v and will be killed", limit)
 	}
 	return err
-}
-
-// greets tells whether a server answers: a greeting (protocol 10), or the error that it has too many
-// clients.
-func greets(ctx context.Context, socket string, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	c, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
-	if err != nil {
-		return fmt.Errorf("it takes no clients: %w", err)
-	}
-	defer c.Close()
-	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-	defer stop()
-	head := make([]byte, 5) // three bytes of length, a number, and the kind of message
-	if _, err := io.ReadFull(c, head); err != nil || head[4] != 10 && head[4] != 0xff {
-		return fmt.Errorf("it does not greet its clients: %w", cmp.Or(ctx.Err(), err, fmt.Errorf("% x", head)))
-	}
-	return nil
-}
-
-func sizeOf(file string) int64 {
-	s, err := os.Stat(file)
-	if err != nil {
-		return 0
-	}
-	return s.Size()
-}
-
-// fault is the error for which a server has ended, as its log has it behind so many bytes; "": none. A start fails
-// for the first one, and the others follow from it; a server that was up ends with the last.
-func fault(file string, from int64) (why string) {
-	f, err := os.Open(file)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.NewSectionReader(f, from, 1<<20))
-	if err != nil {
-		return ""
-	}
-	up, over := false, false
-	for l := range strings.Lines(string(b)) {
-		l = strings.TrimSpace(l)
-		_, text, found := strings.Cut(l, "[ERROR] ")
-		switch {
-		case strings.Contains(l, "starting as process"):
-			up, over, why = false, false, ""
-		case strings.Contains(l, "ready for connections"):
-			up = true
-		case found && strings.HasSuffix(text, "Aborting"):
-			over = true
-		case found && !over && (up || why == ""):
-			why = text
-		}
-	}
-	return why
 }

@@ -5,96 +5,19 @@ import (
 	"errors"
 	"net"
 	"os"
-	"os/exec"
 	"os/user"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	client "github.com/go-sql-driver/mysql"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/hold"
 )
-
-// A real server makes its data once, takes clients when it says so, is missed when it has died, and finds
-// what it had. Nobody but root is let in.
-func TestDatabases(t *testing.T) {
-	t.Parallel()
-	testproc.Need(t, "mariadbd", "mariadb", "mariadb-install-db", "setpriv")
-	testproc.NeedRoot(t, "because the server switches to its own user")
-	t.Run("mariadb", func(t *testing.T) { t.Parallel(); serves(t, mariadb, path) })
-	t.Run("mysql", func(t *testing.T) { t.Parallel(); serves(t, mysql, testproc.MySQL(t)+":"+path) })
-}
-
-func serves(t *testing.T, x database, programs string) {
-	r := newRig(t)
-	r.Path = programs
-	if err := os.Chmod(r.dir, 0o755); err != nil { // the server runs as another user
-		t.Fatal(err)
-	}
-	sock := filepath.Join(r.dir, "run", "s.sock")
-	// How names are compared is settled when the data are made.
-	config := filepath.Join(r.dir, "own.cnf")
-	if err := os.WriteFile(config, []byte("[mysqld]\nlower_case_table_names=1\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	server := service.Resource{Type: strings.ToLower(x.name), Name: "sql", Params: map[string]string{
-		"datadir": filepath.Join(r.dir, "data", "mysql"), "socket": sock, "skip-networking": "", "config": config,
-		"innodb-buffer-pool-size": "16M", "loose-innodb-log-file-size": "8M"}}
-	s := spec(server)
-	s.Name = filepath.Base(r.dir) // names its log
-	log := x.log(job{service: s.Name})
-	t.Cleanup(func() { _ = os.Remove(log) })
-	client := []string{"mariadb", "--no-defaults", "-N", "-u", "root", "-S", sock, "-e"}
-	sql := func(q string) string {
-		t.Helper()
-		out, err := exec.CommandContext(t.Context(), client[0], append(client[1:], q)...).CombinedOutput()
-		if err != nil {
-			t.Fatalf("%s: %v: %s", q, err, out)
-		}
-		return strings.TrimSpace(string(out))
-	}
-
-	if f := r.Start(t.Context(), r, s); f != nil {
-		t.Fatal(f.Text())
-	}
-	sql("CREATE DATABASE d; CREATE TABLE d.t (a INT); INSERT INTO d.t VALUES (42)")
-	if got := sql("SELECT @@sync_binlog, @@innodb_flush_log_at_trx_commit"); got != "1\t1" {
-		t.Errorf("it does not write through what it acknowledges: %s", got)
-	}
-	other := append([]string{"--reuid=nobody", "--clear-groups"}, append(client, "SELECT 1")...)
-	out, err := exec.CommandContext(t.Context(), "setpriv", other...).CombinedOutput()
-	if err == nil || !strings.Contains(string(out), "Access denied") {
-		t.Errorf("anybody is root: %v %s", err, out)
-	}
-	if f := r.Monitor(t.Context(), r, s); f != nil {
-		t.Error(f.Text())
-	}
-	sql("SHUTDOWN")
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		if f := r.Monitor(t.Context(), r, s); f != nil && strings.Contains(f.Why, "it has ended") {
-			break
-		} else if time.Now().After(end) {
-			t.Fatalf("nobody misses it: %+v", f)
-		}
-	}
-
-	if f := r.Start(t.Context(), r, s); f != nil {
-		t.Fatal(f.Text())
-	}
-	if got := sql("SELECT a FROM d.t"); got != "42" {
-		t.Errorf("it has lost its data: %q", got)
-	}
-	if err := r.Machine.Stop(t.Context(), r, s); err != nil {
-		t.Error(err)
-	}
-
-	server.Params["innodb-page-size"] = "7k"
-	f := r.Start(t.Context(), r, s)
-	if f == nil || !strings.Contains(f.Why, "it has ended (exit") || !strings.Contains(f.Why, "page") {
-		t.Errorf("a server with a wrong option: %+v", f)
-	}
-}
 
 // fake is a server that says what a test wants, and notes its arguments.
 func fake(t *testing.T, r *rig, script string) *service.Spec {
@@ -103,6 +26,7 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const help = `case "$*" in *--help) echo "Variables (--variable-name=value)"; exit ;; esac; `
 	r.Path = filepath.Join(r.dir, "bin") + ":" + path
 	data := filepath.Join(r.dir, "data")
 	for _, dir := range []string{r.dir + "/bin", data} {
@@ -111,7 +35,7 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 		}
 	}
 	if err := errors.Join(os.WriteFile(data+"/ibdata1", nil, 0o600),
-		writeScript(r.dir+"/bin/mariadbd", []byte("#!/bin/sh\nD="+r.dir+"\n"+script))); err != nil {
+		writeScript(r.dir+"/bin/mariadbd", []byte("#!/bin/sh\nD="+r.dir+"\n"+help+script))); err != nil {
 		t.Fatal(err)
 	}
 	s := spec(service.Resource{Type: "mariadb", Name: "sql", Params: map[string]string{"datadir": data, "user": me.Username,
@@ -131,7 +55,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	if f == nil || f.Why != "it has ended (exit 1): Bind on TCP/IP port: Address already in use" {
 		t.Errorf("%+v", f)
 	}
-	if b, err := os.ReadFile(r.dir + "/args"); err != nil || !strings.HasSuffix(string(b), "--sync-binlog=1 --skip-name-resolve --max_connections=7\n") {
+	if b, err := os.ReadFile(r.dir + "/args"); err != nil || !strings.Contains(string(b), "--sync-binlog=1 --skip-name-resolve --max_connections=7 ") {
 		t.Errorf("its options: %s %v", b, err)
 	}
 
@@ -245,4 +169,97 @@ func TestWhyAServerHasEnded(t *testing.T) {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
+}
+
+// A server that answers neither a check nor SIGTERM does not get the full time of a shutdown.
+func TestShutdownOfAHungServer(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	socket := filepath.Join(r.dir, "s.sock")
+	silent, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, holder: stubborn{}}
+	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil || !strings.Contains(err.Error(), "within 1m0s") {
+		t.Errorf("hung server: %v", err)
+	}
+	_ = silent.Close() // A server in crash recovery has no socket yet.
+	if err := mariadb.stop(t.Context(), r.Machine, j); err == nil || !strings.Contains(err.Error(), "within 15m0s") {
+		t.Errorf("busy server: %v", err)
+	}
+}
+
+// A server without a free connection passes its check, but does not get the full time of a shutdown.
+func TestServerWithoutAFreeConnection(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	socket := filepath.Join(r.dir, "s.sock")
+	full, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer full.Close()
+	go func() {
+		for {
+			c, err := full.Accept()
+			if err != nil {
+				return
+			}
+			_, _ = c.Write([]byte("\x17\x00\x00\x00\xff\x10\x04Too many connections")) // This is the packet of error 1040.
+			_ = c.Close()
+		}
+	}()
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, holder: stubborn{}}
+	if err := mariadb.probe(t.Context(), j, commitTime); err != nil || !mariadb.answers(t.Context(), j) {
+		t.Errorf("the server counts as failed: %v", err)
+	}
+	if err := mariadb.stop(t.Context(), r.Machine, j); err == nil || !strings.Contains(err.Error(), "within 1m0s") {
+		t.Errorf("stop: %v", err)
+	}
+}
+
+func TestFullFilesystemIsHarmless(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		number uint16
+		text   string
+		want   bool
+	}{
+		{1021, "Disk full", true},
+		{1114, "The table 'health' is full", true},
+		{1030, "Got error 28 from storage engine", true},
+		{1005, "Can't create table 'health' (errno: 28)", true},
+		{1006, "Can't create database 'd' (errno: 28)", true},
+		{1030, "Got error 5 from storage engine", false},
+		{1030, "Got error 280 from storage engine", false},
+	} {
+		if got := harmless(&client.MySQLError{Number: c.number, Message: c.text}); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
+// stubborn is a holder whose server never exits.
+type stubborn struct{ Holder }
+
+func (stubborn) Quit(context.Context, string, time.Duration) (hold.Result, error) {
+	return hold.Result{TimedOut: true}, nil
+}
+
+// Run waits like the holder of a process that is blocked in the kernel.
+func (stubborn) Run(ctx context.Context, _ time.Duration, _ []string, _ ...string) (hold.Result, error) {
+	<-ctx.Done()
+	return hold.Result{}, ctx.Err()
+}
+
+func TestStepThatCannotBeKilled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := &launch{job: job{holder: stubborn{}}}
+		if _, err := l.locate(t.Context(), "/srv/db", ""); err == nil || !strings.Contains(err.Error(), "cannot be killed") {
+			t.Error(err)
+		}
+	})
 }

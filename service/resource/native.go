@@ -1,28 +1,29 @@
 package resource
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/floating"
 )
 
-// ip is an IPv4 address, in `address`.
+// ip is an IPv4 or IPv6 address, in `address`.
 type ip struct{}
 
 func addressOf(r placed) (netip.Addr, error) {
 	text, _, _ := strings.Cut(r.Params["address"], "/") // the interface knows the prefix
 	a, err := netip.ParseAddr(text)
-	if err != nil || !a.Is4() {
-		return a, fmt.Errorf("%s: %q is no IPv4 address", label(r), r.Params["address"])
+	if err != nil || a.Is6() && (a.Is4In6() || a.Zone() != "" || !a.IsGlobalUnicast()) {
+		return a, fmt.Errorf("%s: %q is not an IPv4 address or a global IPv6 address", label(r), r.Params["address"])
 	}
 	return a, nil
 }
@@ -34,18 +35,41 @@ func (ip) start(ctx context.Context, m *Machine, j job) error {
 	if err != nil {
 		return err
 	}
+	if err := m.awaitCarrier(ctx, a, j.timeout("start", carrierTime)); err != nil {
+		return err
+	}
 	return m.Addresses.Take(ctx, a)
 }
 
-func (ip) monitor(_ context.Context, m *Machine, j job) error {
+// carrierTime is how long a link may be down before that counts as a failure. A switch port or a
+// bond takes a few seconds to come back.
+const carrierTime = 10 * time.Second
+
+// awaitCarrier returns an error if the interface for the address has no link within limit.
+func (m *Machine) awaitCarrier(ctx context.Context, a netip.Addr, limit time.Duration) error {
+	network, ok := m.Addresses.(linked)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		err := network.Carrier(a)
+		if err == nil || errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func (ip) monitor(ctx context.Context, m *Machine, j job) error {
 	a, err := addressOf(j.placed)
 	if err != nil {
 		return err
 	}
-	if has, err := m.Addresses.Has(a); err != nil || has {
-		return err
+	if has, err := m.Addresses.Has(a); err != nil || !has {
+		return cmp.Or(err, errStopped)
 	}
-	return errStopped
+	return m.awaitCarrier(ctx, a, j.timeout("check", carrierTime))
 }
 
 func (ip) stop(ctx context.Context, m *Machine, j job) error {
@@ -124,27 +148,39 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if o := j.Params["options"]; o != "" {
 		args = append(args, "-o", o)
 	}
-	r, err := j.holder.Run(ctx, mountTime, []string{"PATH=" + path, "LC_ALL=C"}, append(args, "--", device, dir)...)
+	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, append(args, "--", device, dir)...)
 	return outcome("mount", r, err)
 }
 
-func (fs) monitor(_ context.Context, _ *Machine, j job) error {
-	if on, err := mounted(j.Params["directory"]); err != nil || on > 0 {
-		return err
+func (fs) monitor(ctx context.Context, _ *Machine, j job) error {
+	if on, err := mounted(j.Params["directory"]); err != nil || on == 0 {
+		return cmp.Or(err, errStopped)
 	}
-	return errStopped
+	return checkWrite(ctx, j)
 }
 
-// stop leaves a busy filesystem to clear, when nobody of the service lives any more.
 func (fs) stop(ctx context.Context, m *Machine, j job) error {
 	return fs{}.clear(ctx, m, j.placed, false)
 }
 
+// clear terminates the users of the filesystem, and unmounts it. If that fails, the error names them.
 func (fs) clear(ctx context.Context, m *Machine, r placed, late bool) error {
-	if r.Params["device"] == "" && diskOf(r).Volume != "" {
-		return detach(ctx, m, r, late) // a mount whose disk has no path hangs whoever unmounts it plainly
-	}
 	dir := r.Params["directory"]
+	users, err := m.vacate(ctx, dir, late)
+	if r.Params["device"] == "" && diskOf(r).Volume != "" {
+		// A plain unmount hangs if the disk has no path. A forced detach also works with nested mounts.
+		err = detach(ctx, m, r, late)
+	} else if err == nil {
+		err = unmountAll(dir)
+	}
+	if err != nil && len(users) > 0 {
+		return fmt.Errorf("%w; it is used by %s", err, describe(users))
+	}
+	return err
+}
+
+// unmountAll unmounts every filesystem that is stacked on dir.
+func unmountAll(dir string) error {
 	for {
 		on, err := mounted(dir)
 		if err != nil || on == 0 {
@@ -154,36 +190,6 @@ func (fs) clear(ctx context.Context, m *Machine, r placed, late bool) error {
 			return fmt.Errorf("unmount %s: %w", dir, err)
 		}
 	}
-}
-
-// resolved is a directory as the kernel lists it, without symbolic links. What lies on it may be broken.
-func resolved(dir string) string {
-	if p, err := filepath.EvalSymlinks(dir); err == nil {
-		return p
-	}
-	if p, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
-		return filepath.Join(p, filepath.Base(dir))
-	}
-	return filepath.Clean(dir)
-}
-
-// mounted counts the filesystems that lie on a directory.
-func mounted(dir string) (n int, err error) {
-	dir = resolved(dir)
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	// 36 35 98:0 /root /srv/db rw …; blanks and the like are octal.
-	plain := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	s := bufio.NewScanner(f)
-	for s.Scan() {
-		if w := strings.Fields(s.Text()); len(w) > 4 && plain.Replace(w[4]) == dir {
-			n++
-		}
-	}
-	return n, s.Err()
 }
 
 // volume is one of the cluster, `volume`, as a disk of this machine. With `shared` "true" others may have
@@ -200,6 +206,8 @@ func attach(ctx context.Context, m *Machine, r placed) error {
 	if m.Disks == nil {
 		return hardError{errNoDisks}
 	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout("start", mountTime))
+	defer cancel()
 	return m.Disks.Attach(ctx, diskOf(r))
 }
 
@@ -224,6 +232,11 @@ func (volume) clear(ctx context.Context, m *Machine, r placed, late bool) error 
 func detach(ctx context.Context, m *Machine, r placed, late bool) error {
 	if m.Disks == nil {
 		return nil // then it never started
+	}
+	if r.Timeouts.Stop != 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.Timeouts.Stop)
+		defer cancel()
 	}
 	return m.Disks.Detach(ctx, diskOf(r).Volume, late)
 }

@@ -60,7 +60,7 @@ func label(r placed) string { return r.Type + ":" + r.Name }
 // one above it.
 func Flat(s *service.Spec) (out []service.Resource) {
 	for _, r := range ordered(s.Resources, "") {
-		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params)}
+		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts}
 		if r.Type == "fs" && r.volume != "" && x.Params["volume"] == "" && x.Params["device"] == "" {
 			x.Params["volume"] = r.volume
 		}
@@ -75,4 +75,39 @@ func Ordered(s *service.Spec) (out []service.Resource) {
 		out = append(out, *r.Resource)
 	}
 	return out
+}
+
+// Nested returns a tree whose resources start in the order of the list. They are siblings as far
+// as the ranks of their types allow, and the rest of the list is below the last sibling.
+func Nested(list []service.Resource) []service.Resource {
+	if len(list) == 0 {
+		return nil
+	}
+	n := 1
+	for n < len(list) && rank(&list[n-1]) <= rank(&list[n]) {
+		n++
+	}
+	out := slices.Clone(list[:n])
+	out[n-1].Children = Nested(list[n:])
+	return out
+}
+
+// Insert adds a resource to a list in start order, before the first resource whose type starts later.
+func Insert(list []service.Resource, r service.Resource) []service.Resource {
+	i := slices.IndexFunc(list, func(x service.Resource) bool { return rank(&x) > rank(&r) })
+	if i < 0 {
+		i = len(list)
+	}
+	return slices.Insert(list, i, r)
+}
+
+// Changed returns what an edit must stop and then start: each configuration from the first
+// resource on that differs from the other. A new timeout is no reason for a restart.
+func Changed(from, to *service.Spec) (stop, start *service.Spec) {
+	a, b := Flat(from), Flat(to)
+	n := 0
+	for n < min(len(a), len(b)) && a[n].Type == b[n].Type && a[n].Name == b[n].Name && maps.Equal(a[n].Params, b[n].Params) {
+		n++
+	}
+	return &service.Spec{Name: from.Name, Resources: Nested(a[n:])}, &service.Spec{Name: to.Name, Resources: Nested(b[n:])}
 }

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/blockhouse-san/blockhouse/internal/floating"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
@@ -66,6 +68,9 @@ type Machine struct {
 	// DiskLacks are the packages that are missing for volumes, and for making that filesystem; nil: none.
 	DiskLacks func(mkfs string) []string
 
+	// Log receives the events that an administrator may need to know of. It may be nil.
+	Log func(event string, fields ...zap.Field)
+
 	metadata sync.Map // the end of what each agent says of itself
 }
 
@@ -74,7 +79,22 @@ func Here() *Machine { return &Machine{OCF: "/usr/lib/ocf", Addresses: network{}
 
 func (m *Machine) path() string { return cmp.Or(m.Path, path) }
 
+func (m *Machine) log(event string, fields ...zap.Field) {
+	if m.Log != nil {
+		m.Log(event, fields...)
+	}
+}
+
+// linked is implemented by Addresses that are on a real network.
+type linked interface {
+	Carrier(a netip.Addr) error
+	Announce(a netip.Addr) error
+}
+
 type network struct{}
+
+func (network) Carrier(a netip.Addr) error  { return floating.Carrier(a) }
+func (network) Announce(a netip.Addr) error { return floating.Announce(a) }
 
 func (network) Take(ctx context.Context, a netip.Addr) error { return floating.Take(ctx, a) }
 func (network) Has(a netip.Addr) (bool, error)               { return floating.Has(a) }
@@ -129,6 +149,7 @@ type job struct {
 	placed
 	service string
 	holder  Holder
+	mounts  []string // of a start: the mount points of the whole service
 }
 
 func kindOf(r placed) (kind, error) {
@@ -185,6 +206,17 @@ func AddressesOf(s *service.Spec) (out []netip.Addr) {
 	return out
 }
 
+// Announce announces the addresses of a service again, because the first announcement may be lost.
+func (m *Machine) Announce(s *service.Spec) error {
+	var errs []error
+	if network, ok := m.Addresses.(linked); ok {
+		for _, a := range AddressesOf(s) {
+			errs = append(errs, network.Announce(a))
+		}
+	}
+	return errors.Join(errs...)
+}
+
 func failure(during service.Phase, r placed, err error) *service.Failure {
 	var hard hardError
 	return &service.Failure{During: during, Resource: label(r), Why: service.Short(err.Error()), Hard: errors.As(err, &hard)}
@@ -199,11 +231,16 @@ func (m *Machine) Start(ctx context.Context, h Holder, s *service.Spec) *service
 // Try is Start. With a failure it names the scripts and agents that cannot be executed, and whose start it never ran:
 // they cannot be asked what is left of them, and have left nothing.
 func (m *Machine) Try(ctx context.Context, h Holder, s *service.Spec) (f *service.Failure, unrun []string) {
-	all := ordered(s.Resources, "")
+	return m.TryPart(ctx, h, s, s)
+}
+
+// TryPart is Try for the part of a service that Changed has returned. The rest already runs.
+func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) (f *service.Failure, unrun []string) {
+	all := ordered(part.Resources, "")
 	for i, r := range all {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.start(ctx, m, job{r, s.Name, h})
+			err = k.start(ctx, m, job{r, s.Name, h, mountPoints(s)})
 		} else {
 			err = hardError{err}
 		}
@@ -228,7 +265,7 @@ func (m *Machine) Monitor(ctx context.Context, h Holder, s *service.Spec) *servi
 	for _, r := range ordered(s.Resources, "") {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.monitor(ctx, m, job{r, s.Name, h})
+			err = k.monitor(ctx, m, job{placed: r, service: s.Name, holder: h})
 		}
 		if err != nil {
 			return failure(service.Started, r, err)
@@ -244,7 +281,7 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.stop(ctx, m, job{r, s.Name, h})
+			err = k.stop(ctx, m, job{placed: r, service: s.Name, holder: h})
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("stop %s: %w", label(r), err))

@@ -427,7 +427,7 @@ func TestWrongConfigurations(t *testing.T) {
 		"": vol,
 		`type "nfs" is not known: ip, fs, volume, mariadb, mysql, script and ocf:PROVIDER:AGENT are`: with("nfs"),
 		`type "ocf:../x:y" is not known`:                      with("ocf:../x:y"),
-		`"2001:db8::1" is no IPv4 address`:                    with("ip", "address", "2001:db8::1"),
+		`"fe80::1" is not an IPv4 address or a global IPv6`:   with("ip", "address", "fe80::1"),
 		`needs either device or volume, or a volume above it`: with("fs", "directory", "/srv"),
 		`directory "srv" is not a plain path`:                 with("fs", "device", "/dev/sda", "directory", "srv"),
 		`needs volume`:                                        with("volume"),

@@ -1,0 +1,350 @@
+package resource
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// settings describes how a server would run on this node without corrections.
+type settings struct {
+	values      map[string]string // values has those settings of interest that are set.
+	version     string            // version is that of the server's binary, such as "10.11.19-MariaDB".
+	dataVersion string            // dataVersion is the MariaDB version that last created or upgraded the data.
+}
+
+// enabled reports whether a flag or a level is switched on.
+func (s settings) enabled(name string) bool {
+	return !slices.Contains([]string{"", "0", "FALSE", "OFF"}, s.values[name])
+}
+
+// printSettings prints the lines of the server's help text that match the pattern in $1, and the version of the data
+// directory $2. The holder keeps only the end of an output, so the script does the filtering.
+const printSettings = `pattern=$1 data=$2
+shift 2
+help=$("$@" --verbose --help 2>&1)
+status=$?
+case $help in
+*"Variables (--"*) ;; # The start itself reports any other error.
+*)
+	printf '%s\n' "$help" | grep -m 1 -F '[ERROR]' || printf '%s\n' "$help" | tail -n 1
+	exit $((status ? status : 1)) ;;
+esac
+printf '%s\n' "$help" | sed -n 's/^.*  Ver \([^ ]*\) .*/server-version \1/p; /^Variables (--/,$p' |
+	grep -E "^(server-version|$pattern) " | sed 's/  */ /'
+for file in "$data/mariadb_upgrade_info" "$data/mysql_upgrade_info"; do
+	[ ! -f "$file" ] || { echo "data-version $(head -c 40 "$file" | tr -cd '0-9A-Za-z.-')"; break; }
+done`
+
+// settings asks the server for the values that result from its configuration files and the service's options.
+func (l *launch) settings(ctx context.Context) (settings, error) {
+	names := append([]string{"init-file"}, accountBlockers...)
+	for _, f := range flushSettings {
+		names = append(names, f.name)
+	}
+	for _, p := range pathSettings {
+		names = append(names, p.name)
+	}
+	// MariaDB opens files in the data directory even to print its help, so it gets a directory that does not exist.
+	missing := l.Params["datadir"] + ".blockhouse-none"
+	out, err := l.run(ctx, "read the server's settings", prepareTime, slices.Concat(
+		[]string{"/bin/sh", "-c", printSettings, "sh", strings.Join(names, "|"), l.Params["datadir"]},
+		l.command(), []string{"--datadir=" + missing, "--skip-log-error"})...)
+	if err != nil {
+		return settings{}, err
+	}
+	values := map[string]string{}
+	for line := range strings.Lines(out) {
+		if name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); value != "(No default value)" {
+			values[name] = strings.TrimPrefix(value, missing+"/")
+		}
+	}
+	s := settings{values: values}
+	if l.kind == mariadb { // MySQL upgrades its data and refuses a downgrade without help.
+		s.version, s.dataVersion = values["server-version"], values["data-version"]
+	}
+	return s, nil
+}
+
+// correction overrides a setting from the configuration files, or only warns about it.
+type correction struct {
+	name, from, to string
+	script         []string // script is a shell script with arguments that adapts the data directory, or nil.
+	warning        string   // warning is the text for the server's log if the setting stays as it is.
+}
+
+func argumentsOf(fixes []correction) (args []string) {
+	for _, c := range fixes {
+		if c.warning == "" {
+			args = append(args, "--"+c.name+"="+c.to)
+		}
+	}
+	return args
+}
+
+// corrections returns the overrides that make acknowledged transactions survive a failover. It changes nothing, and
+// it leaves the service's own options alone. It returns an error if an override would hide existing data.
+func (l *launch) corrections(ctx context.Context, s settings) (fixes []correction, err error) {
+	given := l.kind.given(l.placed)
+	for _, f := range flushSettings {
+		_, explicit := given[f.name]
+		if v, ok := s.values[f.name]; ok && !explicit && !f.allows(v) {
+			fixes = append(fixes, correction{name: f.name, from: v, to: f.safe[0]})
+		}
+	}
+
+	data, err := l.locate(ctx, l.Params["datadir"], "*")
+	if err != nil {
+		return nil, err
+	}
+	y := layout{launch: l, values: s.values, data: data}
+	for _, dir := range l.mounts {
+		at, err := l.locate(ctx, dir, "")
+		if err != nil {
+			return nil, err
+		}
+		y.resolvedMounts = append(y.resolvedMounts, at.dir)
+	}
+	if y.isNew() && len(l.mounts) > 0 && !within(data.dir, y.resolvedMounts) {
+		return nil, fmt.Errorf("data directory %s is empty and outside the service's filesystems, so the data may be on another node: "+
+			"move the data below %s and set datadir", data.dir, l.mounts[0])
+	}
+	for _, p := range pathSettings {
+		if _, explicit := given[p.name]; explicit || p.name == binlogSetting || p.name == binlogIndexSetting {
+			continue
+		}
+		more, err := y.correctPath(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		fixes = append(fixes, more...)
+	}
+	more, err := y.correctBinlog(ctx, given)
+	return append(fixes, more...), err
+}
+
+// apply adapts the data directory to the corrections, and records each correction in the server's log.
+func (l *launch) apply(ctx context.Context, fixes []correction) error {
+	for _, c := range fixes {
+		if c.script != nil {
+			if err := l.runAsUser(ctx, "move "+c.name+" into the data directory", c.script[0], c.script[1:]...); err != nil {
+				return err
+			}
+		}
+		text := fmt.Sprintf("using %s=%s instead of %s, which could lose acknowledged transactions in a failover", c.name, c.to, c.from)
+		if err := l.kind.note(l.job, cmp.Or(c.warning, text)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// location describes a directory, which does not have to exist.
+type location struct {
+	dir    string // dir is the path without symbolic links.
+	device string // device identifies the filesystem that contains the directory or would contain it.
+	fsType string // fsType is the type of that filesystem, as stat(1) names it.
+	newest string // newest is the last modified file that matches the patterns, or "".
+}
+
+// printLocation prints the fields of a location for the directory $1 and the patterns $2. Relay logs are left out
+// because their names match the pattern for binary logs.
+const printLocation = `set -eu
+dir=$(realpath -m -- "$1")
+existing=$dir
+while [ ! -e "$existing" ]; do existing=$(dirname "$existing"); done
+echo "$dir"
+stat -c %d "$existing"
+stat -f -c %T "$existing"
+if [ -n "$2" ] && [ -d "$dir" ]; then
+	cd "$dir"
+	ls -dt -- $2 2>/dev/null | grep -v -e '-relay-bin\.index$' | head -n 1
+fi`
+
+// locate inspects a directory. It uses another process, because the directory's filesystem may hang.
+func (l *launch) locate(ctx context.Context, dir, patterns string) (location, error) {
+	out, err := l.run(ctx, "inspect "+dir, prepareTime, "/bin/sh", "-c", printLocation, "sh", dir, patterns)
+	lines := append(strings.Split(out, "\n"), "", "", "")
+	return location{dir: lines[0], device: lines[1], fsType: lines[2], newest: lines[3]}, err
+}
+
+// layout decides where a server keeps its durable files.
+type layout struct {
+	*launch
+	values         map[string]string
+	data           location
+	resolvedMounts []string
+}
+
+func (y layout) isNew() bool { return y.data.newest == "" }
+
+// outside reports whether a directory stays behind in a failover, and returns its location if it does.
+func (y layout) outside(ctx context.Context, dir, patterns string) (location, bool, error) {
+	if rest, ok := strings.CutPrefix(dir, y.Params["datadir"]+"/"); ok && filepath.Clean(rest) == "." {
+		return location{}, false, nil
+	}
+	at, err := y.locate(ctx, dir, patterns)
+	return at, err == nil && at.device != y.data.device && !within(at.dir, y.resolvedMounts), err
+}
+
+// sharedFilesystems are the types of cluster and network filesystems. GlusterFS is one of the FUSE types.
+var sharedFilesystems = []string{"nfs", "gfs/gfs2", "ocfs2", "ceph", "cifs", "smb2", "lustre", "gpfs", "fhgfs", "vxfs", "fuse", "fuseblk"}
+
+// mayFollow reports whether the next node may see the same files at a location outside the service's filesystems.
+// That holds for a cluster or network filesystem. If the service has no filesystems, its script may mount any
+// filesystem except the root.
+func (y layout) mayFollow(ctx context.Context, at location) (bool, error) {
+	if shared := slices.Contains(sharedFilesystems, at.fsType); shared || len(y.mounts) > 0 {
+		return shared, nil
+	}
+	root, err := y.locate(ctx, "/", "")
+	return err == nil && at.device != root.device, err
+}
+
+// correctPath returns the correction that moves the files of a setting into the data directory, if they need one.
+// Existing files that may follow the service stay where they are, with a warning.
+func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, error) {
+	var warnings []correction
+	value, datadir := y.values[p.name], y.Params["datadir"]
+	for _, path := range pathsIn(y.values, p.name, datadir) {
+		dir, files, to := path, p.files, "./"
+		switch {
+		case p.name == dataHomeSetting && y.values[dataFilesSetting] != "":
+			files = filepath.Base(pathsIn(y.values, dataFilesSetting, datadir)[0])
+		case p.files == "":
+			dir, files = filepath.Split(path)
+			to = files
+		}
+		there, outside, err := y.outside(ctx, dir, files)
+		if err != nil {
+			return nil, err
+		}
+		if !outside {
+			continue
+		}
+		problem := fmt.Sprintf("%s=%s in the configuration files puts %s outside the service's filesystems", p.name, value, p.contents)
+		// The marker records that the data directory has its own files. Any files outside then belong to another
+		// server, such as the one that the distribution's package initialized.
+		marker := "blockhouse-" + p.name
+		fix := []correction{{name: p.name, from: value, to: to, script: []string{`touch "$1" && sync "$1"`, datadir + "/" + marker}}}
+		marked, err := y.locate(ctx, datadir, marker)
+		if err != nil {
+			return nil, err
+		}
+		follows, err := y.mayFollow(ctx, there)
+		switch {
+		case err != nil:
+			return nil, err
+		case follows && there.newest != "" && !y.isNew() && marked.newest == "":
+			warnings = []correction{{name: p.name,
+				warning: problem + "; a failover loses data unless every node sees the same files in " + there.dir}}
+			continue
+		case p.name == dataFilesSetting: // The files may be raw devices, and their sizes are part of the value.
+			return nil, fmt.Errorf("%s: move the files into %s, and give the service the option %s with their new names", problem, datadir, p.name)
+		case y.isNew() || marked.newest != "":
+			return fix, nil
+		}
+		here, err := y.locate(ctx, datadir, files)
+		optional := p.optional || p.name == undoSetting && y.kind == mariadb // MariaDB can keep undo logs in ibdata1.
+		switch {
+		case err != nil:
+			return nil, err
+		case there.newest != "" && here.newest != "":
+			return nil, fmt.Errorf("%s, and both %s and %s contain %s: keep the current files in the data directory, and give the service "+
+				"the option %s=%s", problem, there.dir, datadir, there.newest, p.name, to)
+		case there.newest != "" || here.newest == "" && !optional:
+			return nil, fmt.Errorf("%s: move the files into %s from the node that last ran the service", problem, datadir)
+		}
+		return fix, nil
+	}
+	return warnings, nil
+}
+
+// adoptBinlog copies the index $2 of a binary log into the data directory $1 under the name $3, unless that index
+// has entries. If $4 is not empty, it also copies the logs. The new index appears last, so an interrupted copy is
+// repeated. The marker has the same meaning as in correctPath.
+const adoptBinlog = `set -eu
+cd "$1"
+old=$2 new=$3 logs=$4 marker=blockhouse-log-bin
+if [ -s "$new" ] && [ -s "$old" ] && [ ! -e "$marker" ]; then
+	echo "both $old and $1/$new list binary logs: remove the outdated index" >&2
+	exit 1
+fi
+umask 007
+[ -e "$marker" ] || { touch "$marker" && sync "$marker"; }
+[ ! -s "$new" ] && [ -s "$old" ] || exit 0
+while IFS= read -r file; do
+	if [ -n "$logs" ]; then
+		name=./${file##*/}
+		[ "$file" -ef "$name" ] || cp -p -- "$file" "$name"
+		file=$name
+	fi
+	printf '%s\n' "$file"
+done <"$old" >"$new.blockhouse-new"
+[ -z "$logs" ] || [ ! -e "$logs.state" ] || cp -p -- "$logs.state" .
+sync -f .
+mv "$new.blockhouse-new" "$new"
+sync -f .`
+
+// correctBinlog returns the corrections that let every node find the binary log. A crash recovery needs the binary
+// log to decide which prepared transactions were acknowledged.
+func (y layout) correctBinlog(ctx context.Context, given map[string]string) (fixes []correction, err error) {
+	base, datadir := y.values[binlogSetting], y.Params["datadir"]
+	if base == "" || base == "0" { // MariaDB prints 0 after skip-log-bin.
+		return nil, nil
+	}
+	basePath := pathsIn(y.values, binlogSetting, datadir)[0]
+	dir, name := filepath.Split(basePath)
+	index, indexPath := y.values[binlogIndexSetting], pathsIn(y.values, binlogIndexSetting, datadir)[0]
+	// By default the index is next to the logs. MySQL prints that default without its directory.
+	defaultIndex := index == "" || y.kind == mysql && index == name+".index"
+	if defaultIndex {
+		indexPath = basePath + ".index"
+	} else if filepath.Ext(indexPath) == "" {
+		indexPath += ".index"
+	}
+
+	// MySQL names the logs after the node if log-bin has no value. The name that was used last has to stay.
+	host, _ := os.Hostname() // Without a name, MySQL uses the same default on every node.
+	short, _, _ := strings.Cut(host, ".")
+	if y.kind == mysql && given[binlogSetting] == "" && (base == short+"-bin" || base == host+"-bin") {
+		last, err := y.locate(ctx, datadir, "*-bin.index")
+		if err != nil {
+			return nil, err
+		}
+		if to := cmp.Or(strings.TrimSuffix(last.newest, ".index"), base); to != base && defaultIndex {
+			return []correction{{name: binlogSetting, from: base, to: to + ".log"}}, nil
+		}
+	}
+
+	var moveLogs, moveIndex bool
+	if _, explicit := given[binlogSetting]; !explicit {
+		if _, moveLogs, err = y.outside(ctx, dir, ""); err != nil {
+			return nil, err
+		}
+	}
+	if _, explicit := given[binlogIndexSetting]; !explicit && (moveLogs || !defaultIndex) {
+		indexDir, _ := filepath.Split(indexPath)
+		if _, moveIndex, err = y.outside(ctx, indexDir, ""); err != nil {
+			return nil, err
+		}
+	}
+	logs := ""
+	if moveLogs {
+		logs = basePath
+		fixes = append(fixes, correction{name: binlogSetting, from: base, to: name + ".log"}) // The server drops the extension.
+	}
+	if moveIndex {
+		old, to := indexPath, filepath.Base(indexPath)
+		if y.isNew() { // Logs that are older than the data directory belong to another server.
+			old = ""
+		}
+		fixes = append(fixes, correction{name: binlogIndexSetting, from: indexPath, to: to,
+			script: []string{adoptBinlog, datadir, old, to, logs}})
+	}
+	return fixes, nil
+}

@@ -1,0 +1,114 @@
+package resource
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// mount is a line of /proc/PID/mountinfo.
+type mount struct {
+	device string // MAJOR:MINOR
+	dir    string
+	kind   string
+}
+
+// octal decodes the characters that the kernel escapes in mountinfo.
+var octal = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+// mountsOf returns the mounts that a process sees. pid is a number or "self".
+func mountsOf(pid string) (out []mount, err error) {
+	b, err := os.ReadFile("/proc/" + pid + "/mountinfo")
+	for line := range strings.Lines(string(b)) {
+		// 36 35 98:0 /root /srv/db rw,noatime master:1 - ext4 /dev/sda rw
+		w := strings.Fields(line)
+		if i := slices.Index(w, "-"); i > 4 && i+1 < len(w) {
+			out = append(out, mount{device: w[2], dir: octal.Replace(w[4]), kind: w[i+1]})
+		}
+	}
+	return out, err
+}
+
+// mountsOn returns the filesystems that are stacked on a directory, the visible one last.
+func mountsOn(dir string) ([]mount, error) {
+	dir = resolved(dir)
+	all, err := mountsOf("self")
+	return slices.DeleteFunc(all, func(m mount) bool { return m.dir != dir }), err
+}
+
+// mounted counts the filesystems that are mounted on a directory.
+func mounted(dir string) (int, error) {
+	on, err := mountsOn(dir)
+	return len(on), err
+}
+
+// resolved returns a directory as the kernel lists it, without symbolic links. It does not touch a
+// filesystem that is mounted on the directory, because that may hang.
+func resolved(dir string) string {
+	mounts, _ := mountsOf("self") // without the list, every directory is examined
+	for range 40 {                // the kernel's limit of nested links
+		dir = filepath.Clean(dir)
+		if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
+			dir = filepath.Join(parent, filepath.Base(dir))
+		}
+		if slices.ContainsFunc(mounts, func(m mount) bool { return m.dir == dir }) {
+			break
+		}
+		target, err := os.Readlink(dir)
+		if err != nil {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(dir), target)
+		}
+		dir = target
+	}
+	return dir
+}
+
+// isUnder reports whether path is dir or is below it.
+func isUnder(path, dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") }
+
+// writeTime is the default timeout of the check of a filesystem. It is long, because a backup may
+// freeze the filesystem, and because a stop would hang as well and end in a fence.
+const writeTime = 5 * time.Minute
+
+// checkScript writes a new file through to the disk and removes it. It runs as a process, because
+// a thread that waits for a disk would keep the worker from exiting.
+const checkScript = `rm -f -- "$0"; dd if=/dev/zero of="$0" bs=512 count=1 conv=excl,fsync status=none; status=$?; rm -f -- "$0"; exit $status`
+
+// harmlessWriteErrors do not show that a filesystem is broken, and would move with the service.
+var harmlessWriteErrors = []string{"No space left on device", "Disk quota exceeded", "Permission denied", "Operation not permitted"}
+
+// checkWrite returns an error if the filesystem of a resource does not complete a write.
+func checkWrite(ctx context.Context, j job) error {
+	dir := j.Params["directory"]
+	if readOnly(j.placed) {
+		return nil
+	}
+	r, err := j.holder.Run(ctx, j.timeout("check", writeTime), []string{"PATH=" + path, "LC_ALL=C"},
+		"/bin/sh", "-c", checkScript, filepath.Join(dir, ".blockhouse-check-"+j.service))
+	reports := func(text string) bool { return !r.TimedOut && strings.Contains(r.Output, text) }
+	// A share or the source of a bind mount may be read-only although the options do not say so.
+	borrowed := j.Params["device"] != "" && j.Device() == ""
+	if slices.ContainsFunc(harmlessWriteErrors, reports) || borrowed && reports("Read-only file system") {
+		return nil
+	}
+	return outcome("a write to "+dir, r, err)
+}
+
+// readOnly reports whether the filesystem of a resource is meant to refuse writes.
+func readOnly(r placed) bool {
+	if slices.Contains(strings.Split(r.Params["options"], ","), "ro") {
+		return true
+	}
+	on, _ := mountsOn(r.Params["directory"]) // without the list, the write shows what is wrong
+	if len(on) == 0 {
+		return false
+	}
+	top := on[len(on)-1]
+	return slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs"}, top.kind) || sysfs("/sys/dev/block", top.device, "ro") == "1"
+}

@@ -1,0 +1,139 @@
+package resource
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/floating"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/hold"
+)
+
+// Direct is a Holder for questions about a service that does not run here. It runs each action as
+// a child of this process, and returns all of its output. It cannot run servers.
+type Direct struct{}
+
+// maxAnswer limits the output that Direct keeps. The largest metadata of Debian's agents has 30 KiB.
+const maxAnswer = 1 << 20
+
+// firstBytes keeps the first maxAnswer bytes that are written to it.
+type firstBytes struct{ text []byte }
+
+// Write implements io.Writer.
+func (b *firstBytes) Write(p []byte) (int, error) {
+	b.text = append(b.text, p[:min(len(p), maxAnswer-len(b.text))]...)
+	return len(p), nil
+}
+
+// Run implements Holder. It returns at the timeout even if the program cannot be killed.
+func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	cmd, out := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", `exec "$@"`, "sh"}, args...)...), &firstBytes{}
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = env, "/", out, out, 5*time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	if err := cmd.Start(); err != nil {
+		return hold.Result{}, fmt.Errorf("run %s: %w", args[0], err)
+	}
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		_ = cmd.Wait() // the exit status has all that the error would say
+	}()
+	select {
+	case <-exited:
+		return hold.Result{Exit: cmd.ProcessState.ExitCode(), Output: string(out.text)}, nil
+	case <-ctx.Done():
+		return hold.Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
+	}
+}
+
+// Serve implements Holder.
+func (Direct) Serve(context.Context, hold.Server) error { return errors.ErrUnsupported }
+
+// Await implements Holder.
+func (Direct) Await(context.Context, string, time.Duration) (hold.Result, error) {
+	return hold.Result{}, errors.ErrUnsupported
+}
+
+// Quit implements Holder.
+func (d Direct) Quit(ctx context.Context, server string, limit time.Duration) (hold.Result, error) {
+	return d.Await(ctx, server, limit)
+}
+
+// Running returns the resources of a service that run on this machine although the cluster has not
+// started the service here. It skips those that one of the services in here could account for.
+func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.Spec) (labels []string) {
+	var accounted []placed
+	for _, other := range here {
+		accounted = append(accounted, ordered(other.Resources, "")...)
+	}
+	for _, r := range ordered(s.Resources, "") {
+		if !slices.ContainsFunc(accounted, r.resembles) && m.runs(ctx, job{placed: r, service: s.Name, holder: Direct{}}) {
+			labels = append(labels, label(r))
+		}
+	}
+	return labels
+}
+
+// resembles reports whether a probe for r might find the instance of other.
+func (r placed) resembles(other placed) bool {
+	return r.Type == other.Type && !slices.ContainsFunc([]string{"path", "unit", "address"}, func(key string) bool {
+		return r.Params[key] != other.Params[key]
+	})
+}
+
+// runs reports whether a resource is known to run on this machine. Taken covers mounts and volumes.
+func (m *Machine) runs(ctx context.Context, j job) bool {
+	a, isAgent := agentOf(j.Type)
+	switch {
+	case j.Mounts() || m.cannotRun(j.placed):
+		return false
+	case j.Type == "ip":
+		return m.configuredByHand(j.placed) != nil
+	case j.Type == "script":
+		// A binary such as /bin/true succeeds whatever it is asked.
+		return len(interpreter(j.Params["path"])) > 0 && script{}.monitor(ctx, m, j) == nil
+	case !isAgent:
+		return false
+	}
+	if a == (agent{"blockhouse", "systemd"}) { // that agent reports a unit that it has not started as failed
+		return query(ctx, "systemctl", "is-active", "--", j.Params["unit"]) == "active"
+	}
+	return a.do(ctx, m, j, probe) == nil
+}
+
+// Stopped returns an error unless the scripts and agents of a service report that they do not run.
+func (m *Machine) Stopped(ctx context.Context, h Holder, s *service.Spec) error {
+	for _, r := range ordered(s.Resources, "") {
+		k, _ := kindOf(r) // a resource of an unknown type never started
+		if a, ok := k.(asked); ok && !a.gone(ctx, m, job{placed: r, service: s.Name, holder: h}) {
+			return fmt.Errorf("%s does not report that it has stopped", label(r))
+		}
+	}
+	return nil
+}
+
+// Startable returns an error if a resource of part, which an edit adds to s, cannot start on this
+// machine. It cannot judge a program that is stored on a filesystem of the service.
+func (m *Machine) Startable(s, part *service.Spec) error {
+	for _, r := range ordered(part.Resources, "") {
+		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
+			return fmt.Errorf("%s is missing or cannot be executed", label(r))
+		}
+	}
+	if network, ok := m.Addresses.(linked); ok {
+		for _, a := range AddressesOf(part) {
+			if err := network.Carrier(a); errors.Is(err, floating.ErrNoNetwork) {
+				return err
+			}
+		}
+	}
+	return nil
+}

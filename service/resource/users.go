@@ -1,0 +1,150 @@
+package resource
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+)
+
+// termTime is how long the users of a mount get after each signal.
+const termTime = 3 * time.Second
+
+// process is a user of a mount.
+type process struct {
+	pid  int
+	name string
+}
+
+// describe returns "bash (pid 12), tail (pid 13)".
+func describe(users []process) string {
+	var out []string
+	for _, p := range users {
+		out = append(out, fmt.Sprintf("%s (pid %d)", p.name, p.pid))
+	}
+	return strings.Join(out, ", ")
+}
+
+// vacate terminates the processes that use the mount on dir, and unmounts what is mounted below
+// it. It returns the users that survive. With hurry, they get SIGKILL at once.
+func (m *Machine) vacate(ctx context.Context, dir string, hurry bool) (users []process, err error) {
+	on, err := mountsOn(dir)
+	if err != nil || len(on) == 0 {
+		return nil, err
+	}
+	top := on[len(on)-1]
+	users = usersOf(top)
+	if len(users) > 0 {
+		m.log("terminating the processes that use the mount of a service", zap.String("directory", dir), zap.String("processes", describe(users)))
+	}
+	// An interactive shell ignores SIGTERM, but exits on SIGHUP.
+	rounds := [][]unix.Signal{{unix.SIGTERM, unix.SIGHUP}, {unix.SIGKILL}}
+	if hurry {
+		rounds = rounds[1:]
+	}
+	for _, signals := range rounds {
+		for _, p := range users {
+			p.signal(top.dir, signals)
+		}
+		wait, cancel := context.WithTimeout(ctx, termTime)
+		for len(users) > 0 && (env.Real{}).Sleep(wait, 100*time.Millisecond) == nil {
+			users = usersOf(top)
+		}
+		cancel()
+	}
+	return users, m.unmountBelow(top.dir)
+}
+
+// unmountBelow unmounts the filesystems that keep the mount on dir busy, the newest first.
+func (m *Machine) unmountBelow(dir string) error {
+	all, err := mountsOf("self")
+	if err != nil {
+		return err
+	}
+	top := slices.IndexFunc(all, func(x mount) bool { return x.dir == dir })
+	for _, x := range slices.Backward(all[top+1:]) { // older mounts below dir are hidden by it
+		if top < 0 || x.dir == dir || !isUnder(x.dir, dir) {
+			continue
+		}
+		m.log("unmounting a filesystem inside the mount of a service", zap.String("directory", x.dir))
+		if err := unix.Unmount(x.dir, unix.UMOUNT_NOFOLLOW); err != nil {
+			return fmt.Errorf("unmount %s, which is inside %s: %w", x.dir, dir, err)
+		}
+	}
+	return nil
+}
+
+// usersOf returns the processes that use a mount. It reads only /proc, because the filesystem may hang.
+func usersOf(m mount) (users []process) {
+	entries, _ := os.ReadDir("/proc") // without a list, the unmount reports the problem
+	own, _ := os.Readlink("/proc/self/ns/mnt")
+	sees := map[string]bool{own: true} // by mount namespace: whether it has the same filesystem on that directory
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		namespace, err := os.Readlink(filepath.Join("/proc", e.Name(), "ns/mnt"))
+		if err != nil {
+			continue // it has exited
+		}
+		if _, known := sees[namespace]; !known {
+			// A process in a chroot does not see all mounts of its namespace, so it proves no absence.
+			mounts, err := mountsOf(e.Name())
+			root, _ := os.Readlink(filepath.Join("/proc", e.Name(), "root"))
+			if has := slices.Contains(mounts, m); has || err == nil && len(mounts) > 0 && root == "/" {
+				sees[namespace] = has
+			}
+		}
+		if p := (process{pid: pid}); sees[namespace] && p.uses(m.dir) {
+			p.name = sysfs("/proc", e.Name(), "comm")
+			users = append(users, p)
+		}
+	}
+	return users
+}
+
+// uses reports whether the process has a working directory, an open file or a mapping in dir.
+func (p process) uses(dir string) bool {
+	proc := "/proc/" + strconv.Itoa(p.pid)
+	links, _ := filepath.Glob(proc + "/fd/*") // the pattern is valid
+	for _, link := range append(links, proc+"/cwd", proc+"/root", proc+"/exe") {
+		if target, err := os.Readlink(link); err == nil && isUnder(target, dir) {
+			return true
+		}
+	}
+	for line := range strings.Lines(sysfs(proc, "maps")) {
+		if i := strings.IndexByte(line, '/'); i >= 0 && isUnder(strings.TrimSpace(line[i:]), dir) {
+			return true
+		}
+	}
+	return false
+}
+
+// signal sends signals to the process if it still uses dir. It spares init and the cluster's own
+// processes, whose death would do more harm than a stuck service.
+func (p process) signal(dir string, signals []unix.Signal) {
+	if p.pid == 1 || p.pid == os.Getpid() || p.name == "clusterd" {
+		return
+	}
+	fd, err := unix.PidfdOpen(p.pid, 0)
+	if err != nil {
+		return // it has exited
+	}
+	defer func() { _ = unix.Close(fd) }()
+	if !p.uses(dir) { // another process may have the number by now
+		return
+	}
+	for _, s := range signals {
+		_ = unix.PidfdSendSignal(fd, s, nil, 0) // the caller checks who is left
+	}
+}
