@@ -12,3 +12,9 @@ func init() { asks(WorkerRequest{Kind: ServiceReport, Worker: Services}) }
 type ServiceSaid struct {
 	Report service.Report `json:"report"`
 }
+
+// ServiceWarnings is the part of the services worker's report that control passes on to the leader.
+type ServiceWarnings struct {
+	// Warnings describes, by service, a condition that is not a failure yet.
+	Warnings map[string]string `json:"warnings,omitempty"`
+}

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// attachTime is how long a disk may take, with the repair of its filesystem.
+	// attachTime limits an attach whose context has no deadline. The repair of a filesystem may outlast both.
 	attachTime = 10 * time.Minute
-	// detachTime is how long one attempt to take it away may take. What was written last has to go out.
+	// detachTime limits a detach whose context has no deadline. The last writes have to reach the disk in that time.
 	detachTime = time.Minute
 	// backTime is how long an attempt to give a volume back may take.
 	backTime = 5 * time.Second
@@ -39,18 +39,28 @@ type disks struct {
 		Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
 		DetachWithin(ctx context.Context, limit time.Duration, c hostdisk.Cluster, volume string, force bool) error
 		Has(volume string) (bool, error)
+		PendingLogouts() ([]string, error)
+		Follow(ctx context.Context, c hostdisk.Cluster, volume string) error
 	}
 	cluster hostdisk.Cluster
 	has     func(ctx context.Context, volume string) (host string, err error) // "": nobody but us, or who is lost
 
-	mu   sync.Mutex // one change at a time: hostdisk does no more either
-	owed string     // folder: a file for each volume that is still to be given back
+	locks sync.Map // a *sync.Mutex for each volume, so that a slow volume delays no other
+	owed  string   // folder: a file for each volume that is still to be given back
+}
+
+// lockOf returns the mutex that serializes the changes to one volume.
+func (d *disks) lockOf(volume string) *sync.Mutex {
+	mu, _ := d.locks.LoadOrStore(volume, new(sync.Mutex))
+	return mu.(*sync.Mutex)
 }
 
 // newDisks asks the cluster through the control of this node.
 func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	c, node := api.Dial(cfg.Socket()), cfg.Name
-	host := &hostdisk.Host{Log: func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) }}
+	host := &hostdisk.Host{Socket: cfg.Socket(),
+		Log:  func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) },
+		Warn: func(format string, a ...any) { log.Warn("disk: " + fmt.Sprintf(format, a...)) }}
 	d := &disks{host: host, cluster: kernels{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
 		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
@@ -69,8 +79,11 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 
 // Attach implements resource.Disks. Who had the volume before may not have given it back yet.
 func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
-	ctx, cancel := context.WithTimeout(ctx, attachTime)
-	defer cancel()
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(hostdisk.KeepCancellation(ctx), attachTime)
+		defer cancel()
+	}
 	wish := hostdisk.Wish{Volume: w.Volume, Mount: w.Mount, Options: w.Options, Mkfs: w.Mkfs, Shared: w.Shared}
 	for end := time.Now().Add(handover); ; {
 		err := d.attach(ctx, wish)
@@ -92,8 +105,9 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 const handover = 30 * time.Second
 
 func (d *disks) attach(ctx context.Context, w hostdisk.Wish) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	mu := d.lockOf(w.Volume)
+	mu.Lock()
+	defer mu.Unlock()
 	if err := durable.WriteFile(d.mark(w.Volume), nil, 0o600); err != nil {
 		return fmt.Errorf("attach %s: %w", w.Volume, err)
 	}
@@ -108,11 +122,18 @@ func denied(err error) bool { return err != nil && api.AsError(err).Code == api.
 
 // Detach implements resource.Disks.
 func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
-	d.mu.Lock() // the repair of another service's filesystem may have it, and does not count
-	defer d.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, attachTime) // nor does a command that attaches another disk
-	defer cancel()
-	err := d.host.DetachWithin(ctx, detachTime, later{}, volume, force)
+	mu := d.lockOf(volume)
+	mu.Lock()
+	defer mu.Unlock()
+	limit := detachTime
+	if end, ok := ctx.Deadline(); ok {
+		limit = time.Until(end)
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, attachTime) // waiting for a command that repairs this disk is not part of detachTime
+		defer cancel()
+	}
+	err := d.host.DetachWithin(ctx, limit, later{}, volume, force)
 	if denied(err) { // who may not take disks away could not attach one either, unless he was root then
 		if on, unknown := d.host.Has(volume); unknown == nil && !on {
 			err = nil
@@ -130,7 +151,7 @@ func (d *disks) Attached(volume string) (bool, error) { return d.host.Has(volume
 
 func (d *disks) mark(volume string) string { return filepath.Join(d.owed, filepath.Base(volume)) }
 
-// back gives a volume back that is gone from this machine. d.mu is held.
+// back gives a volume back that is gone from this machine. The caller holds the volume's lock.
 func (d *disks) back(ctx context.Context, volume string) error {
 	if on, err := d.host.Has(volume); err != nil || on {
 		return err // its service runs, or somebody has attached it anew, by hand
@@ -146,14 +167,40 @@ func (d *disks) back(ctx context.Context, volume string) error {
 	return nil
 }
 
+// maintain keeps the disks of services up to date and returns unused volumes to the cluster, until ctx ends.
+func (d *disks) maintain(ctx context.Context, log *zap.Logger) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { d.giveBack(ctx, log) })
+	hostdisk.Watch(ctx, backTime, d.volumes, func(ctx context.Context, volume string) error {
+		return d.host.Follow(ctx, d.cluster, volume)
+	}, func(volume string, err error) {
+		log.Warn("cannot update the disk of a service", zap.String("volume", volume), zap.Error(err))
+	})
+}
+
+// volumes returns the volumes that services have attached on this node, and those whose logout is pending.
+func (d *disks) volumes() ([]string, error) {
+	names, err := d.host.PendingLogouts()
+	if err != nil && !errors.Is(err, os.ErrPermission) { // without root there are no disks
+		return nil, err
+	}
+	owed, err := os.ReadDir(d.owed)
+	for _, f := range owed {
+		names = append(names, f.Name())
+	}
+	return names, err
+}
+
 // giveBack gives back what could not be before, until ctx ends.
 func (d *disks) giveBack(ctx context.Context, log *zap.Logger) {
 	for (env.Real{}).Sleep(ctx, backTime) == nil {
 		owed, err := os.ReadDir(d.owed)
 		for _, f := range owed {
-			d.mu.Lock()
-			err = errors.Join(err, d.back(ctx, f.Name()))
-			d.mu.Unlock()
+			if mu := d.lockOf(f.Name()); mu.TryLock() { // otherwise it is being attached or detached
+				err = errors.Join(err, d.back(ctx, f.Name()))
+				mu.Unlock()
+			}
 		}
 		if err != nil && ctx.Err() == nil {
 			log.Warn("a volume that no service has here any more cannot be given back yet", zap.Error(err))

@@ -32,6 +32,7 @@ type site struct {
 	tries  int           // of an attach
 	limit  time.Duration // of the last detach, once no other program changes disks
 	waits  time.Duration // how long that may wait for the others
+	ends   time.Time     // the deadline of the last attach
 }
 
 func (s *site) Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error) {
@@ -39,6 +40,7 @@ func (s *site) Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.here = s.here || err == nil
+	s.ends, _ = ctx.Deadline()
 	return hostdisk.Disk{}, err
 }
 
@@ -52,6 +54,10 @@ func (s *site) DetachWithin(ctx context.Context, limit time.Duration, c hostdisk
 }
 
 func (s *site) Has(string) (bool, error) { s.mu.Lock(); defer s.mu.Unlock(); return s.here, nil }
+
+func (*site) PendingLogouts() ([]string, error) { return nil, nil }
+
+func (*site) Follow(context.Context, hostdisk.Cluster, string) error { return nil }
 
 type cluster struct{ *site }
 
@@ -123,22 +129,61 @@ func TestAVolumeIsGivenBack(t *testing.T) {
 	}
 }
 
-// A service that stops while another disk takes long, whoever attaches it, has all of its time: else its
-// node is fenced.
-func TestADetachBehindAnAttach(t *testing.T) {
+// slowSite is a site on which the attach of the volume "slow" does not return until release is closed.
+type slowSite struct {
+	*site
+	entered, release chan struct{}
+}
+
+func (s slowSite) Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error) {
+	if w.Volume != "slow" {
+		return s.site.Attach(ctx, c, w)
+	}
+	close(s.entered)
+	<-s.release
+	return hostdisk.Disk{}, nil
+}
+
+// One slow volume delays neither the start nor the stop of another service.
+func TestASlowVolumeBlocksNoOther(t *testing.T) {
 	t.Parallel()
-	s := &site{here: true, holder: "n1"}
-	d := &disks{host: s, cluster: cluster{s}, owed: t.TempDir()}
-	d.mu.Lock() // as an attach has it
-	ended := make(chan error)
-	go func() { ended <- d.Detach(t.Context(), "db", false) }()
-	time.Sleep(20 * time.Millisecond) // it waits by now
-	d.mu.Unlock()
-	if err := <-ended; err != nil {
-		t.Fatal(err)
+	s := slowSite{&site{}, make(chan struct{}), make(chan struct{})}
+	d := &disks{host: s, cluster: cluster{s.site}, owed: t.TempDir()}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer close(s.release)
+	wg.Go(func() { _ = d.Attach(t.Context(), resource.Disk{Volume: "slow"}) })
+	<-s.entered
+	ended := make(chan error, 1)
+	wg.Go(func() {
+		ended <- errors.Join(d.Attach(t.Context(), resource.Disk{Volume: "db"}), d.Detach(t.Context(), "db", false))
+	})
+	select {
+	case err := <-ended:
+		if err != nil {
+			t.Fatal(err)
+		}
+	case <-time.After(patience):
+		t.Fatal("db is waiting for the slow volume")
 	}
 	if s.limit != detachTime || s.waits < attachTime/2 {
 		t.Errorf("it had %v, want %v; and %v to wait for a command, want %v", s.limit, detachTime, s.waits, attachTime)
+	}
+}
+
+// The timeouts of a service replace the default limits, even if they are longer.
+func TestDisksUseTheDeadlineOfTheCaller(t *testing.T) {
+	t.Parallel()
+	s := &site{}
+	d := &disks{host: s, cluster: cluster{s}, owed: t.TempDir()}
+	end := time.Now().Add(24 * time.Hour)
+	ctx, cancel := context.WithDeadline(t.Context(), end)
+	defer cancel()
+	if err := errors.Join(d.Attach(ctx, resource.Disk{Volume: "db"}), d.Detach(ctx, "db", false)); err != nil {
+		t.Fatal(err)
+	}
+	if !s.ends.Equal(end) || s.limit < time.Hour || s.waits < time.Hour {
+		t.Errorf("the attach ends at %v, want %v; the detach has %v and waits for %v", s.ends, end, s.limit, s.waits)
 	}
 }
 

@@ -50,11 +50,13 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { d.giveBack(ctx, log) })
+	wg.Go(func() { d.maintain(ctx, log) })
 	m := resource.Here()
-	m.Disks = d
+	m.Disks, m.Log = d, log.Warn
 	return run(ctx, cfg.RunDir, m, func(dir string, incarnation uint64) *exec.Cmd {
-		return exec.Command(exe, "worker", "hold", dir, strconv.FormatUint(incarnation, 10))
+		cmd := exec.Command(exe, "worker", "hold", dir, strconv.FormatUint(incarnation, 10))
+		cmd.Stderr = os.Stderr // the journal, for the output of the service's daemons
+		return cmd
 	}, log)
 }
 
@@ -81,7 +83,9 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
 	return link.Run(ctx, runDir, link.Services, w, func(ctx context.Context, srv *link.Server) error {
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, mem: mem, m: m, holder: holder, log: log,
-			busy: map[string]*work{}, saying: map[string]bool{}, looked: map[string]env.Boot{}, ended: make(chan *work), said: make(chan string)}
+			busy: map[string]*work{}, saying: map[string]bool{}, looked: map[string]env.Boot{},
+			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
+			ended: make(chan *work), said: make(chan string)}
 		return r.run(ctx)
 	}, log)
 }
@@ -103,6 +107,7 @@ type worker struct {
 // Detail is what this worker reports beside its gate.
 type Detail struct {
 	Services map[string]service.Phase `json:"services,omitempty"` // that may run here
+	link.ServiceWarnings
 }
 
 func (w *worker) wake() {
@@ -189,9 +194,16 @@ type runner struct {
 	busy    map[string]*work    // by service
 	saying  map[string]bool     // services of which something is on its way to the log
 	looked  map[string]env.Boot // when each was checked last
-	ended   chan *work
-	said    chan string
-	wg      sync.WaitGroup
+	// stopAsked is since when each service has been waiting for its dependents to stop.
+	stopAsked map[string]env.Boot
+	// toResume has, by service, the resources that an edit has yet to start. A new worker does not
+	// know them, and restarts the whole service.
+	toResume map[string]*service.Spec
+	// unrun has work.unrun of each stuck service, for the repetition of its stop.
+	unrun map[string][]string
+	ended chan *work
+	said  chan string
+	wg    sync.WaitGroup
 }
 
 // pause is how long nothing is done at most: leases end without a word.
@@ -243,14 +255,14 @@ func (r *runner) save() error {
 		return err
 	}
 	r.unsaved = false
-	d := Detail{Services: map[string]service.Phase{}}
+	phases := map[string]service.Phase{}
 	for n, l := range r.mem {
 		if l.Lives() {
-			d.Services[n] = l.Phase
+			phases[n] = l.Phase
 		}
 	}
 	r.w.mu.Lock()
-	r.w.detail = d
+	r.w.detail.Services = phases
 	r.w.mu.Unlock()
 	r.srv.Changed()
 	return nil
@@ -275,8 +287,9 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 		x := r.busy[s.Name]
 		switch {
 		case s.Do == keep.Nothing:
+		case x == nil && s.Do == keep.Stop && r.waitsForDependents(v, s.Name):
 		case x == nil:
-			if x := r.begin(s); s.As != nil {
+			if x := r.begin(v, s); s.As != nil {
 				begun = append(begun, x)
 			} else {
 				r.do(ctx, x)
@@ -291,12 +304,29 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 	for _, x := range begun {
 		r.do(ctx, x)
 	}
-	for name, l := range r.mem {
-		if l.Phase == service.Started && r.busy[name] == nil && r.w.clock.Now().Sub(r.looked[name]) > resource.Interval {
-			r.do(ctx, &work{name: name, do: check, l: l})
+	r.check(ctx, v)
+	return v.Leaves && len(r.busy) == 0 && (len(steps) == 0 || !v.Leased && !r.lives()), nil
+}
+
+// planTime is how long the leader may take to order the stop of a service's dependents.
+const planTime = 10 * time.Second
+
+// waitsForDependents reports whether the stop of a service must wait for services that require it.
+func (r *runner) waitsForDependents(v keep.View, name string) bool {
+	if v.Leaves || r.mem[name].Phase == service.Stuck {
+		return false
+	}
+	var limit time.Duration
+	for _, d := range keep.Dependents(v, name) {
+		limit += planTime
+		if d.Owner.Stop != "" {
+			limit += resource.StopTime(d.InUse())
 		}
 	}
-	return v.Leaves && len(r.busy) == 0 && (len(steps) == 0 || !v.Leased && !r.lives()), nil
+	if _, waiting := r.stopAsked[name]; !waiting {
+		r.stopAsked[name] = r.w.clock.Now()
+	}
+	return r.w.clock.Now().Sub(r.stopAsked[name]) < limit
 }
 
 // lives tells whether something of a service may be here.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -56,13 +57,13 @@ func writeScript(path string, text []byte) error {
 	return os.WriteFile(path, text, 0o755)
 }
 
-// card is a network that has every address.
-type card struct{}
+// card is a network interface on paper.
+type card struct{ has sync.Map }
 
-func (card) Take(context.Context, netip.Addr) error { return nil }
-func (card) Has(netip.Addr) (bool, error)           { return true, nil }
-func (card) Drop(netip.Addr) error                  { return nil }
-func (card) Remove(netip.Addr) error                { return nil }
+func (c *card) Take(_ context.Context, a netip.Addr) error { c.has.Store(a, true); return nil }
+func (c *card) Has(a netip.Addr) (bool, error)             { _, ok := c.has.Load(a); return ok, nil }
+func (c *card) Drop(a netip.Addr) error                    { c.has.Delete(a); return nil }
+func (c *card) Remove(a netip.Addr) error                  { return c.Drop(a) }
 
 // rig is a node with a control that the test plays, and the log behind it.
 type rig struct {
@@ -71,13 +72,15 @@ type rig struct {
 	c    *link.Control
 	stop func() // the worker
 
-	mu    sync.Mutex // guards the rest
-	index uint64
-	s     service.Service
-	said  []string
-	next  uint64 // an ownership that follows at once when this one ends; 0: none
+	mu     sync.Mutex // guards the rest
+	index  uint64
+	s      service.Service
+	others map[string]*service.Service // of other nodes
+	said   []string
+	next   uint64 // an ownership that follows at once when this one ends; 0: none
 
 	holders []*exec.Cmd
+	card    card
 	disks   resource.Disks // of the next worker
 	ended   atomic.Bool    // the last worker
 	broken  atomic.Bool    // no new holder comes up
@@ -137,7 +140,7 @@ func (r *rig) work() {
 	wg.Go(func() {
 		defer r.ended.Store(true)
 		begin := func() error {
-			m := &resource.Machine{OCF: r.dir, Addresses: card{}, Disks: r.disks}
+			m := &resource.Machine{OCF: r.dir, Addresses: &r.card, Disks: r.disks}
 			return run(ctx, r.dir, m, func(dir string, inc uint64) *exec.Cmd {
 				cmd := exec.Command(os.Args[0])
 				cmd.Env = append(os.Environ(), holdEnv+"="+dir+" "+strconv.FormatUint(inc, 10))
@@ -186,6 +189,9 @@ func (r *rig) asked(q link.Request) {
 	}
 	r.mu.Lock()
 	o := r.s.Owner
+	if o != nil && o.Previous != nil && b.Report.Applied == r.s.Version {
+		o.Previous, r.said = nil, append(r.said, "edited")
+	}
 	if o != nil && o.Seq == b.Report.Seq && o.Phase != b.Report.Phase {
 		r.said = append(r.said, fmt.Sprintf("%d %s", o.Seq, b.Report.Phase))
 		if o.Phase = b.Report.Phase; o.Phase == service.Stopped {
@@ -205,7 +211,9 @@ func (r *rig) tell(incarnation uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.index++
-	b, err := json.Marshal(service.State{Last: 1, Services: map[string]*service.Service{"db": &r.s}})
+	all := map[string]*service.Service{"db": &r.s}
+	maps.Copy(all, r.others)
+	b, err := json.Marshal(service.State{Last: 1, Services: all})
 	if err != nil {
 		r.t.Error(err)
 	}

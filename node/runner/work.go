@@ -1,15 +1,20 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/floating"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
@@ -17,31 +22,53 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// check is what a node does by itself about a service that runs.
-const check keep.Do = "check"
-
 // work is one thing that is being done about a service.
 type work struct {
 	name   string
 	do     keep.Do
 	fresh  bool // a start that nobody has begun before
 	l      *keep.Local
-	here   []*service.Spec // of a fresh start: the other services that may be on this machine
+	began  env.Boot
+	frozen bool // of a check: the service was frozen at some time during it
+	// to is the new configuration of a reload. For the start that follows, it has the resources to start.
+	to *service.Spec
+	// here are the other services that may be on this machine, and rivals are those that may have
+	// mounted a disk anywhere. Only a start and a reload have them.
+	here, rivals []*service.Spec
+	// unrun names the resources whose start never ran, so that they cannot have left anything.
+	unrun  []string
 	cancel context.CancelFunc
 	next   *keep.Local // what is known when it has ended; nil: as before
 }
 
 // begin notes what is next with a service.
-func (r *runner) begin(s keep.Step) *work {
-	x := &work{name: s.Name, do: s.Do, l: r.mem[s.Name]}
+func (r *runner) begin(v keep.View, s keep.Step) *work {
+	x := &work{name: s.Name, do: s.Do, l: r.mem[s.Name], to: cmp.Or(s.To, r.toResume[s.Name])}
+	delete(r.toResume, s.Name)
+	delete(r.stopAsked, s.Name)
 	if s.As != nil {
 		x.l, x.fresh = s.As, true
+		r.note(s.Name, s.As)
+	} else {
+		x.unrun = r.unrun[s.Name]
+	}
+	if s.Do == keep.Stop && x.to != nil { // the stop has overtaken the second half of an edit
+		for _, part := range resource.Ordered(x.to) {
+			x.unrun = append(x.unrun, part.Name)
+		}
+	}
+	if s.Do == keep.Start || s.Do == keep.Reload {
 		for n, l := range r.mem { // each is noted there before anything of it starts
 			if n != s.Name && l.Lives() {
 				x.here = append(x.here, &l.Spec)
 			}
 		}
-		r.note(s.Name, s.As)
+		for n, other := range v.Services {
+			// Of two services that start at once, the one that was placed later gives way.
+			if o := other.Owner; n != s.Name && o != nil && (s.Do == keep.Reload || o.Seq < x.l.Seq || o.Previous != nil) {
+				x.rivals = append(x.rivals, resource.KnownOn(other.InUse(), v.Node))
+			}
+		}
 	}
 	r.log.Info("service", zap.String("service", s.Name), zap.Uint64("owner", x.l.Seq), zap.String("do", string(s.Do)), zap.String("why", s.Why))
 	return x
@@ -49,7 +76,7 @@ func (r *runner) begin(s keep.Step) *work {
 
 func (r *runner) do(ctx context.Context, x *work) {
 	wctx, cancel := context.WithCancel(ctx)
-	x.cancel = cancel
+	x.cancel, x.began = cancel, r.w.clock.Now()
 	r.busy[x.name] = x
 	r.wg.Go(func() {
 		defer cancel()
@@ -58,17 +85,13 @@ func (r *runner) do(ctx context.Context, x *work) {
 		case keep.Start:
 			x.next = r.start(wctx, h, x)
 		case keep.Stop:
-			x.next = r.stop(wctx, h, x.l, nil, nil)
+			x.next = r.stop(wctx, h, x.l, nil, x.unrun)
 		case keep.Kill:
 			x.next = r.kill(wctx, h, x.l)
+		case keep.Reload:
+			x.next = r.reload(wctx, h, x)
 		case check:
-			f := r.m.Monitor(wctx, h, &x.l.Spec)
-			if err := h.Holds(wctx); f == nil && err != nil {
-				f = &service.Failure{During: service.Started, Why: err.Error()}
-			}
-			if f != nil && wctx.Err() == nil {
-				x.next = x.l.Unwell(f)
-			}
+			x.next = r.monitor(wctx, h, x.l)
 		}
 		if x.next != nil && x.next.Phase == service.Stuck {
 			_ = r.w.clock.Sleep(wctx, time.Second) // before the next attempt
@@ -77,6 +100,12 @@ func (r *runner) do(ctx context.Context, x *work) {
 		case r.ended <- x:
 		case <-ctx.Done():
 		}
+		if x.do == keep.Start && x.next != nil && x.next.Phase == service.Started &&
+			r.w.clock.Sleep(ctx, floating.AnnounceInterval) == nil {
+			if err := r.m.Announce(&x.l.Spec); err != nil {
+				r.log.Warn("cannot announce the addresses of a service", zap.String("service", x.name), zap.Error(err))
+			}
+		}
 	})
 }
 
@@ -84,8 +113,15 @@ func (r *runner) do(ctx context.Context, x *work) {
 func (r *runner) done(x *work) {
 	delete(r.busy, x.name)
 	r.looked[x.name] = r.w.clock.Now()
-	if x.next == nil {
+	if x.next == nil || x.ignores() {
 		return
+	}
+	delete(r.unrun, x.name)
+	if x.next.Phase == service.Stuck {
+		r.unrun[x.name] = x.unrun
+	}
+	if x.do == keep.Reload && x.next.Phase == service.Starting {
+		_, r.toResume[x.name] = resource.Changed(&x.l.Spec, x.to)
 	}
 	fields := []zap.Field{zap.String("service", x.name), zap.Uint64("owner", x.l.Seq), zap.String("is", string(x.next.Phase))}
 	if f := x.next.Failure; f != nil {
@@ -100,37 +136,91 @@ const holderTime = time.Minute
 
 // start starts a service; nil: it was given up, and is to be killed.
 func (r *runner) start(ctx context.Context, h hold.Holder, x *work) *keep.Local {
-	if !x.fresh { // a worker before this one was at it: nobody knows how far it came
-		if l := r.end(ctx, h, x.l, nil, false); l == nil || l.Phase != service.Stopped {
-			return l
+	spec := cmp.Or(x.to, &x.l.Spec)
+	var err error
+	if x.to != nil { // the holder keeps the resources that an edit has not changed
+		err = h.SetAddresses(ctx, resource.AddressesOf(&x.l.Spec))
+	} else {
+		if !x.fresh { // a worker before this one was at it: nobody knows how far it came
+			if l := r.end(ctx, h, x.l, nil, false); l == nil || l.Phase != service.Stopped {
+				return l
+			}
 		}
-	} else if f := r.m.Taken(&x.l.Spec, x.here); f != nil {
-		return x.l.Ended(f)
+		if f := r.obstacle(ctx, spec, x); f != nil {
+			return x.l.Ended(f)
+		}
+		hctx, cancel := context.WithTimeout(ctx, holderTime)
+		err = h.Begin(hctx, r.holder(h.Dir, x.l.Incarnation), resource.AddressesOf(spec))
+		cancel()
 	}
-	hctx, cancel := context.WithTimeout(ctx, holderTime)
-	err := h.Begin(hctx, r.holder(h.Dir, x.l.Incarnation), resource.AddressesOf(&x.l.Spec))
-	cancel()
 	f := &service.Failure{During: service.Starting}
-	var unrun []string
 	if err != nil {
 		f.Why = err.Error()
-	} else if f, unrun = r.m.Try(ctx, h, &x.l.Spec); f == nil {
+	} else if f, x.unrun = r.m.TryPart(hostdisk.KeepCancellation(ctx), r.logged(h), &x.l.Spec, spec); f == nil {
 		return x.l.Started()
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	if !x.fresh {
-		unrun = nil // the worker before may have run them
+	if !x.fresh && x.to == nil {
+		x.unrun = nil // the worker before may have run them
 	}
-	return r.stop(ctx, h, x.l, f, unrun)
+	return r.stop(ctx, h, x.l, f, x.unrun)
+}
+
+// obstacle returns why the resources of spec must not start here, or nil.
+func (r *runner) obstacle(ctx context.Context, spec *service.Spec, x *work) *service.Failure {
+	if f := r.m.Taken(spec, x.here); f != nil {
+		return f
+	}
+	return resource.DiskInUse(ctx, spec, x.rivals)
+}
+
+// reload stops the resources that an edit has changed, and those that start after them. If one of
+// them does not stop cleanly, the whole service stops, because only that proves that nothing is left.
+func (r *runner) reload(ctx context.Context, h hold.Holder, x *work) *keep.Local {
+	old, changed := resource.Changed(&x.l.Spec, x.to)
+	err := r.m.Stop(ctx, r.logged(h), old)
+	if err == nil {
+		err = r.m.Stopped(ctx, h, old)
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err != nil {
+		r.log.Warn("an edit restarts the whole service", zap.String("service", x.name), zap.Error(err))
+		return r.stop(ctx, h, x.l, nil, nil)
+	}
+	if f := r.obstacle(ctx, changed, x); f != nil {
+		return r.stop(ctx, h, x.l, f, nil)
+	}
+	return x.l.Reloading(x.to)
+}
+
+// loggingHolder logs the output of the actions that it runs.
+type loggingHolder struct {
+	hold.Holder
+	log *zap.Logger
+}
+
+func (r *runner) logged(h hold.Holder) loggingHolder {
+	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir)))}
+}
+
+// Run implements resource.Holder. It does not log the arguments, which may contain secrets.
+func (h loggingHolder) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error) {
+	res, err := h.Holder.Run(ctx, timeout, env, args...)
+	if text := strings.TrimSpace(res.Output); text != "" && args[len(args)-1] != "meta-data" {
+		h.log.Info("output of an action", zap.String("program", args[0]), zap.Int("exit", res.Exit), zap.String("output", text))
+	}
+	return res, err
 }
 
 // stop ends a service in order. f is the failure of its start, nil after one that succeeded; unrun is what
 // resource.Machine.Try gave with it.
 func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure,
 	unrun []string) *keep.Local {
-	err := r.m.Stop(ctx, h, &l.Spec)
+	err := r.m.Stop(ctx, r.logged(h), &l.Spec)
 	next := r.end(ctx, h, l, f, false)
 	if err == nil {
 		return next

@@ -16,7 +16,7 @@ func TestServicesThatBeginTogether(t *testing.T) {
 	r := &runner{log: zap.NewNop(), dir: t.TempDir(), mem: map[string]*keep.Local{}, busy: map[string]*work{}}
 	for i, name := range []string{"a", "b", "c"} {
 		l := &keep.Local{Seq: uint64(i + 1), Phase: service.Starting, Spec: service.Spec{Name: name}}
-		x := r.begin(keep.Step{Name: name, Do: keep.Start, As: l})
+		x := r.begin(keep.View{}, keep.Step{Name: name, Do: keep.Start, As: l})
 		if !x.fresh || len(x.here) != i || r.mem[name] != l || !r.unsaved {
 			t.Errorf("%s knows of %d services before it, want %d; it is noted: %v", name, len(x.here), i, r.mem[name] == l)
 		}

@@ -1,0 +1,73 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/keep"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+)
+
+// check is the work of checking a service that runs. The node schedules it without the leader.
+const check keep.Do = "check"
+
+// slowCheck is when status begins to report a check that has not finished. The check itself may
+// take longer, because a restart does not help against a disk that stalls for a while.
+const slowCheck = 20 * time.Second
+
+// check starts the checks that are due, and reports those that take long. A failed service is
+// checked too, so that an operator can repair it while it is frozen.
+func (r *runner) check(ctx context.Context, v keep.View) {
+	now, slow := r.w.clock.Now(), map[string]string{}
+	for name, l := range r.mem {
+		s, x := v.Services[name], r.busy[name]
+		frozen, spec := s != nil && s.Frozen, &l.Spec
+		if s != nil {
+			spec = &s.Spec
+		}
+		switch {
+		case x != nil && x.do == check:
+			x.frozen = x.frozen || frozen
+			if now.Sub(x.began) > slowCheck {
+				slow[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
+			}
+		case x != nil, now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
+		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
+			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
+		}
+	}
+	r.w.mu.Lock()
+	changed := !maps.Equal(r.w.detail.Warnings, slow)
+	r.w.detail.Warnings = slow
+	r.w.mu.Unlock()
+	if changed {
+		r.srv.Changed()
+	}
+}
+
+// monitor checks a service, and returns its new state, or nil if that has not changed.
+func (r *runner) monitor(ctx context.Context, h hold.Holder, l *keep.Local) *keep.Local {
+	f := r.m.Monitor(ctx, h, &l.Spec)
+	if err := h.Holds(ctx); err != nil {
+		f = &service.Failure{During: service.Started, Why: err.Error()}
+	}
+	switch {
+	case ctx.Err() != nil:
+	case f != nil && l.Phase == service.Started:
+		return l.Unwell(f)
+	case f == nil && l.Phase == service.Failed:
+		return l.Started()
+	}
+	return nil
+}
+
+// ignores reports whether the result of a check is discarded. A resource that fails while its
+// service is frozen is under maintenance. The loss of the holder still counts, because nothing
+// would then stop the service with the lease.
+func (x *work) ignores() bool {
+	return x.do == check && x.frozen && x.next.Failure != nil && x.next.Failure.Resource != ""
+}
