@@ -530,7 +530,7 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 		if d := s.Tree.attr("depend"); d != "" && !services[d] {
 			p.bad(s.Line, fmt.Sprintf("service %s depends on %s, which does not exist (write service:NAME)", s.Name, d))
 		}
-		if r := s.Tree.attr("recovery"); r != "" && !slices.Contains([]string{"restart", "relocate", "disable", "restart-disable"}, r) {
+		if r := strings.ToLower(s.Tree.attr("recovery")); r != "" && !slices.Contains([]string{"restart", "relocate", "disable", "restart-disable"}, r) {
 			p.bad(s.Line, fmt.Sprintf("service %s: recovery=%q: restart, relocate, disable or restart-disable is needed", s.Name, r))
 		}
 	}

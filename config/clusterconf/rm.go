@@ -14,6 +14,8 @@ type Resource struct {
 	Attrs    Attrs
 	Policy   Attrs // __independent_subtree and its kin, which stand where the resource is used
 	Children []*Resource
+	// Actions are the <action> elements of the resource, which set timeouts and intervals.
+	Actions []*Element
 }
 
 // Get is an attribute; "" if there is none.
@@ -30,26 +32,47 @@ var heirs = map[string][][2]string{
 	"nfsserver": {{"path", "mountpoint"}},
 }
 
-// Tree is a service with all its resources.
-func (c *Config) Tree(s Service) *Resource {
-	defaults := map[string]Attrs{}
+// Tree is a service with all its resources. Trees is faster for many services.
+func (c *Config) Tree(s Service) *Resource { return c.definitions().resource(s.Tree, nil) }
+
+// Trees returns the Tree of each service in RM.Services.
+func (c *Config) Trees() (out []*Resource) {
+	d := c.definitions()
+	for _, s := range c.RM.Services {
+		out = append(out, d.resource(s.Tree, nil))
+	}
+	return out
+}
+
+// definitions are what the resources of a service refer to.
+type definitions struct {
+	defaults map[string]Attrs       // by type
+	shared   map[[2]string]*Element // of <resources>, by type and name
+}
+
+func (c *Config) definitions() definitions {
+	out := definitions{map[string]Attrs{}, map[[2]string]*Element{}}
 	for _, rm := range c.root.all("rm") {
 		for _, d := range rm.all("resource-defaults") {
 			for _, e := range d.Children {
-				defaults[e.Name] = e.Attrs
+				out.defaults[e.Name] = e.Attrs
 			}
 		}
 	}
-	return c.resource(s.Tree, defaults, nil)
+	if c.RM != nil {
+		for _, e := range slices.Backward(c.RM.Resources) { // the first of two with one name counts
+			out.shared[[2]string{e.Name, primary(e)}] = e
+		}
+	}
+	return out
 }
 
-func (c *Config) resource(e *Element, defaults map[string]Attrs, above []*Resource) *Resource {
-	r := &Resource{Line: e.Line, Type: e.Name}
+func (d definitions) resource(e *Element, above []*Resource) *Resource {
+	r := &Resource{Line: e.Line, Type: e.Name, Actions: e.all("action")}
 	from := e
-	if ref, ok := e.Attrs.Get("ref"); ok {
-		if i := slices.IndexFunc(c.RM.Resources, func(x *Element) bool { return x.Name == e.Name && primary(x) == ref }); i >= 0 {
-			from = c.RM.Resources[i]
-		}
+	if ref, ok := e.Attrs.Get("ref"); ok && d.shared[[2]string{e.Name, ref}] != nil {
+		from = d.shared[[2]string{e.Name, ref}]
+		r.Actions = append(from.all("action"), r.Actions...)
 	}
 	r.Name = primary(from)
 	if r.Name == "" {
@@ -60,7 +83,7 @@ func (c *Config) resource(e *Element, defaults map[string]Attrs, above []*Resour
 			r.Policy = append(r.Policy, a)
 		}
 	}
-	for _, a := range slices.Concat(from.Attrs, defaults[e.Name]) {
+	for _, a := range slices.Concat(from.Attrs, d.defaults[e.Name]) {
 		if _, have := r.Attrs.Get(a.Name); !have && a.Name != "ref" && !strings.HasPrefix(a.Name, "__") {
 			r.Attrs = append(r.Attrs, a)
 		}
@@ -80,7 +103,7 @@ func (c *Config) resource(e *Element, defaults map[string]Attrs, above []*Resour
 	above = append(slices.Clone(above), r)
 	for _, x := range e.Children {
 		if x.Name != "action" { // it belongs to the resource, and is none
-			r.Children = append(r.Children, c.resource(x, defaults, above))
+			r.Children = append(r.Children, d.resource(x, above))
 		}
 	}
 	return r

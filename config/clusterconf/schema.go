@@ -47,8 +47,10 @@ var (
 var resources = strings.Fields("ip fs clusterfs netfs nfsexport nfsclient nfsserver script lvm lvm_by_lv lvm_by_vg mysql apache named openldap postgres-8 " +
 	"tomcat-5 tomcat-6 samba smb oracledb orainstance oralistener SAPInstance SAPDatabase ASEHAagent drbd bind-mount checkquorum db2 ocf vm service action")
 
-// serviceAttrs are those of a service; the others are its agent's.
-var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts restart_expire_time priority nfslock nfs_client_cache " + subtree)
+// serviceAttrs are those of a service; the others are its agent's. rgmanager does not have after,
+// with, apart_from, check_interval and no_probe, which an export uses.
+var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts restart_expire_time priority nfslock nfs_client_cache " +
+	"after with apart_from check_interval no_probe " + subtree)
 
 var schema = &kind{
 	need: []string{"name", "config_version"}, may: []string{"alias"},

@@ -31,9 +31,18 @@ func (c *confImport) services() {
 	for _, n := range notes {
 		c.note(n.Line, n.Weight, n.What, "%s", n.Text)
 	}
+	// The services that the file does not replace keep their addresses and volumes.
+	var owners resource.Owners
+	kept := maps.Clone(c.have)
+	for i := range list {
+		delete(kept, list[i].Spec.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(kept)) {
+		_ = owners.Add(&kept[name].Spec) // conflicts between stored services are only warnings
+	}
 	var taken []clusterconf.Note
 	for _, x := range list {
-		if c.service(x) {
+		if c.service(x, owners.Add(&x.Spec)) {
 			taken = append(taken, x.Taken())
 		}
 	}
@@ -45,10 +54,14 @@ func (c *confImport) services() {
 	}
 }
 
-// service compares one, and tells whether it is taken over, and does not start by that.
-func (c *confImport) service(x rm.Service) bool {
+// service compares one, and tells whether it is taken over, and does not start by that. conflict is
+// not nil if another service has one of its addresses or volumes.
+func (c *confImport) service(x rm.Service, conflict error) bool {
 	spec, what := x.Spec, "service "+x.Spec.Name
-	spec.Resources = nested(spec.Resources)
+	if c.format < service.FormatWithEdits && dropTimes(&spec) {
+		c.note(x.Line, clusterconf.Ignored, what, "timeouts and intervals are taken over once clusteradm upgrade run is done: import again then")
+	}
+	spec.Resources = resource.Nested(spec.Resources)
 	if spec.Domain.Nodes != nil {
 		nodes := map[string]int{}
 		for n, p := range spec.Domain.Nodes {
@@ -65,9 +78,13 @@ func (c *confImport) service(x rm.Service) bool {
 	if have != nil {
 		set.Version = have.Version
 	}
+	unchanged := have != nil && same(&spec, &have.Spec, c.nodes)
 	err := set.Validate()
-	if err == nil {
-		err = resource.Check(&spec)
+	if err == nil && !unchanged {
+		err = cmp.Or(resource.CheckNew(&spec), conflict)
+	}
+	if err == nil && c.format < service.FormatWithEdits && (spec.NeedsEditFormat() || resource.NeedsEditFormat(&spec)) {
+		err = fmt.Errorf("needs cluster format %d: run clusteradm upgrade run first", service.FormatWithEdits)
 	}
 	if err != nil {
 		c.note(x.Line, clusterconf.Refused, what, "%s", strings.TrimPrefix(err.Error(), what+": "))
@@ -76,7 +93,7 @@ func (c *confImport) service(x rm.Service) bool {
 	ch := api.ClusterConfChange{Kind: "service", Name: spec.Name, Action: api.ActionAdd, Becomes: serviceText(&spec)}
 	if have != nil {
 		ch.Action, ch.Was = api.ActionChange, serviceText(&have.Spec)
-		if same(&spec, &have.Spec, c.nodes) {
+		if unchanged {
 			ch.Action = api.ActionNone
 		}
 	}
@@ -90,6 +107,16 @@ func (c *confImport) service(x rm.Service) bool {
 	}
 	c.setServices = append(c.setServices, set)
 	return true
+}
+
+// dropTimes removes the timeouts and the interval from a flat service, and reports whether it had any.
+func dropTimes(s *service.Spec) (had bool) {
+	had, s.Interval = s.Interval != 0, 0
+	for i := range s.Resources {
+		r := &s.Resources[i]
+		had, r.Timeouts = had || r.Timeouts != service.Timeouts{}, service.Timeouts{}
+	}
+	return had
 }
 
 // same tells whether two start the same in the same order, on the same of these nodes.
@@ -126,29 +153,6 @@ func serviceText(s *service.Spec) string {
 		text += fmt.Sprintf("; on %s", domainText(&s.Domain))
 	}
 	return text
-}
-
-// nested is a tree that starts in the order of a list: beside each other as long as their types do not
-// want another order, and else below each other.
-func nested(list []service.Resource) []service.Resource {
-	for n := len(list); n > 0; n-- {
-		out := append([]service.Resource(nil), list[:n]...)
-		if !inOrder(out) {
-			continue
-		}
-		out[n-1].Children = nested(list[n:])
-		return out
-	}
-	return nil
-}
-
-func inOrder(list []service.Resource) bool {
-	for i, r := range resource.Ordered(&service.Spec{Resources: list}) {
-		if r.Name != list[i].Name {
-			return false
-		}
-	}
-	return true
 }
 
 // domainText is "n1, n2", the best first, and whether others may run it.

@@ -1,8 +1,10 @@
 package rm
 
 import (
+	"cmp"
 	"net/netip"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
@@ -21,9 +23,9 @@ type kind struct {
 }
 
 // common are attributes that all of them have.
-const common = "name service_name nfslock shutdown_wait startup_wait "
+const common = "name service_name "
 
-const mounts = "force_unmount self_fence quick_status use_findmnt nfsrestart fsid no_unmount "
+const mounts = "self_fence use_findmnt fsid "
 
 var kinds = map[string]kind{
 	"ip":        {to: "ip", params: map[string]string{"address": "address"}, silent: "family sleeptime disable_rdisc", more: address},
@@ -123,7 +125,7 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 		switch ours := k.params[a.Name]; {
 		case ours != "" && a.Value != "":
 			out.Params[ours] = a.Value
-		case ours == "" && !contains(silent, a.Name):
+		case ours == "" && !slices.Contains(silent, a.Name):
 			m.leftOut(r, a)
 		}
 	}
@@ -141,24 +143,26 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 	return []service.Resource{out}
 }
 
-func contains(l []string, s string) bool {
-	for _, x := range l {
-		if x == s {
-			return true
-		}
-	}
-	return false
-}
-
 // leftOut says what an attribute did that does nothing here.
 func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
 	text := "has no meaning here"
+	off := slices.Contains([]string{"", "0", "no", "off", "false"}, strings.ToLower(a.Value))
 	switch a.Name {
-	case "monitor_link":
-		if !on(a.Value) {
+	case "monitor_link", "force_unmount":
+		if !off || a.Value == "" || r.Type == "clusterfs" {
 			return
 		}
-		text = "the link of the address is not watched: a node without a network loses its lease"
+		text = "it is always on here"
+	case "no_unmount", "quick_status", "nfsrestart", "nfslock", "hardrecovery", "nfs_client_cache":
+		if off {
+			return
+		}
+		text = "it is always off here"
+	case "shutdown_wait", "startup_wait":
+		if off {
+			return
+		}
+		text = "the agent's timeout applies; clusteradm service edit --start-timeout and --stop-timeout change it"
 	case "prefer_interface":
 		text = "the address goes to the interface that is on its network"
 	case "force_fsck":
@@ -174,8 +178,8 @@ func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
 
 func address(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	text, _, _ := strings.Cut(p["address"], "/")
-	if a, err := netip.ParseAddr(text); err != nil || !a.Is4() {
-		m.cannot(r.Line, r.ID(), "only IPv4 addresses move with a service: give it one")
+	if _, err := netip.ParseAddr(text); err != nil {
+		m.cannot(r.Line, r.ID(), "needs an IPv4 or IPv6 address")
 	}
 	return true
 }
@@ -200,8 +204,8 @@ func filesystem(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 
 func share(_ *maker, r *clusterconf.Resource, p map[string]string) bool {
 	p["directory"], p["device"] = path.Clean(p["directory"]), r.Get("host")+":"+r.Get("export")
-	if p["fstype"] == "" {
-		p["fstype"] = "nfs"
+	if p["fstype"] = cmp.Or(strings.ToLower(p["fstype"]), "nfs"); p["fstype"] == "cifs" {
+		p["device"] = "//" + r.Get("host") + "/" + strings.TrimLeft(r.Get("export"), "/")
 	}
 	return true
 }

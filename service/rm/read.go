@@ -5,11 +5,11 @@
 package rm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -37,11 +37,11 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	if c.RM == nil {
 		return nil, nil
 	}
-	m := &maker{c: c, lenient: lenient}
+	m := &maker{lenient: lenient}
 	for _, a := range c.RM.Attrs {
 		switch a.Name {
 		case "status_poll_interval":
-			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "services are checked every 10 seconds")
+			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "services are checked every 10 seconds; clusteradm service edit --check-interval changes that")
 		case "log_level", "log_facility":
 			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "logging is set in clusterd's configuration file")
 		case "disabled":
@@ -56,8 +56,13 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 
 	var out []Service
 	taken := map[string]int{}
-	for _, s := range c.RM.Services {
-		x, ok := m.service(s)
+	m.domains = map[string]*clusterconf.Domain{}
+	for i := range slices.Backward(c.RM.Domains) { // the first of two with one name counts
+		m.domains[strings.ToLower(c.RM.Domains[i].Name)] = &c.RM.Domains[i]
+	}
+	for i, tree := range c.Trees() {
+		s := c.RM.Services[i]
+		x, ok := m.service(s, tree)
 		if line, twice := taken[x.Spec.Name]; ok && twice {
 			m.cannot(s.Line, s.Tree.Name+" "+s.Name, fmt.Sprintf("is called as the one in line %d: give it another name", line))
 			continue
@@ -67,7 +72,7 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 			out = append(out, x)
 		}
 	}
-	out = m.sorted(m.whole(out))
+	out = m.sorted(out)
 	m.apart(out)
 	return out, m.notes
 }
@@ -92,41 +97,53 @@ func (m *maker) apart(in []Service) {
 	}
 }
 
-// whole leaves out who depends on a service that is not taken over.
-func (m *maker) whole(in []Service) []Service {
-	for {
-		i := slices.IndexFunc(in, func(s Service) bool {
-			return s.Spec.Depend != "" && !slices.ContainsFunc(in, func(o Service) bool { return o.Spec.Name == s.Spec.Depend })
-		})
-		if i < 0 {
-			return in
-		}
-		m.cannot(in[i].Line, "service "+in[i].Spec.Name, "depends on "+in[i].Spec.Depend+", which is not taken over: take depend away")
-		in = slices.Delete(in, i, i+1)
-	}
-}
-
-// sorted has each service behind the one on which it depends. Those that would wait for themselves are not taken over.
+// sorted returns the services, each after those that it requires. It leaves out a service that
+// would wait for itself, or for a service that is not taken over.
 func (m *maker) sorted(in []Service) (out []Service) {
-	there := func(name string) bool {
-		return slices.ContainsFunc(out, func(s Service) bool { return s.Spec.Name == name })
+	const (
+		visiting = iota + 1
+		taken
+		circular
+		incomplete
+	)
+	byName, state := map[string]*Service{}, map[string]int{}
+	for i := range in {
+		byName[in[i].Spec.Name] = &in[i]
 	}
-	for {
-		i := slices.IndexFunc(in, func(s Service) bool { return s.Spec.Depend == "" || there(s.Spec.Depend) })
-		if i < 0 {
-			break
+	var visit func(name string) int
+	visit = func(name string) int {
+		s := byName[name]
+		switch {
+		case s == nil:
+			return incomplete
+		case state[name] == visiting:
+			return circular
+		case state[name] != 0:
+			return state[name]
 		}
-		out, in = append(out, in[i]), slices.Delete(slices.Clone(in), i, i+1)
+		state[name] = visiting
+		for _, required := range s.Spec.Requires() {
+			if result := visit(required); result != taken {
+				text := "depends on " + required + ", which is not taken over"
+				if result == circular {
+					text = "would never start, for it depends on " + required + " in a circle"
+				}
+				m.cannot(s.Line, "service "+name, text+": take depend away")
+				state[name] = result
+				return result
+			}
+		}
+		state[name], out = taken, append(out, *s)
+		return taken
 	}
-	for _, s := range in {
-		m.cannot(s.Line, "service "+s.Spec.Name, "would never start, for it depends on "+s.Spec.Depend+
-			" in a circle: take depend away")
+	for i := range in {
+		visit(in[i].Spec.Name)
 	}
 	return out
 }
 
 type maker struct {
-	c       *clusterconf.Config
+	domains map[string]*clusterconf.Domain // by name in lower case
 	lenient bool
 	notes   []clusterconf.Note
 
@@ -148,21 +165,24 @@ func (m *maker) cannot(line int, what, text string) {
 	m.say(line, clusterconf.Refused, what, text+". --lenient leaves the service out")
 }
 
-func (m *maker) service(s clusterconf.Service) (Service, bool) {
-	m.ok, m.tree = true, m.c.Tree(s)
+func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Service, bool) {
+	m.ok, m.tree = true, tree
 	what := s.Tree.Name + " " + s.Name
 	out := Service{Line: s.Line, Called: what, Spec: service.Spec{Name: fsm.PlainName(s.Name), Domain: m.domain(s, what)}}
-	if out.Spec.Name != s.Name {
-		m.say(s.Line, clusterconf.Changed, what, "is called "+out.Spec.Name+" here: a name has no blanks")
+	if out.Spec.Name == "" {
+		m.cannot(s.Line, what, "needs a name with ASCII letters or digits: rename it")
+	} else if out.Spec.Name != s.Name {
+		m.say(s.Line, clusterconf.Changed, what, "is called "+out.Spec.Name+" here: a name has only ASCII letters, digits, '-', '_' and '.'")
 	}
 	m.policy(&out.Spec, what)
 
-	names := map[string]int{}
+	count := map[string]int{}
 	for _, r := range m.tree.Starts() {
+		timeouts := m.actions(r, &out.Spec)
 		for _, x := range m.resource(r) {
-			x.Name = fsm.PlainName(x.Name)
-			if names[x.Name]++; names[x.Name] > 1 {
-				x.Name += "-" + strconv.Itoa(names[x.Name])
+			x.Name, x.Timeouts = cmp.Or(fsm.PlainName(x.Name), r.Type), timeouts
+			if count[x.Name]++; count[x.Name] > 1 {
+				x.Name += "-" + strconv.Itoa(count[x.Name])
 			}
 			out.Spec.Resources = append(out.Spec.Resources, x)
 		}
@@ -174,7 +194,7 @@ func (m *maker) service(s clusterconf.Service) (Service, bool) {
 	if !m.ok {
 		return out, false
 	}
-	if disk := out.Spec.Uncut(); disk != "" {
+	if disk := out.Spec.ForeignDisk(); disk != "" {
 		m.say(s.Line, clusterconf.Changed, what, "goes on elsewhere only when a fence device has switched its lost node off, or a person has reset it: "+
 			disk+" is not served by this cluster")
 	}
@@ -186,7 +206,7 @@ func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) 
 	if s.Domain == "" {
 		return out
 	}
-	d := m.c.DomainOf(s)
+	d := m.domains[strings.ToLower(s.Domain)]
 	if d == nil {
 		m.say(s.Line, clusterconf.Changed, what, "may run on every node: there is no failover domain "+s.Domain)
 		return out
@@ -210,7 +230,7 @@ func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) 
 // policy is what happens to a service that fails, and beside which others it runs.
 func (m *maker) policy(out *service.Spec, what string) {
 	r := m.tree
-	out.Recovery = service.Recovery(r.Get("recovery"))
+	out.Recovery = service.Recovery(strings.ToLower(r.Get("recovery")))
 	if out.Recovery == service.Restart {
 		out.Recovery = ""
 	}
@@ -222,9 +242,16 @@ func (m *maker) policy(out *service.Spec, what string) {
 		}
 		return n
 	}
-	out.MaxRestarts, out.Window = number("max_restarts"), time.Duration(number("restart_expire_time"))*time.Second
+	out.MaxRestarts, out.Window = number("max_restarts"), m.duration(r.Line, what, "restart_expire_time", r.Get("restart_expire_time"))
+	out.Interval = m.duration(r.Line, what, "check_interval", r.Get("check_interval"))
+	out.With, out.After, out.Apart = r.Get("with"), names(r.Get("after")), names(r.Get("apart_from"))
+	for _, name := range []string{"hardrecovery", "nfslock", "nfs_client_cache"} {
+		if r.Type == "service" && on(r.Get(name)) {
+			m.leftOut(r, clusterconf.Attr{Name: name, Value: r.Get(name)})
+		}
+	}
 	out.Priority = number("priority")
-	out.Exclusive = on(r.Get("exclusive"))
+	out.Exclusive, out.NoProbe = on(r.Get("exclusive")), on(r.Get("no_probe"))
 	if d := r.Get("depend"); d != "" {
 		_, name, _ := strings.Cut(d, ":")
 		out.Depend = fsm.PlainName(name)
@@ -243,13 +270,16 @@ func (m *maker) policy(out *service.Spec, what string) {
 // subtree is what rgmanager did about a part of a service.
 func (m *maker) subtree(r *clusterconf.Resource, a clusterconf.Attr) {
 	switch {
-	case a.Name == "__enforce_timeouts": // they always are
+	case a.Name == enforce: // timeout reads it
 	case a.Name == "__independent_subtree" && a.Value != "0":
 		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value, "when it fails, the whole service is restarted")
 	case a.Name != "__independent_subtree":
 		m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, "every check that fails counts")
 	}
 }
+
+// names returns the words of a list, or nil.
+func names(list string) []string { return slices.Collect(strings.FieldsSeq(list)) }
 
 func on(v string) bool {
 	return slices.Contains([]string{"1", "yes", "on", "true"}, strings.ToLower(v))

@@ -89,7 +89,7 @@ func TestShapes(t *testing.T) {
 func TestWhatCannotBeTakenOver(t *testing.T) {
 	t.Parallel()
 	for inside, want := range map[string]string{
-		`<ip address="2001:db8::1"/>`:                             "only IPv4 addresses move with a service",
+		`<ip address="db.example.org"/>`:                          "needs an IPv4 or IPv6 address",
 		`<oracledb name="x" user="o" home="/o"/>`:                 "--ocf heartbeat:oracle,",
 		`<db2 name="x" instance="i"/>`:                            "write an init script",
 		`<service name="inner"><ip address="1.2.3.4"/></service>`: "use depend",

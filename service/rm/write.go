@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -87,14 +88,29 @@ func serviceElement(s *service.Spec) *clusterconf.Element {
 		depend = "service:" + s.Depend
 	}
 	e := element("service", "name", s.Name, "domain", domain, "recovery", string(s.Recovery),
-		"max_restarts", number(s.MaxRestarts), "restart_expire_time", number(int(s.Window.Seconds())),
-		"exclusive", yes(s.Exclusive), "depend", depend, "priority", number(s.Priority))
+		"max_restarts", number(s.MaxRestarts), "restart_expire_time", durationText(s.Window),
+		"exclusive", yes(s.Exclusive), "depend", depend, "priority", number(s.Priority),
+		"after", strings.Join(s.After, " "), "with", s.With, "apart_from", strings.Join(s.Apart, " "), "check_interval", durationText(s.Interval),
+		"no_probe", yes(s.NoProbe))
 	var list []*clusterconf.Element
 	for i := range s.Resources {
-		list = append(list, resourceElement(&s.Resources[i]))
+		r := resourceElement(&s.Resources[i])
+		if r.Children = actionElements(s.Resources[i].Timeouts); r.Children != nil {
+			r.Attrs = append(r.Attrs, clusterconf.Attr{Name: enforce, Value: "1"})
+		}
+		list = append(list, r)
 	}
 	e.Children = nested(e.Name, list)
 	return e
+}
+
+func actionElements(t service.Timeouts) (out []*clusterconf.Element) {
+	for i, limit := range []time.Duration{t.Start, t.Stop, t.Check} {
+		if limit != 0 {
+			out = append(out, element("action", "name", []string{"start", "stop", "status"}[i], "timeout", durationText(limit)))
+		}
+	}
+	return out
 }
 
 // resourceElement is rgmanager's own where that becomes the same here again.
@@ -153,7 +169,7 @@ func nested(above string, list []*clusterconf.Element) []*clusterconf.Element {
 			continue
 		}
 		out := slices.Clone(list[:n])
-		out[n-1].Children = nested(out[n-1].Name, list[n:])
+		out[n-1].Children = append(out[n-1].Children, nested(out[n-1].Name, list[n:])...)
 		return out
 	}
 	return nil

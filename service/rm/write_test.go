@@ -32,6 +32,12 @@ func TestWrittenAndRead(t *testing.T) {
 				{Type: "ocf:heartbeat:docker", Name: "c", Params: params{"name": "box", "type": "t", "param-x": "y", "9": "nine"}},
 				{Type: "ocf:blockhouse:systemd", Name: "smbd", Params: params{"unit": "smbd.service"}},
 			}},
+		{Name: "tied", NoProbe: true, Interval: 1500 * time.Millisecond, After: []string{"db", "web"}, With: "db", Apart: []string{"back"},
+			Resources: []service.Resource{
+				{Type: "script", Name: "slow", Params: params{"path": "/opt/slow"}, Timeouts: service.Timeouts{Start: time.Hour, Check: time.Second}},
+				{Type: "ip", Name: "a", Params: params{"address": "2001:db8::50/64"}, Timeouts: service.Timeouts{Stop: time.Minute}},
+				{Type: "mariadb", Name: "sql", Params: params{"binlog-do-db": "shop\ncrm\n"}},
+			}},
 		{Name: "back", Domain: service.Domain{Nodes: map[string]int{"n1": 0}, Failback: true},
 			Resources: []service.Resource{{Type: "ip", Name: "a", Params: params{"address": "192.0.2.51"}}}},
 	}
