@@ -24,7 +24,7 @@ func TestResourcesOfAService(t *testing.T) {
 		{dir: "/srv/db", device: "/dev/sda", mkfs: "ext4", why: "--mkfs needs --volume"},
 		{dir: "/srv/db", device: "/dev/sda", volume: "db", why: "not both"},
 	} {
-		got, err := serviceData(c.dir, c.device, c.volume, c.mkfs)
+		got, err := resourcesOf(t, "--fs="+c.dir, "--device="+c.device, "--volume="+c.volume, "--mkfs="+c.mkfs)
 		if c.why != "" {
 			if err == nil || !strings.Contains(err.Error(), c.why) {
 				t.Errorf("%+v: %v", c, err)
@@ -36,16 +36,20 @@ func TestResourcesOfAService(t *testing.T) {
 		}
 	}
 
-	r, err := databaseResource("mysql", "/srv/db/", []string{"192.0.2.50/24", "192.0.2.51"},
-		[]string{noValue, "innodb_buffer_pool_size=4G", "--sql-mode=A,B", "skip-log-bin"})
-	want := map[string]string{"datadir": "/srv/db/mysql", "bind-address": "192.0.2.50,192.0.2.51", "innodb-buffer-pool-size": "4G", "sql-mode": "A,B", "skip-log-bin": ""}
-	if err != nil || r.Type != "mysql" || !maps.Equal(r.Params, want) {
-		t.Errorf("%v %v", r.Params, err)
+	all, err := resourcesOf(t, "--volume=db", "--fs=/srv/db/", "--ip=192.0.2.50/24,192.0.2.51",
+		"--mysql", "--mysql=innodb_buffer_pool_size=4G", "--mysql=--sql-mode=A,B", "--mysql=skip-log-bin")
+	if err != nil {
+		t.Fatal(err)
 	}
-	if _, err := databaseResource("mysql", "", nil, nil); err == nil {
+	r := all[len(all)-1]
+	want := map[string]string{"datadir": "/srv/db/mysql", "bind-address": "192.0.2.50,192.0.2.51", "innodb-buffer-pool-size": "4G", "sql-mode": "A,B", "skip-log-bin": ""}
+	if r.Type != "mysql" || !maps.Equal(r.Params, want) {
+		t.Errorf("%v", r.Params)
+	}
+	if _, err := resourcesOf(t, "--mysql"); err == nil {
 		t.Error("a server without a place for its data")
 	}
-	if _, err := databaseResource("mysql", "/srv/db", nil, []string{"=4G"}); err == nil {
+	if _, err := resourcesOf(t, "--mount=db=/srv/db", "--mysql==4G"); err == nil {
 		t.Error("an option without a name")
 	}
 }

@@ -39,7 +39,7 @@ clusteradm fence_manual.`
 	release.Flags().StringVar(&q.Confirm, "confirm", "", "the node on which you have made sure of it")
 	release.Flags().StringVar(&q.Reason, "reason", "", "how you made sure, for the record")
 	release.ValidArgsFunction = complete(a, api.PathServices, func(s api.Service) string { return s.Name })
-	return []*cobra.Command{lock, unlock, release}
+	return []*cobra.Command{lock, unlock, release, a.serviceEvacuateCmd()}
 }
 
 func (a *app) lockServices(ctx context.Context, on bool) error {

@@ -84,6 +84,8 @@ func root() *cobra.Command {
 				Ready: func() { notify(log, daemon.SdNotifyReady) },
 				// More often than WatchdogSec asks; without systemd it goes nowhere.
 				Alive: func() { notify(log, daemon.SdNotifyWatchdog) },
+				// The rest of the shutdown gets as much time as the unit's TimeoutStopSec gives it.
+				Stopping: func() { notify(log, daemon.SdNotifyWatchdog+"\nEXTEND_TIMEOUT_USEC=30000000") },
 			})
 		},
 	}

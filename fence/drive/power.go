@@ -5,6 +5,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
+// TargetsCanFence reports whether the cluster has a volume at whose target a node can be fenced.
+func TargetsCanFence(v machines.View) bool { return len(reachable(v.Storage.Shared())) > 0 }
+
 // needsPower returns the reason why a target-level fence is not enough for node, or "" if it is
 // enough (SAFETY §3.21). Such a fence stops no process. A paused node would resume its services,
 // and its storage worker would resume writing to disks that no target of the cluster serves.

@@ -63,12 +63,14 @@ type Daemon struct {
 	changed chan struct{} // the member was opened or closed
 }
 
-// Tell is how the service manager learns of us. Both may be nil.
+// Tell is how the service manager learns of us. Each function may be nil.
 type Tell struct {
 	Ready func() // the local API answers
 	// Alive is called every second while the daemon's loop turns and the state
 	// machine can be read: a process that only breathes is not alive.
 	Alive func()
+	// Stopping is called every second while a planned stop waits for the node's services.
+	Stopping func()
 }
 
 // ErrRestart is the cause with which Run's context ends when this process is to be
@@ -151,8 +153,12 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		tell.Ready()
 	}
 	err = d.watch(ctx, tell.Alive)
+	restart := errors.Is(context.Cause(ctx), ErrRestart)
+	if m := d.member(); m != nil && !restart {
+		m.prepareStop(tell.Stopping)
+	}
 	// Shutdown mirrors start: leadership away, workers drained, member closed.
-	return errors.Join(err, d.shutdown(errors.Is(context.Cause(ctx), ErrRestart)))
+	return errors.Join(err, d.shutdown(restart))
 }
 
 func raise(c config.Priority, log *zap.Logger) {

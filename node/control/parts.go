@@ -62,7 +62,7 @@ func loops(l ...func(context.Context)) []func(context.Context) { return l }
 // makeParts makes those that have a package of their own and stand on everything else.
 func (m *member) makeParts() {
 	needs := part.Needs{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
-		Keys: m.keys, Workers: m.workers, Picture: m.picture}
+		Keys: m.keys, Workers: m.workers, Picture: m.picture, Arbiter: func() *api.Arbiter { return m.votes.Status(true) }}
 	m.nouns = nil
 	for _, plug := range nouns {
 		m.nouns = append(m.nouns, plug(needs))
@@ -83,6 +83,31 @@ func (m *member) makeParts() {
 		MayBeCopy: m.joins.MayBeCopy, Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
 	m.reach = &reach.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
 	m.conf = &cmanconf.Conf{Base: m.base, Raft: m.raft, Fences: m.fences, Picture: m.picture, Allows: m.mayCall}
+}
+
+// prepareStop runs the Stopping functions of all parts, and calls progress every second meanwhile.
+func (m *member) prepareStop(progress func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for _, p := range m.parts() {
+			if p.Stopping != nil {
+				p.Stopping(m.ctx)
+			}
+		}
+	}()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-tick.C:
+			if progress != nil {
+				progress()
+			}
+		}
+	}
 }
 
 // seldom is a duty for which nobody waits.

@@ -30,6 +30,9 @@ type Part struct {
 	Nodes []api.Route
 	// Loops run from when the member is opened until it is closed.
 	Loops []func(ctx context.Context)
+	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
+	// still work. It does not run before a restart of the control process.
+	Stopping func(ctx context.Context)
 	// Duties are what the leader does for it without being asked. Those that need nothing of
 	// another part are in node/leader.
 	Duties []leader.Duty
@@ -62,6 +65,8 @@ type Needs struct {
 	Keys    *keyring.Ring // opens and makes secrets that the log keeps
 	Workers *workers.Workers
 	Picture func(ctx context.Context) status.Picture
+	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
+	Arbiter func() *api.Arbiter
 }
 
 // All has one answer for several kinds.

@@ -1,12 +1,14 @@
 package services
 
 import (
+	"cmp"
 	"maps"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
 // volumes refuses a service whose volume is not there: no node could ever start it.
@@ -22,6 +24,31 @@ func (s *services) volumes(spec *service.Spec) (err error) {
 		}
 	})
 	return err
+}
+
+// unique refuses a service with an address or an unshared volume that another service has, or whose
+// mounts are nested with those of another service.
+func (s *services) unique(spec *service.Spec) (err error) {
+	s.Cluster().Read(func(v machines.View) {
+		volumes := v.Storage.Shared()
+		owners := resource.Owners{Volume: func(name string) string {
+			if x := volumes.Volumes[name]; x != nil {
+				return x.Name
+			}
+			return name
+		}}
+		for _, other := range v.Services.State().List() {
+			if other.Name != spec.Name {
+				_ = owners.Add(other.InUse()) // conflicts between stored services are only warnings
+				err = cmp.Or(err, resource.CheckNesting(spec, &other.Spec))
+			}
+		}
+		err = cmp.Or(owners.Add(spec), err)
+	})
+	if err != nil {
+		return api.Errorf(api.CodeRefused, "clusteradm service list", "service %s: %v", spec.Name, err)
+	}
+	return nil
 }
 
 // byPath names the disk of a filesystem by its path: LABEL= and UUID=, which mount(8) also takes, do not

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -18,69 +17,151 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// pathNeeds is where a node says what it lacks for a service.
-const pathNeeds = "/v1/cluster/service-needs"
+// The routes at which a node reports on a service that is being added or edited.
+const (
+	pathNeeds = "/v1/cluster/service-needs"
+	pathProbe = "/v1/cluster/service-probe" // since service.FormatWithEdits
+)
 
-// needs are packages of Debian.
+// needs is what one node reports about a service. Only a probe fills in more than Packages.
 type needs struct {
+	// Packages are the Debian packages that are missing.
 	Packages []string `json:"packages"`
+	// Invalid says why a resource would not start on the node with its parameters.
+	Invalid string `json:"invalid,omitempty"`
+	// Running names the resources that already run on the node.
+	Running []string `json:"running,omitempty"`
+	// Disks has, by service, the disks of all services that may run on the node.
+	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
 }
 
 // nodeRoutes are what nodes ask of each other for services.
-var nodeRoutes = []api.Route{{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
-	Text: "the packages that a service needs and the node does not have"}}
+var nodeRoutes = []api.Route{
+	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+		Text: "the packages that a service needs and the node does not have"},
+	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+		Text: "the same, and what the agents and disks of the service look like on the node"},
+}
 
-func lacks(r *http.Request) (any, error) {
-	spec, err := web.Decode[service.Spec](r)
-	if err != nil {
-		return nil, err
+func (s *services) needsRoute(probe bool) web.Handler {
+	return func(r *http.Request) (any, error) {
+		// A probe runs the programs that the request names. The leader could do that anyway, by
+		// defining a service.
+		if leader, _ := s.Leader(); probe {
+			if err := web.AsItself(r, leader.Name); err != nil {
+				return nil, err
+			}
+		}
+		spec, err := web.Decode[service.Spec](r)
+		if err != nil {
+			return nil, err
+		}
+		return s.needsHere(r.Context(), &spec, probe), nil
 	}
-	return needs{lacksHere(&spec)}, nil
 }
 
-func lacksHere(spec *service.Spec) []string {
-	m := resource.Here()
+func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool) (n needs) {
+	m, node := resource.Here(), s.Self().Node
 	m.DiskLacks = hostdisk.Lacks
-	return m.Lacks(spec)
+	eligible := spec.Domain.Allows(node)
+	if eligible {
+		n.Packages = m.Lacks(spec)
+	}
+	if !probe {
+		return n
+	}
+	st := s.state()
+	n.Disks = map[string][]resource.DiskUse{}
+	for name, x := range st.Services {
+		if name != spec.Name && x.Domain.Allows(node) {
+			n.Disks[name] = resource.DisksOf(ctx, x.InUse())
+		}
+	}
+	if !eligible {
+		return n
+	}
+	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool { return d.Shareable(ctx) })
+	err := m.CheckAgents(ctx, spec)
+	if old := st.Services[spec.Name]; err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
+		_, part := resource.Changed(&old.Spec, spec)
+		err = m.Startable(spec, part)
+	}
+	if err != nil {
+		n.Invalid = err.Error()
+		return n
+	}
+	n.Running = m.Running(ctx, spec, ownedBy(st, node))
+	return n
 }
 
-// askTime is how long a node may take to say what it lacks. Who does not say counts as ready: when it
-// starts the service it will tell.
-const askTime = 3 * time.Second
+// ownedBy returns the configurations of the services that a node may be running.
+func ownedBy(st *service.State, node string) (out []*service.Spec) {
+	for _, x := range st.Services {
+		if x.Owner != nil && x.Owner.Node == node {
+			out = append(out, x.InUse())
+		}
+	}
+	return out
+}
 
-// complete refuses a service for which a node lacks something that may run it: that would be found out when
-// the others are lost.
-func (s *services) complete(ctx context.Context, spec *service.Spec) error {
+// askTime is how long a node may take to report. A node that does not respond counts as ready,
+// because the start of the service repeats every check that protects data.
+const askTime = 20 * time.Second
+
+// inspect asks the nodes about a service, and refuses it for a problem that would otherwise show
+// only in a failover. With probe, the nodes also run the service's agents.
+func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	var mu sync.Mutex
-	missing := map[string][]string{}
-	ask := func(node string, packages func() []string) {
-		if rec, known := s.Record(node); !known || !rec.Active() || !rec.Roles.Host ||
-			spec.Domain.Restricted && spec.Domain.Nodes[node] == 0 {
-			return
-		}
-		if p := packages(); len(p) > 0 {
-			mu.Lock()
-			missing[node] = p
-			mu.Unlock()
-		}
+	path := pathNeeds
+	if probe = probe && s.Format() >= service.FormatWithEdits; probe {
+		path = pathProbe
 	}
-	var wg sync.WaitGroup
-	wg.Go(func() { ask(s.Self().Node, func() []string { return lacksHere(spec) }) })
-	for _, p := range s.Peers() {
-		wg.Go(func() { ask(p.Name, func() []string { return s.lacksThere(ctx, p, spec) }) })
-	}
-	wg.Wait()
-	return incomplete(spec.Name, missing)
+	self := s.Self().Node
+	nodes := slices.DeleteFunc(append(s.Peers(), host.Peer{Name: self, API: s.Config.Listen.API}), func(p host.Peer) bool {
+		rec, known := s.Record(p.Name)
+		return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
+	})
+	return judge(spec.Name, host.AskAll(nodes, func(p host.Peer) (needs, error) {
+		if p.Name == self {
+			return s.needsHere(ctx, spec, probe), nil
+		}
+		return api.Post[needs](ctx, s.Client(p), path, spec)
+	}))
 }
 
-func (s *services) lacksThere(ctx context.Context, p host.Peer, spec *service.Spec) []string {
-	n, err := api.Post[needs](ctx, s.Client(p), pathNeeds, spec)
-	if err != nil {
-		return nil
+// judge returns the first problem in the reports of the nodes, or nil.
+func judge(name string, reports map[string]needs) error {
+	missing, disks := map[string][]string{}, map[string][]resource.DiskUse{}
+	var running []string
+	for _, node := range slices.Sorted(maps.Keys(reports)) {
+		n := reports[node]
+		if n.Invalid != "" {
+			return api.Errorf(api.CodeUsage, "correct the parameters, or skip this check with --no-probe", "service %s: on %s: %s", name, node, n.Invalid)
+		}
+		if len(n.Packages) > 0 {
+			missing[node] = n.Packages
+		}
+		if len(n.Running) > 0 {
+			running = append(running, strings.Join(n.Running, " and ")+" on "+node)
+		}
+		for other, uses := range n.Disks {
+			disks[other] = append(disks[other], uses...)
+		}
 	}
-	return n.Packages
+	for _, other := range slices.Sorted(maps.Keys(disks)) {
+		for _, own := range disks[name] {
+			if other != name && slices.ContainsFunc(disks[other], own.Conflicts) {
+				return api.Errorf(api.CodeRefused, "clusteradm service edit "+other+" --help",
+					"service %s: service %s already has the disk %s, and a second mount would corrupt it", name, other, own.Device)
+			}
+		}
+	}
+	if len(running) > 0 {
+		return api.Errorf(api.CodeRefused, "stop it there and keep it from starting at boot; if its status action is wrong, add --no-probe",
+			"service %s already runs outside the cluster: %s", name, strings.Join(running, ", "))
+	}
+	return incomplete(name, missing)
 }
 
 // incomplete says what is missing where, nil if nothing is.

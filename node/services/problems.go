@@ -20,6 +20,10 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Services)) {
 		x := c.Services.Services[n]
 		w, waits := left.Waits[n]
+		if o := x.Owner; o != nil && o.Phase == service.Failed && w.For == plan.ForNothing { // its stop may take minutes
+			out = append(out, api.Problem{Severity: api.HealthFaulted, What: "service " + n + " has failed on " + o.Node, Cause: w.Why,
+				Action: "wait until the cluster has recovered it", Command: "clusteradm service show " + n})
+		}
 		if !waits || w.For == plan.ForNothing || w.For == plan.ForStart && !givenUp(x) {
 			continue
 		}
@@ -61,5 +65,6 @@ var actions = map[plan.For]string{
 	plan.ForThaw:   "unfreeze it when the work is done",
 	plan.ForUnlock: "unlock services when the work is done",
 	plan.ForOther:  "start the service on which it depends",
+	plan.ForVolume: "start a node that has an in-sync replica",
 	plan.ForNode:   "mend what keeps the nodes from it",
 }

@@ -2,16 +2,12 @@ package services
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/web"
 	"github.com/blockhouse-san/blockhouse/service/plan"
@@ -23,19 +19,22 @@ func (s *services) routes(mux *web.Router) {
 	mux.Read(api.PathServices+"/{name}", func(r *http.Request) (any, error) { return s.show(r.PathValue("name")) })
 	mux.Read(api.PathServicePlan, s.plan)
 	mux.Change("POST "+api.PathServices, s.add)
-	mux.Handle("POST "+pathNeeds, web.Handler(lacks))
+	mux.Handle("POST "+pathNeeds, s.needsRoute(false))
+	mux.Handle("POST "+pathProbe, s.needsRoute(true))
+	mux.Change("POST "+api.PathServices+"/{name}/edit", s.edit)
 	mux.Change("POST "+api.PathServices+"/{name}", s.change)
 	mux.Change("DELETE "+api.PathServices+"/{name}", s.remove)
+	mux.Handle("POST "+api.PathServiceEvacuation, web.Handler(s.evacuateRoute))
 	s.orders(mux)
 }
 
 func (s *services) list(r *http.Request) (any, error) {
 	p := s.Picture(r.Context())
 	c := s.cluster()
-	left := plan.Next(c)
+	left, warnings := plan.Next(c), s.warnings(c)
 	out := []api.Service{}
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Services)) {
-		out = append(out, shown(c.Services.Services[n], left, c.Nodes))
+		out = append(out, shown(c.Services.Services[n], left, c.Nodes, warnings[n]))
 	}
 	return web.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 }
@@ -46,7 +45,7 @@ func (s *services) show(name string) (any, error) {
 	if x == nil {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "no service is called %s", name)
 	}
-	return shown(x, plan.Next(c), c.Nodes), nil
+	return shown(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
 }
 
 // remove forgets a service. To the log one that is not there is no change; to a person it is a mistyped name.
@@ -63,6 +62,7 @@ func (s *services) remove(r *http.Request) (any, error) {
 func (s *services) plan(r *http.Request) (any, error) {
 	p := s.Picture(r.Context())
 	c := s.cluster()
+	c.Site.TargetFencing = s.targetFencing()
 	then := c
 	if what := r.URL.Query().Get("if"); what != "" {
 		var err error
@@ -86,15 +86,15 @@ func (s *services) plan(r *http.Request) (any, error) {
 }
 
 // shown is a service as people see it.
-func shown(x *service.Service, p plan.Plan, nodes []plan.Node) api.Service {
+func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
 	w := p.Waits[x.Name]
 	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
-		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x)}
+		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec)}
 	if x.Disabled {
 		out.State = api.ServiceDisabled
 	}
 	if o := x.Owner; o != nil {
-		out.Node, out.State = o.Node, string(o.Phase)
+		out.Node, out.State, out.Editing = o.Node, string(o.Phase), o.Previous != nil
 		i := slices.IndexFunc(nodes, func(n plan.Node) bool { return n.Name == o.Node })
 		switch {
 		case o.Phase == service.Stuck:
@@ -105,60 +105,16 @@ func shown(x *service.Service, p plan.Plan, nodes []plan.Node) api.Service {
 		}
 	}
 	for _, r := range resource.Ordered(&x.Spec) {
-		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params})
+		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Timeouts: api.ServiceTimeouts(r.Timeouts)})
 	}
 	for i := range x.Failures {
 		out.Failures = append(out.Failures, x.Failures[i].Text())
 	}
-	out.Nodes = slices.SortedFunc(maps.Keys(x.Domain.Nodes), func(a, b string) int { return x.Domain.Nodes[a] - x.Domain.Nodes[b] })
+	for _, w := range warnings {
+		out.Warnings = append(out.Warnings, w.text)
+	}
+	out.Nodes = nodesOf(&x.Domain)
 	return out
-}
-
-// named refuses a name that no service can have, and says which one it could be.
-func named(name string) error {
-	if name != "" && fsm.PlainName(name) == name {
-		return nil
-	}
-	return web.Error(fsm.BadName(fmt.Sprintf("service %q: a name has 1 to 64 letters, digits, '-', '_' and '.', and begins with a letter or a digit", name),
-		"clusteradm service add", name))
-}
-
-func (s *services) add(r *http.Request) (any, error) {
-	q, err := web.Decode[api.ServiceAdd](r)
-	if err != nil {
-		return nil, err
-	}
-	if err := named(q.Name); err != nil {
-		return nil, err
-	}
-	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: service.Spec{Name: q.Name}}
-	for _, x := range q.Resources {
-		c.Spec.Resources = append(c.Spec.Resources, service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: byPath(x)})
-	}
-	for i, n := range q.Nodes {
-		if rec, known := s.Record(n); !known || !rec.Roles.Host {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node with the role host is called %s: only those run services", n)
-		}
-		if i == 0 {
-			c.Spec.Domain = service.Domain{Nodes: map[string]int{}, Ordered: true, Restricted: true}
-		}
-		c.Spec.Domain.Nodes[n] = i + 1
-	}
-	c.Spec.Domain.Failback = q.Failback
-	if err := resource.Check(&c.Spec); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm service add --help", "%v", err)
-	}
-	if err := s.volumes(&c.Spec); err != nil {
-		return nil, err
-	}
-	if err := s.complete(r.Context(), &c.Spec); err != nil {
-		return nil, err
-	}
-	res, err := s.Apply(r.Context(), c)
-	if _, err := web.Value[service.Service](res, err); err != nil {
-		return nil, err
-	}
-	return s.show(q.Name)
 }
 
 // sinceOf is when something of a service changed last, as far as the log tells.

@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,12 +18,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/leader"
-	"github.com/blockhouse-san/blockhouse/node/lease"
 	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/node/part"
 	"github.com/blockhouse-san/blockhouse/node/status"
@@ -36,6 +35,10 @@ type services struct {
 	term  uint64 // in which it waits
 
 	placing sync.RWMutex // read: a service starts; written: services are being locked
+
+	evacuating atomic.Bool                       // this node is shutting down and takes no services
+	defining   sync.Mutex                        // held from the validation of a configuration until it is committed
+	strays     atomic.Pointer[map[string]string] // the last result of findStrays
 }
 
 // owner is a node that owns services, in the incarnation in which it became so.
@@ -50,6 +53,9 @@ const noun = "services"
 // word is what a node says of its services with each renewal of its lease.
 type word struct {
 	Leaves bool `json:"leaves,omitempty"` // it is being stopped, and takes no more of them
+	// Strays has, by service, the resources that run on the node outside the cluster.
+	Strays map[string]string `json:"strays,omitempty"`
+	link.ServiceWarnings
 }
 
 // often is how often services are looked at: what has failed waits for it.
@@ -59,21 +65,19 @@ const often = 100 * time.Millisecond
 func New(n part.Needs) part.Part {
 	s := &services{Needs: n, waits: map[owner]env.Boot{}}
 	return part.Part{
-		Routes:  s.routes,
-		Nodes:   nodeRoutes,
-		Answers: part.All(s.said, link.ServiceReport),
-		Name:    noun,
-		Says: func() any {
-			if !s.Workers.Leaving() {
-				return nil
-			}
-			return word{Leaves: true}
-		},
+		Routes:   s.routes,
+		Nodes:    nodeRoutes,
+		Answers:  part.All(s.said, link.ServiceReport),
+		Name:     noun,
+		Stopping: s.evacuate,
+		Says:     s.says,
+		Loops:    []func(context.Context){s.findStrays},
 		Problems: func(p status.Picture) []api.Problem {
 			if p.Stale {
 				return nil // there is no quorum, which is said
 			}
-			return problemsOf(s.cluster(), s.locked())
+			c := s.cluster()
+			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
 		},
 		Duties: []leader.Duty{{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend}},
 	}
@@ -94,7 +98,13 @@ func (s *services) said(ctx context.Context, from string, q link.Request) (uint6
 	if err != nil {
 		return 0, err
 	}
-	s.Event("service."+string(c.Phase), fmt.Sprintf("service %s is %s on %s", c.Name, c.Phase, from), map[string]any{"service": c.Name, "node": from})
+	text, data := fmt.Sprintf("service %s is %s on %s", c.Name, c.Phase, from), map[string]any{"service": c.Name, "node": from}
+	if f := c.Failure; f != nil {
+		f.Node = from
+		text += ": " + strings.TrimPrefix(f.Text(), from+": ")
+		data["resource"], data["reason"] = f.Resource, f.Why
+	}
+	s.Event("service."+string(c.Phase), text, data)
 	return res.Index, nil
 }
 
@@ -105,7 +115,9 @@ func (s *services) tend(ctx context.Context) {
 		return
 	}
 	for _, o := range s.lapsed(c.Services) {
-		s.apply(ctx, "the lease of an owner is over", service.Lapse{Node: o.node, Incarnation: o.incarnation})
+		for _, command := range releases(c.Services, o) {
+			s.apply(ctx, "the lease of an owner is over", command)
+		}
 	}
 	var starts sync.WaitGroup // those of a lost node are committed together
 	defer starts.Wait()
@@ -140,38 +152,24 @@ func (s *services) apply(ctx context.Context, what string, c fsm.Command) {
 	}
 }
 
-// cluster is what a plan is made of.
-func (s *services) cluster() plan.Cluster {
-	out := plan.Cluster{Now: s.Clock.Wall(), Locked: s.locked().Locked}
-	_, leads := s.Leader()
-	heard := s.Table.Leases()
-	s.Cluster().Read(func(v machines.View) {
-		out.Services = v.Services.State()
-		if len(out.Services.Services) == 0 {
-			return
+// releases returns the commands that free the services of an owner whose lease has expired. A Lapse
+// does not recognize every foreign disk. If it would free a service that mounts one, the other
+// services are released one by one instead.
+func releases(st *service.State, o owner) (out []fsm.Command) {
+	foreign := false
+	for _, x := range st.List() {
+		switch {
+		case !x.Lapses() || x.Owner.Node != o.node || x.Owner.Incarnation != o.incarnation:
+		case x.InUse().ForeignDisk() != "":
+			foreign = true
+		default:
+			out = append(out, service.Release{Name: x.Name, Seq: x.Owner.Seq, By: "the leader", Reason: "the lease of the fenced node has expired"})
 		}
-		off := map[string]bool{} // devices that can switch a machine off
-		for _, d := range v.Fencing.Devices() {
-			off[d.Name] = slices.Contains(d.Actions, "reboot")
-		}
-		for _, r := range v.Members.State().List() {
-			if !r.Roles.Host {
-				continue
-			}
-			down, seen := "", heard[r.Name]
-			if w, _ := lease.Said[word](seen, noun); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
-				down = r.Name + " is being stopped"
-			} else if leads && seen.Left <= 0 {
-				down = r.Name + " has no lease"
-			}
-			ways := v.Fencing.Ways(r.Name)
-			out.Nodes = append(out.Nodes, plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(), Down: down,
-				Power: slices.ContainsFunc(ways.Ways, func(w fencing.Way) bool {
-					return slices.ContainsFunc(w.Uses, func(u fencing.Use) bool { return off[u.Device] })
-				})})
-		}
-	})
-	return out
+	}
+	if foreign {
+		return out
+	}
+	return []fsm.Command{service.Lapse{Node: o.node, Incarnation: o.incarnation}}
 }
 
 // lapsed are the fenced owners whose lease is surely over, and the time to kill behind it. Nobody
@@ -185,7 +183,7 @@ func (s *services) lapsed(st *service.State) (out []owner) {
 	limit := lease + lease/20 + often + service.KillTime
 	seen := map[owner]bool{}
 	for _, x := range st.List() {
-		if !x.Lapses() {
+		if !x.Lapses() || x.InUse().ForeignDisk() != "" {
 			continue
 		}
 		o := owner{x.Owner.Node, x.Owner.Incarnation}

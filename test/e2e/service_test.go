@@ -60,6 +60,8 @@ func TestServiceMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := api.Post[api.Service](t.Context(), leader(), api.PathServices, api.ServiceAdd{Name: "count",
+		// The nodes share one kernel, so a probe would see the lock of another node.
+		Settings:  api.ServiceEdit{Policy: api.ServicePolicy{NoProbe: new(true)}},
 		Resources: []api.ServiceResource{{Type: "script", Name: "counter", Params: map[string]string{"path": script}}}})
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,150 @@
+package verbs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func (a *app) serviceAddCmd() *cobra.Command {
+	var flags serviceFlags
+	var disabled bool
+	c := a.verb("add NAME", "add a service, and start it", func(ctx context.Context, args []string) error {
+		edit, err := flags.edit(nil)
+		if err != nil {
+			return usagef("clusteradm service add --help", "service add: %v", err)
+		}
+		q := api.ServiceAdd{Name: args[0], RequestID: uuid.NewString(), Disabled: disabled, Failback: flags.failback, Nodes: flags.nodes}
+		if q.Resources = edit.Add; len(q.Resources) == 0 {
+			return usagef("clusteradm service add --help",
+				"service add: give at least one of --ip, --volume, --device, --mount, --script, --systemd and --ocf")
+		}
+		// Release 0.2.0 understands the request as long as it has no settings.
+		edit.Add, edit.Nodes, edit.Failback = nil, nil, nil
+		q.Settings = edit
+		if _, err := post[api.Service](ctx, a, api.PathServices, q); err != nil {
+			return err
+		}
+		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || runs(s) })
+		if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeInternal && e.Next != "" {
+			e.Next += "; or clusteradm service remove " + q.Name + ", or clusteradm service edit " + q.Name
+		}
+		return err
+	})
+	c.Long = `Add a service, and start it. It runs on one node of the cluster at a time, and on
+another one when that is lost. Its resources start in this order: volumes, filesystems,
+addresses, init scripts, databases and OCF agents. They stop in the reverse order.
+
+The command first asks every eligible node whether the service already runs there, and
+compares the parameters of OCF agents with their metadata.
+
+--mariadb and --mysql keep a server of that kind in the directory mysql of the filesystem, and
+create it if it is not there. It answers at the addresses of the service, and on its node at
+/run/mysqld/NAME.sock, where root needs no password. The distribution's own server has to be
+off: systemctl disable --now mariadb, or mysql.`
+	c.Example = `  clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb
+  clusteradm service add web --ip 192.0.2.51/24 --ocf heartbeat:apache,configfile=/etc/apache2/apache2.conf --after db
+  clusteradm service add app --mount data=/srv/app --mount logs=/srv/app/log --script /opt/app/init --stop-timeout 10m`
+	flags.register(c.Flags())
+	c.Flags().BoolVar(&disabled, "no-start", false, "add the service without starting it")
+	return c
+}
+
+func (a *app) serviceEditCmd() *cobra.Command {
+	var flags serviceFlags
+	c := a.verb("edit NAME", "change the resources or the settings of a service", func(ctx context.Context, args []string) error {
+		was, err := get[api.Service](ctx, a, servicePath(args[0]))
+		if err != nil {
+			return err
+		}
+		q, err := flags.edit(was.Resources)
+		if err == nil && reflect.ValueOf(q).IsZero() {
+			err = errors.New("no option says what to change")
+		}
+		if err != nil {
+			return usagef("clusteradm service edit --help", "service edit: %v", err)
+		}
+		q.RequestID = uuid.NewString()
+		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
+		if err != nil {
+			return err
+		}
+		if !s.Editing || s.State == api.ServiceLost {
+			return printOne(a, s, serviceView())
+		}
+		return a.serviceWait(ctx, args[0], func(s api.Service) bool { return runs(s) && !s.Editing })
+	})
+	c.Long = `Change a service. Settings that you do not name stay as they are.
+
+The options for resources add a resource. --set, --unset and --remove change those that exist,
+under the names that "clusteradm service show" lists. --mariadb=KEY=VALUE and --mysql=KEY=VALUE
+set an option of the existing server.
+
+A running service restarts the first resource that changes and all resources that start after
+it. New timeouts, restart limits and constraints restart nothing, but the service moves if its
+node no longer satisfies them.`
+	c.Example = `  clusteradm service edit db --mariadb=innodb_buffer_pool_size=8G
+  clusteradm service edit db --remove ip-192.0.2.50-24 --ip 192.0.2.60/24
+  clusteradm service edit db --set fs:options=noatime --stop-timeout mariadb=30m --prefer n2,n3`
+	flags.register(c.Flags())
+	c.Flags().StringArrayVar(&flags.remove, "remove", nil, "remove the resource with this `NAME`")
+	c.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove a parameter, given as `RESOURCE:KEY`")
+	return c
+}
+
+// printServiceSettings prints the parameters, the policy and the warnings below a service's fields.
+func printServiceSettings(w io.Writer, _ *app, s api.Service) {
+	var f fields
+	for _, r := range s.Resources {
+		var words []string
+		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
+			for value := range strings.SplitSeq(strings.TrimSuffix(r.Params[key], "\n"), "\n") {
+				if secretKey.MatchString(key) {
+					value = "***"
+				}
+				words = append(words, key+"="+value)
+			}
+		}
+		for i, limit := range []time.Duration{r.Timeouts.Start, r.Timeouts.Stop, r.Timeouts.Check} {
+			if limit != 0 {
+				words = append(words, fmt.Sprintf("(%s timeout %v)", serviceActions[i], limit))
+			}
+		}
+		f.add(clean(r.Type+":"+r.Name), dash(strings.Join(words, " ")), false)
+	}
+	p := s.Policy
+	addSetting(&f, "prefer", p.Prefer)
+	addSetting(&f, "recovery", p.Recovery)
+	addSetting(&f, "max restarts", p.MaxRestarts)
+	addSetting(&f, "restart window", p.RestartWindow)
+	addSetting(&f, "check interval", p.Interval)
+	addSetting(&f, "exclusive", p.Exclusive)
+	addSetting(&f, "priority", p.Priority)
+	addSetting(&f, "after", p.After)
+	addSetting(&f, "with", p.With)
+	addSetting(&f, "apart from", p.ApartFrom)
+	addSetting(&f, "no probe", p.NoProbe)
+	for _, text := range s.Warnings {
+		f.add("warning", text, false)
+	}
+	fmt.Fprintln(w)
+	f.write(w)
+}
+
+// addSetting adds a field unless the setting has its default.
+func addSetting[T any](f *fields, name string, value *T) {
+	if value != nil {
+		f.add(name, strings.Trim(fmt.Sprint(*value), "[]"), false)
+	}
+}
