@@ -77,7 +77,10 @@ func (s *realServer) configure(lines ...string) {
 
 func (s *realServer) start() {
 	s.t.Helper()
-	if f := s.Start(s.t.Context(), s.rig, s.spec); f != nil {
+	// The test's directory stands for the filesystem of the service, which is mounted already.
+	whole := spec(service.Resource{Type: "fs", Params: map[string]string{"directory": s.dir}})
+	whole.Name = s.spec.Name
+	if f, _ := s.TryPart(s.t.Context(), s.rig, whole, s.spec); f != nil {
 		s.t.Fatalf("%s\n%s", f.Text(), s.logText())
 	}
 }

@@ -279,6 +279,7 @@ umask 007
 [ ! -s "$new" ] && [ -s "$old" ] || exit 0
 while IFS= read -r file; do
 	if [ -n "$logs" ]; then
+		[ -e "$file" ] || [ "$file" = "$(tail -n 1 "$old")" ] || continue # An operator has deleted an old log.
 		name=./${file##*/}
 		[ "$file" -ef "$name" ] || cp -p -- "$file" "$name"
 		file=$name
@@ -289,6 +290,36 @@ done <"$old" >"$new.blockhouse-new"
 sync -f .
 mv "$new.blockhouse-new" "$new"
 sync -f .`
+
+// printTooLarge prints a line if the logs that the index $2 lists exceed 10 GiB, which could outlast prepareTime, or
+// half of the free space in the directory $1.
+const printTooLarge = `cd "$1" || exit
+size=0 free=$(stat -f -c '%a * %S' .)
+while IFS= read -r file; do
+	size=$((size + $(stat -c %s -- "$file" 2>/dev/null || echo 0)))
+done <"$2"
+[ $size -le $((10 << 30)) ] && [ $((2 * size)) -le $(($free)) ] || echo yes`
+
+// binlogStays returns why the existing binary log with the given index is not copied into the data directory, or "".
+func (y layout) binlogStays(ctx context.Context, index string) (why string, err error) {
+	marked, err := y.locate(ctx, y.Params["datadir"], "blockhouse-log-bin")
+	if err != nil || marked.newest != "" {
+		return "", err
+	}
+	there, err := y.locate(ctx, filepath.Dir(index), filepath.Base(index))
+	if err != nil || there.newest == "" {
+		return "", err
+	}
+	// A node of release 0.2.0 would continue the shared log, and the copy would become outdated.
+	if follows, err := y.mayFollow(ctx, there); follows || err != nil {
+		return "a failover loses data unless every node sees the same files in " + there.dir, err
+	}
+	out, err := y.run(ctx, "measure the binary log", prepareTime, "/bin/sh", "-c", printTooLarge, "sh", y.Params["datadir"], index)
+	if strings.TrimSpace(out) == "yes" {
+		why = "it is too large to be copied, and a failover may fail: run PURGE BINARY LOGS, then restart the service"
+	}
+	return why, err
+}
 
 // correctBinlog returns the corrections that let every node find the binary log. A crash recovery needs the binary
 // log to decide which prepared transactions were acknowledged.
@@ -331,6 +362,12 @@ func (y layout) correctBinlog(ctx context.Context, given map[string]string) (fix
 		indexDir, _ := filepath.Split(indexPath)
 		if _, moveIndex, err = y.outside(ctx, indexDir, ""); err != nil {
 			return nil, err
+		}
+	}
+	if moveLogs && moveIndex && !y.isNew() {
+		if why, err := y.binlogStays(ctx, indexPath); why != "" || err != nil {
+			return []correction{{name: binlogSetting,
+				warning: "log-bin=" + base + " in the configuration files is outside the service's filesystems; " + why}}, err
 		}
 	}
 	logs := ""

@@ -34,6 +34,7 @@ func TestCorrectionsOfPaths(t *testing.T) {
 	}
 	host, _, _ = strings.Cut(host, ".")
 	const redo = "innodb-log-group-home-dir"
+	const oldLog = "touch data/ibdata1; echo LOCAL/bin.1 >LOCAL/bin.index; "
 	const onNFS = `mkdir bin; printf '#!/bin/sh\n[ "$1" = -f ] && echo nfs || exec /usr/bin/stat "$@"\n' >bin/stat; chmod +x bin/stat; `
 	for _, c := range []struct {
 		kind                     database
@@ -60,6 +61,9 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		{setting: "log-tc=LOCAL/tc.log", corrections: "--log-tc=tc.log"},
 		{setting: "log-bin=LOCAL/bin", corrections: "--log-bin=bin.log --log-bin-index=bin.index"},
 		{setting: "log-bin=LOCAL/bin", explicit: true},
+		{setting: "log-bin=LOCAL/bin", before: oldLog + "touch LOCAL/bin.1", mounts: "DIR", corrections: "--log-bin=bin.log --log-bin-index=bin.index"},
+		{setting: "log-bin=LOCAL/bin", before: oldLog + "truncate -s 11G LOCAL/bin.1", mounts: "DIR", warns: true},
+		{setting: "log-bin=LOCAL/bin", before: onNFS + oldLog + "touch LOCAL/bin.1", mounts: "DIR", warns: true},
 		{setting: "log-bin=bin log-bin-index=LOCAL/list", corrections: "--log-bin-index=list.index"},
 		{setting: "log-bin=0 log-bin-index=LOCAL/list"},
 		{kind: mysql, setting: "log-bin=" + host + "-bin", corrections: "--log-bin=last-bin.log",
@@ -103,6 +107,7 @@ func TestTwoBinaryLogs(t *testing.T) {
 		{"touch data/bin.index", "grep old data/bin.000007", ""},
 		{"echo ./bin.000001 >data/bin.index", "grep 000001 data/bin.index", "remove the outdated index"},
 		{"echo ./bin.000001 >data/bin.index; touch data/blockhouse-log-bin", "grep 000001 data/bin.index", ""},
+		{`sed -i "1i $PWD/bin.000006" bin.index`, `test "$(cat data/bin.index)" = ./bin.000007`, ""},
 		{"rm bin.000007", "test ! -e data/bin.index", "bin.000007"},
 	} {
 		dir := t.TempDir()
