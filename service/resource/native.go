@@ -35,7 +35,7 @@ func (ip) start(ctx context.Context, m *Machine, j job) error {
 	if err != nil {
 		return err
 	}
-	if err := m.awaitCarrier(ctx, a, j.timeout("start", carrierTime)); err != nil {
+	if err := m.awaitCarrier(ctx, a, j.timeout("start", carrierTime), false); err != nil {
 		return err
 	}
 	return m.Addresses.Take(ctx, a)
@@ -45,8 +45,9 @@ func (ip) start(ctx context.Context, m *Machine, j job) error {
 // bond takes a few seconds to come back.
 const carrierTime = 10 * time.Second
 
-// awaitCarrier returns an error if the interface for the address has no link within limit.
-func (m *Machine) awaitCarrier(ctx context.Context, a netip.Addr, limit time.Duration) error {
+// awaitCarrier returns an error if the interface for the address has no link within limit. If
+// the address is up already, awaitCarrier also waits for an interface that is switched off.
+func (m *Machine) awaitCarrier(ctx context.Context, a netip.Addr, limit time.Duration, up bool) error {
 	network, ok := m.Addresses.(linked)
 	if !ok {
 		return nil
@@ -55,7 +56,7 @@ func (m *Machine) awaitCarrier(ctx context.Context, a netip.Addr, limit time.Dur
 	defer cancel()
 	for {
 		err := network.Carrier(a)
-		if err == nil || errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
+		if err == nil || !up && errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
 			return err
 		}
 	}
@@ -69,7 +70,7 @@ func (ip) monitor(ctx context.Context, m *Machine, j job) error {
 	if has, err := m.Addresses.Has(a); err != nil || !has {
 		return cmp.Or(err, errStopped)
 	}
-	return m.awaitCarrier(ctx, a, j.timeout("check", carrierTime))
+	return m.awaitCarrier(ctx, a, j.timeout("check", carrierTime), true)
 }
 
 func (ip) stop(ctx context.Context, m *Machine, j job) error {
@@ -165,19 +166,21 @@ func (fs) stop(ctx context.Context, m *Machine, j job) error {
 
 // clear terminates the users of the filesystem, and unmounts it. If that fails, the error names them.
 func (fs) clear(ctx context.Context, m *Machine, r placed, late bool) error {
-	dir := r.Params["directory"]
-	users, err := m.vacate(ctx, dir, late)
-	if r.Params["device"] == "" && diskOf(r).Volume != "" {
+	users, err := m.vacate(ctx, r, late)
+	if r.onVolume() {
 		// A plain unmount hangs if the disk has no path. A forced detach also works with nested mounts.
 		err = detach(ctx, m, r, late)
 	} else if err == nil {
-		err = unmountAll(dir)
+		err = unmountAll(r.Params["directory"])
 	}
 	if err != nil && len(users) > 0 {
 		return fmt.Errorf("%w; it is used by %s", err, describe(users))
 	}
 	return err
 }
+
+// onVolume reports whether a filesystem resource is on a volume of the cluster.
+func (r placed) onVolume() bool { return r.Params["device"] == "" && diskOf(r).Volume != "" }
 
 // unmountAll unmounts every filesystem that is stacked on dir.
 func unmountAll(dir string) error {

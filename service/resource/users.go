@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -34,14 +35,18 @@ func describe(users []process) string {
 	return strings.Join(out, ", ")
 }
 
-// vacate terminates the processes that use the mount on dir, and unmounts what is mounted below
+// vacate terminates the processes that use the mount of a resource, and unmounts what is mounted below
 // it. It returns the users that survive. With hurry, they get SIGKILL at once.
-func (m *Machine) vacate(ctx context.Context, dir string, hurry bool) (users []process, err error) {
+func (m *Machine) vacate(ctx context.Context, r placed, hurry bool) (users []process, err error) {
+	dir := r.Params["directory"]
 	on, err := mountsOn(dir)
 	if err != nil || len(on) == 0 {
 		return nil, err
 	}
 	top := on[len(on)-1]
+	if r.onVolume() && !strings.HasPrefix(sysfs("/sys/dev/block", top.device, "dm/uuid"), "mpath-") {
+		return nil, nil // an operator has mounted something else there, which the detach leaves alone
+	}
 	users = usersOf(top)
 	if len(users) > 0 {
 		m.log("terminating the processes that use the mount of a service", zap.String("directory", dir), zap.String("processes", describe(users)))
@@ -53,7 +58,7 @@ func (m *Machine) vacate(ctx context.Context, dir string, hurry bool) (users []p
 	}
 	for _, signals := range rounds {
 		for _, p := range users {
-			p.signal(top.dir, signals)
+			p.signal(top, signals)
 		}
 		wait, cancel := context.WithTimeout(ctx, termTime)
 		for len(users) > 0 && (env.Real{}).Sleep(wait, 100*time.Millisecond) == nil {
@@ -105,7 +110,7 @@ func usersOf(m mount) (users []process) {
 				sees[namespace] = has
 			}
 		}
-		if p := (process{pid: pid}); sees[namespace] && p.uses(m.dir) {
+		if p := (process{pid: pid}); sees[namespace] && p.uses(m) {
 			p.name = sysfs("/proc", e.Name(), "comm")
 			users = append(users, p)
 		}
@@ -113,26 +118,42 @@ func usersOf(m mount) (users []process) {
 	return users
 }
 
-// uses reports whether the process has a working directory, an open file or a mapping in dir.
-func (p process) uses(dir string) bool {
+// uses reports whether the process has a working directory, an open file or a mapping in the mount.
+// A file that was opened before the mount covered it has the same path, but is on another device.
+func (p process) uses(m mount) bool {
 	proc := "/proc/" + strconv.Itoa(p.pid)
+	covered := func(device string) bool { return device != m.device && device == deviceOf(filepath.Dir(m.dir)) }
 	links, _ := filepath.Glob(proc + "/fd/*") // the pattern is valid
 	for _, link := range append(links, proc+"/cwd", proc+"/root", proc+"/exe") {
-		if target, err := os.Readlink(link); err == nil && isUnder(target, dir) {
+		if target, err := os.Readlink(link); err == nil && isUnder(target, m.dir) && !covered(cmp.Or(deviceOf(link), m.device)) {
 			return true
 		}
 	}
 	for line := range strings.Lines(sysfs(proc, "maps")) {
-		if i := strings.IndexByte(line, '/'); i >= 0 && isUnder(strings.TrimSpace(line[i:]), dir) {
-			return true
+		// 7f00-7f01 r--p 00000000 fd:01 1234 /srv/db/file
+		if i := strings.IndexByte(line, '/'); i >= 0 && isUnder(strings.TrimSpace(line[i:]), m.dir) {
+			var major, minor uint
+			_, _ = fmt.Sscanf(strings.Fields(line)[3], "%x:%x", &major, &minor) // 0:0 is no device
+			if !covered(fmt.Sprintf("%d:%d", major, minor)) {
+				return true
+			}
 		}
 	}
 	return false
 }
 
-// signal sends signals to the process if it still uses dir. It spares init and the cluster's own
+// deviceOf returns the device of a file as MAJOR:MINOR, or "". It uses only cached attributes.
+func deviceOf(path string) string {
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, 0, &st) != nil {
+		return ""
+	}
+	return fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor)
+}
+
+// signal sends signals to the process if it still uses the mount. It spares init and the cluster's own
 // processes, whose death would do more harm than a stuck service.
-func (p process) signal(dir string, signals []unix.Signal) {
+func (p process) signal(m mount, signals []unix.Signal) {
 	if p.pid == 1 || p.pid == os.Getpid() || p.name == "clusterd" {
 		return
 	}
@@ -141,7 +162,7 @@ func (p process) signal(dir string, signals []unix.Signal) {
 		return // it has exited
 	}
 	defer func() { _ = unix.Close(fd) }()
-	if !p.uses(dir) { // another process may have the number by now
+	if !p.uses(m) { // another process may have the number by now
 		return
 	}
 	for _, s := range signals {

@@ -53,6 +53,7 @@ func TestAStopTerminatesTheUsersOfTheMount(t *testing.T) {
 	r := newRig(t)
 	var logged string
 	r.Log = func(_ string, fields ...zap.Field) { logged += fields[len(fields)-1].String + "\n" }
+	covered := sleeper(t, `mkdir "$0/srv"; cd "$0/srv"; exec 5>file`, r.dir)
 	s, dir := mountedService(t, r)
 	users := []<-chan struct{}{
 		sleeper(t, `cd "$0"`, dir),
@@ -75,6 +76,8 @@ func TestAStopTerminatesTheUsersOfTheMount(t *testing.T) {
 	select {
 	case <-neighbor:
 		t.Error("a process in a directory with a similar name was terminated")
+	case <-covered:
+		t.Error("a process in the directory under the mount was terminated")
 	default:
 	}
 	if n, err := mounted(dir); n != 0 || err != nil || strings.Count(logged, " (pid ") < len(users) {

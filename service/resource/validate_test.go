@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/blockhouse-san/blockhouse/internal/floating"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -114,5 +116,29 @@ func TestMountsOfTwoServicesAreNotNested(t *testing.T) {
 	}
 	if f := new(Machine).Taken(outer, []*service.Spec{inner}); f == nil || !strings.Contains(f.Why, "would hide /srv/db") {
 		t.Errorf("the outer service starts after the inner one: %+v", f)
+	}
+}
+
+// bouncing is a network whose interface is switched off for the first look.
+type bouncing struct {
+	*card
+	looks int
+}
+
+func (*bouncing) Announce(netip.Addr) error { return nil }
+func (b *bouncing) Carrier(netip.Addr) error {
+	if b.looks++; b.looks == 1 {
+		return floating.ErrNoNetwork
+	}
+	return nil
+}
+
+func TestACheckOutlastsAnInterfaceThatBounces(t *testing.T) {
+	t.Parallel()
+	m := &Machine{Addresses: &bouncing{card: &card{map[netip.Addr]bool{netip.MustParseAddr("192.0.2.50"): true}}}}
+	r := address()
+	r.Timeouts.Check = time.Minute
+	if f := m.Monitor(t.Context(), nil, spec(r)); f != nil {
+		t.Error(f.Text())
 	}
 }
