@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -179,6 +181,10 @@ func (r *runner) obstacle(ctx context.Context, spec *service.Spec, x *work) *ser
 // reload stops the resources that an edit has changed, and those that start after them. If one of
 // them does not stop cleanly, the whole service stops, because only that proves that nothing is left.
 func (r *runner) reload(ctx context.Context, h hold.Holder, x *work) *keep.Local {
+	hasIPv6 := func(s *service.Spec) bool { return slices.ContainsFunc(resource.AddressesOf(s), netip.Addr.Is6) }
+	if hasIPv6(x.to) && !hasIPv6(&x.l.Spec) { // a holder of release 0.2.0 would not remove it with the lease
+		return r.stop(ctx, h, x.l, nil, nil)
+	}
 	old, changed := resource.Changed(&x.l.Spec, x.to)
 	err := r.m.Stop(ctx, r.logged(h), old)
 	if err == nil {
