@@ -223,7 +223,7 @@ func (h *Host) UpdateUnits(ctx context.Context) error {
 		return err
 	}
 	for _, w := range wishes {
-		if failed := h.updateUnitsOf(ctx, w.Volume); failed != nil {
+		if failed := withDisk(ctx, w.Volume, h.updateUnitsOf); failed != nil {
 			err = errors.Join(err, fmt.Errorf("update the units of disk %s: %w", w.Volume, failed))
 		}
 	}
@@ -236,29 +236,19 @@ func (h *Host) UpdateUnits(ctx context.Context) error {
 	}))
 }
 
-func (h *Host) updateUnitsOf(ctx context.Context, volume string) error {
-	unlock, err := lockVolume(ctx, volume)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	var w Wish
-	var was held
-	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
-		return err
-	}
+func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *held) (err error) {
 	dm := mapOf(was.WWID)
 	if w.Volume == "" || dm == "" {
 		return nil // the next attach writes the units
 	}
 	if !up(was.Target) {
-		return api.Errorf(api.CodeUnreachable, "clusteradm disk attach "+volume, "no path to %s is up", volume)
+		return api.Errorf(api.CodeUnreachable, "clusteradm disk attach "+w.Volume, "no path to %s is up", w.Volume)
 	}
 	d := Disk{Device: byID(was.WWID)}
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return err
 	}
-	if err := h.comeBack(ctx, &w, &d); err != nil {
+	if err := h.comeBack(ctx, w, &d); err != nil {
 		return err
 	}
 	return ensurePanic(ctx, d.Device, mountOn(dm, w.Mount), w.Options)

@@ -41,6 +41,21 @@ func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	return unlock, nil
 }
 
+// withDisk calls f under the lock of a volume, with the host's two records of that disk.
+func withDisk(ctx context.Context, volume string, f func(ctx context.Context, w *Wish, was *held) error) error {
+	unlock, err := lockVolume(ctx, volume)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	var w Wish
+	var was held
+	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
+		return err
+	}
+	return f(ctx, &w, &was)
+}
+
 // withSetupLock calls f under setupLock. f must not wait for a disk, because all disks need the lock.
 func withSetupLock(ctx context.Context, f func() error) error {
 	unlock, err := lockFile(ctx, setupLock, "the iSCSI and multipath setup")

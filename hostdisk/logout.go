@@ -34,7 +34,7 @@ func (h *Host) LogoutAll(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for i, volume := range volumes {
 		wg.Go(func() {
-			if err := h.logoutDisk(ctx, volume); err != nil {
+			if err := withDisk(ctx, volume, h.logoutDisk); err != nil {
 				errs[i] = fmt.Errorf("log out of disk %s: %w", volume, err)
 			}
 		})
@@ -43,27 +43,17 @@ func (h *Host) LogoutAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (h *Host) logoutDisk(ctx context.Context, volume string) error {
-	unlock, err := lockVolume(ctx, volume)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	var w Wish
-	var was held
-	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
-		return err
-	}
+func (h *Host) logoutDisk(ctx context.Context, w *Wish, was *held) error {
 	if was.Target == "" || was.WWID != "" && !was.Manual && w.Volume == "" { // a service detaches its own disk
 		return nil
 	}
-	if err := h.unmount(ctx, &w, &was, false); err != nil {
+	if err := h.unmount(ctx, w, was, false); err != nil {
 		return err
 	}
 	if err := h.dropMap(ctx, was.WWID, false); err != nil {
 		return err
 	}
-	return h.disconnect(ctx, &was)
+	return h.disconnect(ctx, was)
 }
 
 // disconnect logs out of a disk whose map has been removed, and removes the map again. Unless find_multipaths is

@@ -107,6 +107,8 @@ func resourceOf(x api.ServiceResource) service.Resource {
 	return service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: maps.Clone(byPath(x)), Timeouts: service.Timeouts(x.Timeouts)}
 }
 
+func isDatabase(r *service.Resource) bool { return r.Type == "mariadb" || r.Type == "mysql" }
+
 // resources are those of one service, in the order in which they start.
 type resources []service.Resource
 
@@ -152,7 +154,7 @@ func (list resources) setParam(p api.ServiceParam) error {
 		return err
 	}
 	r := &list[i]
-	if r.Type == "mariadb" || r.Type == "mysql" { // the servers take both spellings as one option
+	if isDatabase(r) { // the servers take both spellings as one option
 		p.Key = strings.ReplaceAll(p.Key, "_", "-")
 	}
 	if p.Value == nil {
@@ -233,7 +235,7 @@ func (list resources) rebind(before string, params []api.ServiceParam) {
 		return
 	}
 	for i := range list {
-		if r := &list[i]; (r.Type == "mariadb" || r.Type == "mysql") && r.Params != nil && r.Params[option] == before {
+		if r := &list[i]; isDatabase(r) && r.Params != nil && r.Params[option] == before {
 			delete(r.Params, option)
 			if now := list.addresses(); now != "" {
 				r.Params[option] = now

@@ -39,8 +39,7 @@ func (a DiskUse) Conflicts(b DiskUse) bool {
 func DisksOf(ctx context.Context, s *service.Spec) (out []DiskUse) {
 	for _, r := range ordered(s.Resources, "") {
 		if device := r.Device(); device != "" && !clusterFilesystem(r.Params["fstype"]) {
-			out = append(out, DiskUse{Device: device, ID: diskID(ctx, device),
-				ReadOnly: slices.Contains(strings.Split(r.Params["options"], ","), "ro")})
+			out = append(out, DiskUse{Device: device, ID: diskID(ctx, device), ReadOnly: r.hasReadOnlyOption()})
 		}
 	}
 	return out

@@ -100,9 +100,14 @@ func checkWrite(ctx context.Context, j job) error {
 	return outcome("a write to "+dir, r, err)
 }
 
+// hasReadOnlyOption reports whether the mount options of a resource include "ro".
+func (r placed) hasReadOnlyOption() bool {
+	return slices.Contains(strings.Split(r.Params["options"], ","), "ro")
+}
+
 // readOnly reports whether the filesystem of a resource is meant to refuse writes.
 func readOnly(r placed) bool {
-	if slices.Contains(strings.Split(r.Params["options"], ","), "ro") {
+	if r.hasReadOnlyOption() {
 		return true
 	}
 	on, _ := mountsOn(r.Params["directory"]) // without the list, the write shows what is wrong

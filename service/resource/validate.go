@@ -134,8 +134,9 @@ func (doc *metadata) check(r placed) error {
 // NeedsEditFormat reports whether a service has a parameter that release 0.2.0 cannot apply.
 func NeedsEditFormat(s *service.Spec) bool {
 	for _, r := range ordered(s.Resources, "") {
+		_, isDatabase := databaseOf(r)
 		for _, value := range r.Params {
-			if (r.Type == "mariadb" || r.Type == "mysql") && strings.HasSuffix(value, "\n") {
+			if isDatabase && strings.HasSuffix(value, "\n") {
 				return true
 			}
 		}
