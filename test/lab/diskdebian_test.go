@@ -51,9 +51,9 @@ func debianImage(t *testing.T) string {
 // debianBoot is how long an emulated machine may take from power on until systemd has started its services.
 const debianBoot = 8 * time.Minute
 
-// debianCPU has what the programs of Debian need, and no wide vectors: they would use them for every string, and
+// emulatedCPU has what the programs of Debian need, and no wide vectors: they would use them for every string, and
 // QEMU emulates those element by element.
-const debianCPU = "qemu64,-svm,+ssse3,+sse4.1,+sse4.2,+popcnt,+rdrand,+fsgsbase"
+const emulatedCPU = "qemu64,-svm,+ssse3,+sse4.1,+sse4.2,+popcnt,+rdrand,+fsgsbase"
 
 // debian powers on a whole Debian with systemd, a disk that outlives reboots, and a link to each bridge, on which it
 // has the address 11. It is a real machine but for its processor, which is emulated. up waits until it has booted.
@@ -78,7 +78,7 @@ func (l *Lab) debian(t *testing.T, name string, brs ...*testnet.Bridge) (g *Gues
 		t.Fatal(err)
 	}
 	// Its clock goes on while it waits for a processor, and its services have time limits.
-	args := []string{"nice", "-n", "-10", "qemu-system-x86_64", "-accel", "tcg", "-cpu", debianCPU, "-m", "1024",
+	args := []string{"nice", "-n", "-10", "qemu-system-x86_64", "-accel", "tcg", "-cpu", emulatedCPU, "-m", "1024",
 		"-smp", "1",
 		"-nodefaults", "-display", "none", "-chardev", "socket,id=agent,fd=3", "-serial", "chardev:agent",
 		"-serial", "file:" + filepath.Join(l.Artefacts, name+"-console.log"),

@@ -8,6 +8,7 @@ mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 mount -t tmpfs tmp /tmp
 mount -t tmpfs run /run
+dmesg -n 4 # later kernel messages must not split the lines below
 hostname host1
 ip link set lo up
 ip addr add 10.9.9.1/32 dev lo
@@ -38,6 +39,8 @@ within() {
 	done
 }
 start() {
+	echo "starting clusterd"
+	touch /tmp/progress
 	clusterd --config /etc/blockhouse/clusterd.toml >>/tmp/log 2>&1 &
 	daemon=$!
 }
@@ -47,6 +50,11 @@ stop() {
 }
 online() { clusteradm node list | grep -q online; }
 gone() { ! kill -0 "$1"; }
+
+# A command that never returns fails the test with the stacks of the blocked tasks.
+while sleep 600; do
+	rm /tmp/progress || failed hang "$(ps; cat /tmp/said /proc/[1-9]*/stack | tail -n 60)"
+done &
 
 start
 within 60 clusteradm init demo || failed init "$(cat /tmp/said)"

@@ -46,10 +46,13 @@ func TestNewerKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer out.Close()
+	// With -icount, the guest's clocks count instructions, so the load of the host cannot affect them. Otherwise a
+	// kernel that is descheduled while it calibrates its TSC gets a clock that runs many times too fast.
 	p := testproc.Start(t, testproc.Spec{Name: "qemu", Args: []string{
-		"qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "2048", "-smp", "1", "-display", "none", "-no-reboot",
+		"qemu-system-x86_64", "-accel", "tcg", "-icount", "shift=1,sleep=off", "-rtc", "clock=vm",
+		"-cpu", emulatedCPU, "-m", "2048", "-smp", "1", "-display", "none", "-no-reboot",
 		"-nic", "none", "-monitor", "none", "-serial", "file:" + console,
-		"-kernel", images[0], "-initrd", initrd, "-append", "console=ttyS0 panic=1 quiet loglevel=4",
+		"-kernel", images[0], "-initrd", initrd, "-append", "console=ttyS0 panic=1 mitigations=off cryptomgr.notests",
 	}})
 	if err := awaitGuest(p, console); err != nil {
 		t.Errorf("the guest did not finish its checks: %v", err)
@@ -76,7 +79,7 @@ func TestNewerKernel(t *testing.T) {
 // machine, so only a console that stays silent counts as a hang. The script in the guest limits
 // each of its own waits.
 func awaitGuest(p *testproc.Proc, console string) error {
-	const silence = 10 * time.Minute // on a busy machine, the boot alone can be silent for four
+	const silence = 10 * time.Minute
 	for size := int64(0); ; {
 		err := p.Wait(silence)
 		if err == nil || p.ExitCode() >= 0 {
