@@ -32,7 +32,7 @@ type serviceFlags struct {
 
 	ips, mounts, scripts, units, agents, mariadb, mysql []string
 	// These may be given once. They are lists, so that a repetition is refused and not ignored.
-	device, dir, volume, mkfs, fstype, options []string
+	device, dir, volume, mkfs, fstype, options, link []string
 
 	params, unset, remove, order []string
 	timeouts                     [len(serviceActions)][]string
@@ -47,6 +47,7 @@ type serviceFlags struct {
 func (s *serviceFlags) register(f *pflag.FlagSet) {
 	s.set = f
 	f.StringSliceVar(&s.ips, "ip", nil, "IPv4 or IPv6 `ADDRESS` that moves with the service")
+	f.StringArrayVar(&s.link, "interface", nil, "network `INTERFACE` for the addresses of this command (default: the one on their network)")
 	f.StringArrayVar(&s.volume, "volume", nil, "`VOLUME` that is attached where the service runs")
 	f.StringArrayVar(&s.device, "device", nil, "`DISK` that every node of the service sees")
 	f.StringArrayVar(&s.dir, "fs", nil, "`DIRECTORY` on which --volume or --device is mounted")
@@ -101,10 +102,7 @@ func (s *serviceFlags) edit(existing []api.ServiceResource) (api.ServiceEdit, er
 	b := &editBuilder{q: &q, kept: slices.DeleteFunc(slices.Clone(existing), func(r api.ServiceResource) bool {
 		return slices.Contains(s.remove, r.Name) || slices.Contains(s.remove, r.Type+":"+r.Name)
 	})}
-	for _, ip := range s.ips {
-		b.add("ip", "ip-"+strings.NewReplacer("/", "-", ":", "-").Replace(ip), map[string]string{"address": ip})
-	}
-	for _, step := range []func(*editBuilder) error{s.addData, s.addDatabase, s.addPrograms, s.setParams, s.setTimeouts} {
+	for _, step := range []func(*editBuilder) error{s.addAddresses, s.addData, s.addDatabase, s.addPrograms, s.setParams, s.setTimeouts} {
 		if err := step(b); err != nil {
 			return q, err
 		}
@@ -128,6 +126,21 @@ func (b *editBuilder) add(kind, base string, params map[string]string) {
 		name = base + "-" + strconv.Itoa(n)
 	}
 	b.q.Add = append(b.q.Add, api.ServiceResource{Type: kind, Name: name, Params: params})
+}
+
+// addAddresses adds the IP addresses.
+func (s *serviceFlags) addAddresses(b *editBuilder) error {
+	if len(s.link) > 1 || len(s.link) == 1 && len(s.ips) == 0 {
+		return errors.New("--interface is given once, together with --ip; for a single address, use --set RESOURCE:interface=NAME")
+	}
+	for _, ip := range s.ips {
+		params := map[string]string{"address": ip}
+		if len(s.link) == 1 {
+			params["interface"] = s.link[0]
+		}
+		b.add("ip", "ip-"+strings.NewReplacer("/", "-", ":", "-").Replace(ip), params)
+	}
+	return nil
 }
 
 // addData adds the volumes and the filesystems.

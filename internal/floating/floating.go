@@ -18,9 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoNetwork tells that no interface of this machine is on the address's network.
-var ErrNoNetwork = errors.New("no interface of this machine is on its network")
-
 // ErrTaken tells that another machine answers for the address.
 var ErrTaken = errors.New("another machine has it")
 
@@ -45,38 +42,13 @@ func family(a netip.Addr) int {
 	return unix.AF_INET
 }
 
-// Carrier returns an error unless the interface on the address's network is up and has a link.
-func Carrier(a netip.Addr) error {
-	l, err := network(a)
+// Carrier returns an error unless the interface for the address is up and has a link.
+func (on Link) Carrier(a netip.Addr) error {
+	l, err := on.find(a)
 	if err == nil && l.Attrs().RawFlags&unix.IFF_LOWER_UP == 0 {
 		err = fmt.Errorf("interface %s has no carrier", l.Attrs().Name)
 	}
 	return err
-}
-
-// network finds the interface whose own network holds the address, and one of the
-// machine's addresses there.
-func network(a netip.Addr) (netlink.Link, error) {
-	links, err := netlink.LinkList()
-	if err != nil {
-		return nil, fmt.Errorf("list interfaces: %w", err)
-	}
-	for _, l := range links {
-		at := l.Attrs()
-		if at.Flags&net.FlagUp == 0 || at.Flags&net.FlagLoopback != 0 || len(at.HardwareAddr) != 6 {
-			continue
-		}
-		as, err := netlink.AddrList(l, family(a))
-		if err != nil {
-			return nil, fmt.Errorf("list addresses of %s: %w", at.Name, err)
-		}
-		for _, x := range as {
-			if ones, bits := x.Mask.Size(); ones < bits && x.Contains(a.AsSlice()) {
-				return l, nil
-			}
-		}
-	}
-	return nil, fmt.Errorf("%s: %w", a, ErrNoNetwork)
 }
 
 // The probes of Take: how many, and how long an answer to each may take. On one network
@@ -90,8 +62,8 @@ const (
 // Take puts the address on this machine, unless another one answers for it (ErrTaken),
 // and tells the neighbours. What listens there should do so before. Taking it again
 // tells the neighbours again.
-func Take(ctx context.Context, a netip.Addr) error {
-	l, err := network(a)
+func (on Link) Take(ctx context.Context, a netip.Addr) error {
+	l, err := on.find(a)
 	if err != nil {
 		return err
 	}
@@ -100,7 +72,7 @@ func Take(ctx context.Context, a netip.Addr) error {
 		return err
 	}
 	if !have {
-		if err := Taken(ctx, a); err != nil {
+		if err := on.Taken(ctx, a); err != nil {
 			return err
 		}
 		// A host's prefix: no route comes or goes with it.
@@ -114,13 +86,16 @@ func Take(ctx context.Context, a netip.Addr) error {
 			return fmt.Errorf("add %s to %s: %w", a, l.Attrs().Name, err)
 		}
 	}
+	if err := on.route(l, a); err != nil {
+		return err
+	}
 	return tell(l, a)
 }
 
 // Announce tells the neighbours once more, if this machine still has the address: the first
 // announcement may be lost, and nobody asks while his table has an answer (RFC 5227 2.3).
-func Announce(a netip.Addr) error {
-	l, err := network(a)
+func (on Link) Announce(a netip.Addr) error {
+	l, err := on.find(a)
 	if err != nil {
 		return err
 	}
@@ -174,8 +149,8 @@ func drop(a netip.Addr, ours bool) error {
 
 // Taken asks the network whether another machine has the address: nil, ErrTaken, or why
 // that cannot be said.
-func Taken(ctx context.Context, a netip.Addr) error {
-	l, err := network(a)
+func (on Link) Taken(ctx context.Context, a netip.Addr) error {
+	l, err := on.find(a)
 	if err != nil {
 		return err
 	}

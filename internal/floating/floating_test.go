@@ -19,11 +19,21 @@ import (
 // TestMain is also the program that a test runs inside of a network namespace.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[1] == "floating" {
-		a := netip.MustParseAddr(os.Args[3])
+		// The last argument is ADDRESS or ADDRESS/PREFIX@INTERFACE.
+		text, name, named := strings.Cut(os.Args[3], "@")
+		on := Link{Name: name}
+		if named {
+			prefix := netip.MustParsePrefix(text)
+			text, on.Bits = prefix.Addr().String(), prefix.Bits()
+		}
+		a := netip.MustParseAddr(text)
 		err := map[string]func() error{
-			"take": func() error { return Take(context.Background(), a) }, "drop": func() error { return Drop(a) }, "taken": func() error { return Taken(context.Background(), a) },
-			"announce": func() error { return Announce(a) }, "hear": func() error { return hear(a) },
-			"carrier": func() error { return Carrier(a) },
+			"take":     func() error { return on.Take(context.Background(), a) },
+			"taken":    func() error { return on.Taken(context.Background(), a) },
+			"drop":     func() error { return Drop(a) },
+			"announce": func() error { return on.Announce(a) },
+			"hear":     func() error { return hear(a) },
+			"carrier":  func() error { return on.Carrier(a) },
 		}[os.Args[2]]()
 		if err != nil {
 			fmt.Print(err)
@@ -35,7 +45,7 @@ func TestMain(m *testing.M) {
 
 // hear tells as an error whether somebody says that he has the address.
 func hear(a netip.Addr) error {
-	l, err := network(a)
+	l, err := Link{}.find(a)
 	if err != nil {
 		return err
 	}
@@ -103,6 +113,27 @@ func TestMove(t *testing.T) {
 		do(b, "take", moving, "")
 		reach(b, moving)
 		do(b, "drop", moving, "")
+	}
+	// A named interface takes addresses of a network in which the node has none. Each outlives the other.
+	for _, x := range []struct{ client, first, second, bits string }{
+		{"10.84.0.3", "10.84.0.50", "10.84.0.51", "/24"},
+		{"fd84::3", "fd84::50", "fd84::51", "/64"},
+	} {
+		if out, err := client.Node().Run("ip", "addr", "add", x.client+x.bits, "dev", client.If, "nodad"); err != nil {
+			t.Fatal(out, err)
+		}
+		do(a, "take", x.first+x.bits+"@missing0", "missing0 is missing")
+		for _, address := range []string{x.first, x.second, x.second} {
+			do(a, "take", address+x.bits+"@"+a.If, "")
+			reach(a, address)
+		}
+		do(b, "take", x.first+x.bits+"@"+b.If, ErrTaken.Error())
+		do(a, "drop", x.first, "")
+		reach(a, x.second)
+		do(a, "drop", x.second, "")
+	}
+	if out, err := a.Node().Run("ip", "route", "show", "10.84.0.0/24"); err != nil || out != "" {
+		t.Errorf("the route outlives its addresses: %s %v", out, err)
 	}
 	// Who has it tells the neighbours as often as asked, and nobody else does.
 	do(b, "take", moving, "")

@@ -143,7 +143,7 @@ func (s *services) hasFormatFor(c *service.Define) error {
 	switch {
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, repeated options and --no-probe need cluster format %d",
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options and --no-probe need cluster format %d",
 			c.Spec.Name, service.FormatWithEdits)
 	case c.Live:
 		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,

@@ -185,7 +185,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 		}
 		held = held && err != nil
 	case held && mode == members.TakeoverReset:
-		if err = floating.Taken(ctx, a); errors.Is(err, floating.ErrTaken) {
+		if err = (floating.Link{}).Taken(ctx, a); errors.Is(err, floating.ErrTaken) {
 			log.Info("the machine of the address is back")
 			s.mu.Lock()
 			x.over = true
@@ -197,7 +197,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 	case wait > 0:
 		err = fmt.Errorf("it has moved too often and stays away for %v", wait.Round(time.Second))
 	default:
-		if err = floating.Take(ctx, a); err == nil {
+		if err = (floating.Link{}).Take(ctx, a); err == nil {
 			held = true
 			log.Info("took the address of a portal")
 			s.mu.Lock()
@@ -207,7 +207,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 				if w.clock.Sleep(ctx, floating.AnnounceInterval) != nil {
 					return
 				}
-				if err := floating.Announce(a); err != nil {
+				if err := (floating.Link{}).Announce(a); err != nil {
 					log.Warn("the neighbours were told only once of the address of a portal", zap.Error(err))
 				}
 			})

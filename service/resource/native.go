@@ -5,92 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floating"
 )
-
-// ip is an IPv4 or IPv6 address, in `address`.
-type ip struct{}
-
-func addressOf(r placed) (netip.Addr, error) {
-	text, _, _ := strings.Cut(r.Params["address"], "/") // the interface knows the prefix
-	a, err := netip.ParseAddr(text)
-	if err != nil || a.Is6() && (a.Is4In6() || a.Zone() != "" || !a.IsGlobalUnicast()) {
-		return a, fmt.Errorf("%s: %q is not an IPv4 address or a global IPv6 address", label(r), r.Params["address"])
-	}
-	return a, nil
-}
-
-func (ip) check(r placed) error { _, err := addressOf(r); return err }
-
-func (ip) start(ctx context.Context, m *Machine, j job) error {
-	a, err := addressOf(j.placed)
-	if err != nil {
-		return err
-	}
-	if err := m.awaitCarrier(ctx, a, j.timeout("start", carrierTime), false); err != nil {
-		return err
-	}
-	return m.Addresses.Take(ctx, a)
-}
-
-// carrierTime is how long a link may be down before that counts as a failure. A switch port or a
-// bond takes a few seconds to come back.
-const carrierTime = 10 * time.Second
-
-// awaitCarrier returns an error if the interface for the address has no link within limit. If
-// the address is up already, awaitCarrier also waits for an interface that is switched off.
-func (m *Machine) awaitCarrier(ctx context.Context, a netip.Addr, limit time.Duration, up bool) error {
-	network, ok := m.Addresses.(linked)
-	if !ok {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for {
-		err := network.Carrier(a)
-		if err == nil || !up && errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
-			return err
-		}
-	}
-}
-
-func (ip) monitor(ctx context.Context, m *Machine, j job) error {
-	a, err := addressOf(j.placed)
-	if err != nil {
-		return err
-	}
-	if has, err := m.Addresses.Has(a); err != nil || !has {
-		return cmp.Or(err, errStopped)
-	}
-	return m.awaitCarrier(ctx, a, j.timeout("check", carrierTime), true)
-}
-
-func (ip) stop(ctx context.Context, m *Machine, j job) error {
-	return ip{}.clear(ctx, m, j.placed, false)
-}
-
-func (ip) clear(_ context.Context, m *Machine, r placed, _ bool) error {
-	a, err := addressOf(r)
-	if err != nil {
-		return err
-	}
-	if err := m.Addresses.Drop(a); err != nil {
-		return err
-	}
-	// One that a person has put there with another prefix stays, and is his.
-	if has, err := m.Addresses.Has(a); err != nil || !has {
-		return err
-	}
-	return fmt.Errorf("this machine still has %s, which was not put there by the cluster", a)
-}
 
 // mountTime is how long a mount may take: a journal may have to be replayed first.
 const mountTime = 10 * time.Minute

@@ -128,11 +128,9 @@ func (m *Machine) Startable(s, part *service.Spec) error {
 			return fmt.Errorf("%s is missing or cannot be executed", label(r))
 		}
 	}
-	if network, ok := m.Addresses.(linked); ok {
-		for _, a := range AddressesOf(part) {
-			if err := network.Carrier(a); errors.Is(err, floating.ErrNoNetwork) {
-				return err
-			}
+	for a, network := range m.links(part) {
+		if err := network.Carrier(a); errors.Is(err, floating.ErrNoNetwork) {
+			return err
 		}
 	}
 	return nil

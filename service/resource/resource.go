@@ -19,7 +19,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/floating"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
@@ -84,22 +83,6 @@ func (m *Machine) log(event string, fields ...zap.Field) {
 		m.Log(event, fields...)
 	}
 }
-
-// linked is implemented by Addresses that are on a real network.
-type linked interface {
-	Carrier(a netip.Addr) error
-	Announce(a netip.Addr) error
-}
-
-type network struct{}
-
-func (network) Carrier(a netip.Addr) error  { return floating.Carrier(a) }
-func (network) Announce(a netip.Addr) error { return floating.Announce(a) }
-
-func (network) Take(ctx context.Context, a netip.Addr) error { return floating.Take(ctx, a) }
-func (network) Has(a netip.Addr) (bool, error)               { return floating.Has(a) }
-func (network) Drop(a netip.Addr) error                      { return floating.Drop(a) }
-func (network) Remove(a netip.Addr) error                    { return floating.Remove(a) }
 
 // errStopped is what a check says of a resource that does not run.
 var errStopped = errors.New("it does not run")
@@ -209,10 +192,8 @@ func AddressesOf(s *service.Spec) (out []netip.Addr) {
 // Announce announces the addresses of a service again, because the first announcement may be lost.
 func (m *Machine) Announce(s *service.Spec) error {
 	var errs []error
-	if network, ok := m.Addresses.(linked); ok {
-		for _, a := range AddressesOf(s) {
-			errs = append(errs, network.Announce(a))
-		}
+	for a, network := range m.links(s) {
+		errs = append(errs, network.Announce(a))
 	}
 	return errors.Join(errs...)
 }

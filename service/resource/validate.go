@@ -22,7 +22,7 @@ const (
 
 // nativeParams are the parameters of the types that accept a fixed set.
 var nativeParams = map[string][]string{
-	"ip":     {"address"},
+	"ip":     {"address", "interface"},
 	"script": {"path"},
 	"volume": {"volume", "mkfs", "shared", "directory", "options"},
 	"fs":     {"directory", "device", "volume", "fstype", "options", "mkfs", "shared"},
@@ -134,6 +134,9 @@ func (doc *metadata) check(r placed) error {
 // NeedsEditFormat reports whether a service has a parameter that release 0.2.0 cannot apply.
 func NeedsEditFormat(s *service.Spec) bool {
 	for _, r := range ordered(s.Resources, "") {
+		if r.Type == "ip" && r.Params["interface"] != "" {
+			return true
+		}
 		_, isDatabase := databaseOf(r)
 		for _, value := range r.Params {
 			if isDatabase && strings.HasSuffix(value, "\n") {

@@ -142,3 +142,14 @@ func TestACheckOutlastsAnInterfaceThatBounces(t *testing.T) {
 		t.Error(f.Text())
 	}
 }
+
+func TestAnAddressUsesTheInterfaceThatItNames(t *testing.T) {
+	t.Parallel()
+	s := spec(of("ip", "a", "address", "192.0.2.50/24", "interface", "missing0"))
+	if err := CheckNew(s); err != nil || !NeedsEditFormat(s) {
+		t.Errorf("CheckNew: %v; NeedsEditFormat: %v", err, NeedsEditFormat(s))
+	}
+	if f := Here().Start(t.Context(), nil, s); f == nil || !strings.Contains(f.Why, "missing0 is missing") {
+		t.Errorf("start: %+v", f)
+	}
+}

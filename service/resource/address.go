@@ -1,0 +1,130 @@
+package resource
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/floating"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+)
+
+// linked is implemented by Addresses that are on a real network.
+type linked interface {
+	Carrier(a netip.Addr) error
+	Announce(a netip.Addr) error
+}
+
+// network implements Addresses and linked with the interfaces of this machine.
+type network struct{ floating.Link }
+
+func (network) Has(a netip.Addr) (bool, error) { return floating.Has(a) }
+func (network) Drop(a netip.Addr) error        { return floating.Drop(a) }
+func (network) Remove(a netip.Addr) error      { return floating.Remove(a) }
+
+// addressesFor returns the machine's Addresses, limited to the interface that the resource names.
+func (m *Machine) addressesFor(r placed) Addresses {
+	if _, ok := m.Addresses.(network); !ok {
+		return m.Addresses
+	}
+	on := floating.Link{Name: r.Params["interface"]}
+	if prefix, err := netip.ParsePrefix(r.Params["address"]); err == nil {
+		on.Bits = prefix.Bits()
+	}
+	return network{on}
+}
+
+// links yields the addresses of a service that are on a real network, each with that network.
+func (m *Machine) links(s *service.Spec) iter.Seq2[netip.Addr, linked] {
+	return func(yield func(netip.Addr, linked) bool) {
+		for _, r := range ordered(s.Resources, "") {
+			a, err := addressOf(r)
+			if network, ok := m.addressesFor(r).(linked); ok && r.Type == "ip" && err == nil && !yield(a, network) {
+				return
+			}
+		}
+	}
+}
+
+// ip is an IPv4 or IPv6 address, in `address`. The optional `interface` names the interface for it.
+type ip struct{}
+
+func addressOf(r placed) (netip.Addr, error) {
+	text, _, _ := strings.Cut(r.Params["address"], "/") // the interface knows the prefix
+	a, err := netip.ParseAddr(text)
+	if err != nil || a.Is6() && (a.Is4In6() || a.Zone() != "" || !a.IsGlobalUnicast()) {
+		return a, fmt.Errorf("%s: %q is not an IPv4 address or a global IPv6 address", label(r), r.Params["address"])
+	}
+	return a, nil
+}
+
+func (ip) check(r placed) error { _, err := addressOf(r); return err }
+
+func (ip) start(ctx context.Context, m *Machine, j job) error {
+	a, err := addressOf(j.placed)
+	if err != nil {
+		return err
+	}
+	on := m.addressesFor(j.placed)
+	if err := awaitCarrier(ctx, on, a, j.timeout("start", carrierTime), false); err != nil {
+		return err
+	}
+	return on.Take(ctx, a)
+}
+
+// carrierTime is how long a link may be down before that counts as a failure. A switch port or a
+// bond takes a few seconds to come back.
+const carrierTime = 10 * time.Second
+
+// awaitCarrier returns an error if the interface for the address has no link within limit. If
+// the address is up already, awaitCarrier also waits for an interface that is switched off.
+func awaitCarrier(ctx context.Context, on Addresses, a netip.Addr, limit time.Duration, up bool) error {
+	network, ok := on.(linked)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		err := network.Carrier(a)
+		if err == nil || !up && errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func (ip) monitor(ctx context.Context, m *Machine, j job) error {
+	a, err := addressOf(j.placed)
+	if err != nil {
+		return err
+	}
+	if has, err := m.Addresses.Has(a); err != nil || !has {
+		return cmp.Or(err, errStopped)
+	}
+	return awaitCarrier(ctx, m.addressesFor(j.placed), a, j.timeout("check", carrierTime), true)
+}
+
+func (ip) stop(ctx context.Context, m *Machine, j job) error {
+	return ip{}.clear(ctx, m, j.placed, false)
+}
+
+func (ip) clear(_ context.Context, m *Machine, r placed, _ bool) error {
+	a, err := addressOf(r)
+	if err != nil {
+		return err
+	}
+	if err := m.Addresses.Drop(a); err != nil {
+		return err
+	}
+	// One that a person has put there with another prefix stays, and is his.
+	if has, err := m.Addresses.Has(a); err != nil || !has {
+		return err
+	}
+	return fmt.Errorf("this machine still has %s, which was not put there by the cluster", a)
+}
