@@ -20,6 +20,12 @@ const admissionTime = time.Minute
 // mountRefused is the exit status of a mount helper whose arguments were valid.
 const mountRefused = 32
 
+// MountGFS2 mounts the GFS2 filesystem of any disk in the same way as that of a volume. It waits
+// for the cluster to admit the mount.
+func (h *Host) MountGFS2(ctx context.Context, device, dir, options string) error {
+	return h.mountGFS2(ctx, &Wish{Volume: device, Mount: dir, Options: options}, device, true)
+}
+
 // mountGFS2 mounts a GFS2 filesystem through the mount helper in clusteradm, which runs the admission checks
 // and sets errors=panic. mount(8) would call that helper only where it is installed as mount.gfs2.
 func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bool) error {

@@ -47,7 +47,24 @@ func DisksOf(ctx context.Context, s *service.Spec) (out []DiskUse) {
 
 // Shareable reports whether the disk holds a cluster filesystem. It reads the disk.
 func (a DiskUse) Shareable(ctx context.Context) bool {
-	return clusterFilesystem(query(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", "--", devicePath(ctx, a.Device)))
+	return clusterFilesystem(typeOnDisk(ctx, a.Device))
+}
+
+// typeOnDisk returns the type of the filesystem on a disk, or "" if it is not known.
+func typeOnDisk(ctx context.Context, device string) string {
+	return query(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", "--", devicePath(ctx, device))
+}
+
+// filesystemType returns the type with which a resource mounts its disk. It returns "" for a share
+// or a bind mount.
+func filesystemType(ctx context.Context, r placed) string {
+	switch kind := r.Params["fstype"]; {
+	case r.Device() == "":
+		return ""
+	case kind != "" && kind != "auto":
+		return kind
+	}
+	return typeOnDisk(ctx, r.Device())
 }
 
 func clusterFilesystem(kind string) bool { return kind == "gfs2" || kind == "ocfs2" }

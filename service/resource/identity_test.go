@@ -1,7 +1,9 @@
 package resource
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -71,5 +73,17 @@ func TestPathsMapsAndPartitionsAreOneDisk(t *testing.T) {
 		if a, b := use(pair[0]), use(pair[1]); a.Conflicts(b) != want || b.Conflicts(a) != want {
 			t.Errorf("%v: IDs %q and %q; want a conflict: %v", pair, a.ID, b.ID, want)
 		}
+	}
+}
+
+func TestGFS2OnADiskGoesThroughTheAdmission(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	m := &Machine{MountGFS2: func(_ context.Context, device, dir, options string) error {
+		return fmt.Errorf("refused: %s %s %s", device, filepath.Base(dir), options)
+	}}
+	f := m.Start(t.Context(), nil, spec(of("fs", "fs", "device", "/dev/sdx", "directory", dir+"/g", "fstype", "gfs2", "options", "noatime")))
+	if f == nil || f.Why != "refused: /dev/sdx g noatime" {
+		t.Errorf("start: %+v", f)
 	}
 }

@@ -61,6 +61,11 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return hardError{err}
 	}
+	if m.MountGFS2 != nil && filesystemType(ctx, j.placed) == "gfs2" {
+		ctx, cancel := context.WithTimeout(ctx, j.timeout("start", mountTime))
+		defer cancel()
+		return m.MountGFS2(ctx, devicePath(ctx, device), dir, j.Params["options"])
+	}
 	args := []string{"mount"}
 	if t := j.Params["fstype"]; t != "" {
 		args = append(args, "-t", t)

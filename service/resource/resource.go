@@ -67,6 +67,10 @@ type Machine struct {
 	// DiskLacks are the packages that are missing for volumes, and for making that filesystem; nil: none.
 	DiskLacks func(mkfs string) []string
 
+	// MountGFS2 mounts a GFS2 filesystem on a disk that is not a volume, with the admission checks
+	// and errors=panic. If it is nil, mount(8) mounts the filesystem like any other.
+	MountGFS2 func(ctx context.Context, device, dir, options string) error
+
 	// Log receives the events that an administrator may need to know of. It may be nil.
 	Log func(event string, fields ...zap.Field)
 
