@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -19,10 +20,10 @@ const check keep.Do = "check"
 // take longer, because a restart does not help against a disk that stalls for a while.
 const slowCheck = 20 * time.Second
 
-// check starts the checks that are due, and reports those that take long. A failed service is
-// checked too, so that an operator can repair it while it is frozen.
+// check starts the checks that are due, and reports those that take long or find a degraded
+// resource. A failed service is checked too, so that an operator can repair it while it is frozen.
 func (r *runner) check(ctx context.Context, v keep.View) {
-	now, slow := r.w.clock.Now(), map[string]string{}
+	now, warnings := r.w.clock.Now(), maps.Clone(r.degraded)
 	for name, l := range r.mem {
 		s, x := v.Services[name], r.busy[name]
 		frozen, spec := s != nil && s.Frozen, &l.Spec
@@ -33,7 +34,7 @@ func (r *runner) check(ctx context.Context, v keep.View) {
 		case x != nil && x.do == check:
 			x.frozen = x.frozen || frozen
 			if now.Sub(x.began) > slowCheck {
-				slow[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
+				warnings[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
 			}
 		case x != nil, now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
 		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
@@ -41,8 +42,8 @@ func (r *runner) check(ctx context.Context, v keep.View) {
 		}
 	}
 	r.w.mu.Lock()
-	changed := !maps.Equal(r.w.detail.Warnings, slow)
-	r.w.detail.Warnings = slow
+	changed := !maps.Equal(r.w.detail.Warnings, warnings)
+	r.w.detail.Warnings = warnings
 	r.w.mu.Unlock()
 	if changed {
 		r.srv.Changed()
@@ -50,8 +51,10 @@ func (r *runner) check(ctx context.Context, v keep.View) {
 }
 
 // monitor checks a service, and returns its new state, or nil if that has not changed.
-func (r *runner) monitor(ctx context.Context, h hold.Holder, l *keep.Local) *keep.Local {
-	f := r.m.Monitor(ctx, h, &l.Spec)
+func (r *runner) monitor(ctx context.Context, h hold.Holder, x *work) *keep.Local {
+	l := x.l
+	degraded, f := r.m.Health(ctx, h, &l.Spec)
+	x.degraded = service.Short(strings.Join(degraded, "; "))
 	if err := h.Holds(ctx); err != nil {
 		f = &service.Failure{During: service.Started, Why: err.Error()}
 	}

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -140,4 +141,26 @@ func TestDependentsStopFirst(t *testing.T) {
 	}
 	r.change(func() { web.Owner = nil })
 	r.says("1 started", "1 stopped")
+}
+
+func TestADegradedAgentIsAWarning(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	agent, mended := filepath.Join(r.dir, "resource.d/test/weak"), filepath.Join(r.dir, "mended")
+	body := "#!/bin/sh\n[ $1 != monitor -o -e " + mended + " ] || { echo ocf-exit-reason:one disk is left; exit 190; }\n"
+	if err := errors.Join(os.MkdirAll(filepath.Dir(agent), 0o755), writeScript(agent, []byte(body))); err != nil {
+		t.Fatal(err)
+	}
+	warns := func() bool {
+		report := r.report.Load()
+		return report != nil && strings.Contains(string(report.Detail), "ocf:test:weak:raid reports that it is degraded: one disk is left")
+	}
+	r.change(func() { r.s.Interval = 50 * time.Millisecond })
+	r.started(service.Resource{Type: "ocf:test:weak", Name: "raid"})
+	r.until("the worker warns", warns)
+	if err := os.WriteFile(mended, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.until("the warning ends", func() bool { return !warns() })
+	r.says("1 started")
 }

@@ -87,7 +87,7 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 		r := &runner{w: w, srv: srv, dir: dir, boot: boot, mem: mem, m: m, holder: holder, log: log,
 			busy: map[string]*work{}, saying: map[string]bool{}, looked: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
-			ended: make(chan *work), said: make(chan string)}
+			degraded: map[string]string{}, ended: make(chan *work), said: make(chan string)}
 		return r.run(ctx)
 	}, log)
 }
@@ -201,6 +201,8 @@ type runner struct {
 	// toResume has, by service, the resources that an edit has yet to start. A new worker does not
 	// know them, and restarts the whole service.
 	toResume map[string]*service.Spec
+	// degraded has work.degraded of each service whose last check found something.
+	degraded map[string]string
 	// unrun has work.unrun of each stuck service, for the repetition of its stop.
 	unrun map[string][]string
 	ended chan *work

@@ -81,9 +81,10 @@ type rig struct {
 
 	holders []*exec.Cmd
 	card    card
-	disks   resource.Disks // of the next worker
-	ended   atomic.Bool    // the last worker
-	broken  atomic.Bool    // no new holder comes up
+	disks   resource.Disks              // of the next worker
+	ended   atomic.Bool                 // the last worker
+	broken  atomic.Bool                 // no new holder comes up
+	report  atomic.Pointer[link.Report] // the worker's last one
 }
 
 // page is the lease as holders see it.
@@ -168,7 +169,7 @@ func (r *rig) work() {
 		return err == nil
 	})
 	c := r.c
-	wg.Go(func() { _ = c.Run(func(link.Report) {}, r.asked) })
+	wg.Go(func() { _ = c.Run(func(report link.Report) { r.report.Store(&report) }, r.asked) })
 	r.stop = func() {
 		r.stop = func() {}
 		cancel()

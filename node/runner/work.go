@@ -32,6 +32,8 @@ type work struct {
 	l      *keep.Local
 	began  env.Boot
 	frozen bool // of a check: the service was frozen at some time during it
+	// degraded describes the degraded resources that a check has found.
+	degraded string
 	// to is the new configuration of a reload. For the start that follows, it has the resources to start.
 	to *service.Spec
 	// here are the other services that may be on this machine, and rivals are those that may have
@@ -93,7 +95,7 @@ func (r *runner) do(ctx context.Context, x *work) {
 		case keep.Reload:
 			x.next = r.reload(wctx, h, x)
 		case check:
-			x.next = r.monitor(wctx, h, x.l)
+			x.next = r.monitor(wctx, h, x)
 		}
 		if x.next != nil && x.next.Phase == service.Stuck {
 			_ = r.w.clock.Sleep(wctx, time.Second) // before the next attempt
@@ -115,6 +117,9 @@ func (r *runner) do(ctx context.Context, x *work) {
 func (r *runner) done(x *work) {
 	delete(r.busy, x.name)
 	r.looked[x.name] = r.w.clock.Now()
+	if delete(r.degraded, x.name); x.degraded != "" {
+		r.degraded[x.name] = x.degraded
+	}
 	if x.next == nil || x.ignores() {
 		return
 	}

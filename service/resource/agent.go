@@ -161,7 +161,10 @@ func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
 	r, err := j.holder.Run(ctx, limit, env, a.file(m), action)
 	if err == nil && !r.TimedOut {
 		switch {
-		case r.Exit == 190 || r.Exit == 191: // it works, with less than it should have
+		case r.Exit == 190 || r.Exit == 191: // OCF_DEGRADED: the resource works, but may fail soon
+			if j.degraded != nil {
+				*j.degraded = append(*j.degraded, label(j.placed)+" reports that it is degraded"+because(r.Output))
+			}
 			return nil
 		case action == "monitor" && r.Exit == 7:
 			return errStopped

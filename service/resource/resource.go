@@ -137,6 +137,8 @@ type job struct {
 	service string
 	holder  Holder
 	mounts  []string // of a start: the mount points of the whole service
+	// degraded collects, during a check, the agents' reports of conditions that are not failures.
+	degraded *[]string
 }
 
 func kindOf(r placed) (kind, error) {
@@ -225,7 +227,7 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 	for i, r := range all {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.start(ctx, m, job{r, s.Name, h, mountPoints(s)})
+			err = k.start(ctx, m, job{placed: r, service: s.Name, holder: h, mounts: mountPoints(s)})
 		} else {
 			err = hardError{err}
 		}
@@ -247,16 +249,22 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 
 // Monitor checks a service that runs.
 func (m *Machine) Monitor(ctx context.Context, h Holder, s *service.Spec) *service.Failure {
+	_, f := m.Health(ctx, h, s)
+	return f
+}
+
+// Health is Monitor that also describes the resources that work but report that they are degraded.
+func (m *Machine) Health(ctx context.Context, h Holder, s *service.Spec) (degraded []string, f *service.Failure) {
 	for _, r := range ordered(s.Resources, "") {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.monitor(ctx, m, job{placed: r, service: s.Name, holder: h})
+			err = k.monitor(ctx, m, job{placed: r, service: s.Name, holder: h, degraded: &degraded})
 		}
 		if err != nil {
-			return failure(service.Started, r, err)
+			return nil, failure(service.Started, r, err)
 		}
 	}
-	return nil
+	return degraded, nil
 }
 
 // Stop asks every resource to stop, the last one first. It goes on whatever they answer; what

@@ -77,7 +77,7 @@ func checkOverlap(r placed, earlier []placed) error {
 	return nil
 }
 
-// metadata is the part of an OCF agent's metadata that describes its parameters.
+// metadata is the part of an OCF agent's metadata that describes its parameters and actions.
 type metadata struct {
 	Parameters []struct {
 		Name     string `xml:"name,attr"`
@@ -86,12 +86,24 @@ type metadata struct {
 			Default string `xml:"default,attr"`
 		} `xml:"content"`
 	} `xml:"parameters>parameter"`
+	Actions []action `xml:"actions>action"`
+}
+
+// action is an action that an agent's metadata advertises.
+type action struct {
+	Name string `xml:"name,attr"`
 }
 
 // CheckAgents compares the parameters of a service's OCF agents with their metadata on this
 // machine. It accepts an agent that is missing here or does not describe its parameters.
+//
+// It also runs validate-all, but only for an agent that needs nothing that is still to be started.
+// Most agents look for their files, which may be on a filesystem that is not mounted here.
 func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
+	dependent := len(s.Requires()) > 0
 	for _, r := range ordered(s.Resources, "") {
+		standsAlone := !dependent
+		dependent = dependent || r.Type != "ip"
 		a, ok := agentOf(r.Type)
 		if !ok {
 			continue
@@ -103,11 +115,25 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 		if err != nil || start < 0 || xml.Unmarshal([]byte(out.Output[start:]), &doc) != nil || len(doc.Parameters) == 0 {
 			continue
 		}
-		if err := doc.check(r); err != nil {
+		if err = doc.check(r); err == nil && standsAlone && slices.Contains(doc.Actions, action{"validate-all"}) {
+			err = a.validate(ctx, m, j)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", label(r), err)
 		}
 	}
 	return nil
+}
+
+// validate returns an error if the agent rejects its parameters. Other failures of validate-all
+// describe the node, and are left to the start.
+func (a agent) validate(ctx context.Context, m *Machine, j job) error {
+	const invalidArguments, notConfigured = 2, 6
+	r, err := j.holder.Run(ctx, actionTime, a.env(m, j, "validate-all", actionTime), a.file(m), "validate-all")
+	if r.Exit != invalidArguments && r.Exit != notConfigured {
+		return nil
+	}
+	return outcome("validate-all", r, err)
 }
 
 func (doc *metadata) check(r placed) error {

@@ -153,3 +153,33 @@ func TestAnAddressUsesTheInterfaceThatItNames(t *testing.T) {
 		t.Errorf("start: %+v", f)
 	}
 }
+
+func TestAnAgentValidatesItsParameters(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	const script = `#!/bin/sh
+[ $1 = meta-data ] || { echo "ocf-exit-reason:no such port"; exit $OCF_RESKEY_exit; }
+echo '<resource-agent><parameters><parameter name="exit"/></parameters>
+<actions><action name="validate-all" timeout="5s"/></actions></resource-agent>'`
+	if err := writeScript(agent{"test", "strict"}.file(r.Machine), []byte(script)); err != nil {
+		t.Fatal(err)
+	}
+	exits := func(code string) service.Resource { return of("ocf:test:strict", "a", "exit", code) }
+	follower := spec(exits("6"))
+	follower.With = "other"
+	for name, c := range map[string]struct {
+		s       *service.Spec
+		refused bool
+	}{
+		"valid":                 {spec(exits("0")), false},
+		"invalid arguments":     {spec(exits("2")), true},
+		"invalid configuration": {spec(address(), exits("6")), true},
+		"a generic error":       {spec(exits("1")), false},
+		"after a filesystem":    {spec(of("fs", "fs", "volume", "v", "directory", "/srv"), exits("6")), false},
+		"after another service": {follower, false},
+	} {
+		if err := r.CheckAgents(t.Context(), c.s); (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "no such port") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
