@@ -2,7 +2,10 @@ package workers
 
 import (
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
 // Kind is a kind of worker: a process of a node beside its control.
@@ -20,13 +23,17 @@ type Kind struct {
 	Tells bool
 	// Replaced: nothing stops when its process does, so one of another program makes way for the next.
 	Replaced bool
+	// Busy reports whether the replacement must wait, because the next worker would have to repeat
+	// what this one is doing. A kind that is Replaced must set it.
+	Busy func(runDir string) bool
 }
 
 // Kinds are all of them, in the order in which they end: services use the others. A new one is a row
 // here, and its program in cmd/clusterd.
 var Kinds = []Kind{
 	{Name: link.Services, Has: func(r config.Roles) bool { return r.Host },
-		Sections: link.SectionServices, Needed: func(s link.State) bool { return len(s.Services) > 0 }, Tells: true, Replaced: true},
+		Sections: link.SectionServices, Needed: func(s link.State) bool { return len(s.Services) > 0 }, Tells: true,
+		Replaced: true, Busy: startsAService},
 	{Name: link.Storage, Has: func(r config.Roles) bool { return r.Storage },
 		Sections: link.SectionMembers | link.SectionStorage | link.SectionReservations | link.SectionNouns, Mourned: true},
 	// Hundreds of volumes are long, and locks have no use for them.
@@ -42,4 +49,17 @@ func Of(r config.Roles) (out []Kind) {
 		}
 	}
 	return out
+}
+
+// startsAService reports whether a service is starting on this node, for example a database that
+// is recovering from a crash.
+func startsAService(runDir string) bool {
+	boot, _ := env.BootID()                         // without it, no service is known
+	all, _ := memory.Read(memory.Dir(runDir), boot) // the worker reports a file that it cannot read
+	for _, l := range all {
+		if l.Phase == service.Starting {
+			return true
+		}
+	}
+	return false
 }

@@ -111,7 +111,20 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 		return
 	}
 	if kind.Replaced {
-		w.replace(ctx, k, log)
+		var replacing sync.WaitGroup
+		defer replacing.Wait()
+		if busy := func() bool { return kind.Busy(w.RunDir) }; !busy() {
+			w.replace(ctx, k, log)
+		} else { // the old worker is adopted meanwhile, because it needs the lease
+			replacing.Go(func() {
+				for busy() {
+					if w.Clock.Sleep(ctx, 200*time.Millisecond) != nil {
+						return
+					}
+				}
+				w.replace(ctx, k, log)
+			})
+		}
 	}
 	for backoff := 50 * time.Millisecond; ctx.Err() == nil; {
 		c, err := w.reach(ctx, k, log)

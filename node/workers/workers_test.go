@@ -3,6 +3,7 @@ package workers
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -15,7 +16,10 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/service/keep"
+	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
 type idle struct{}
@@ -24,6 +28,28 @@ func (idle) OnState(link.State)       {}
 func (idle) OnLease(link.Lease, bool) {}
 func (idle) OnShutdown()              {}
 func (idle) Report(*link.Report)      {}
+
+// otherProgram starts a process that counts as an old worker of a kind. ended waits for its exit.
+func otherProgram(t *testing.T, dir string, k link.Kind) (p link.Proc, ended func() error) {
+	t.Helper()
+	other := exec.CommandContext(t.Context(), "sleep", "600")
+	err := other.Start()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.PID = other.Process.Pid
+	if p.Start, err = link.StartTime(p.PID); err != nil {
+		t.Fatal(err)
+	}
+	wait := sync.OnceValue(other.Wait)
+	go func() { _ = wait() }() // the process must not stay as a zombie
+	t.Cleanup(func() { _ = wait() })
+	b, _ := json.Marshal(p)
+	if err := os.WriteFile(link.PIDFile(dir, string(k)), b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return p, wait
+}
 
 // An upgrade replaces control alone. The administrator is told which processes stay old.
 func TestOldWorkers(t *testing.T) {
@@ -39,19 +65,7 @@ func TestOldWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer same.Close()
-	other := exec.Command("sleep", "60")
-	if err := other.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
-	p := link.Proc{PID: other.Process.Pid}
-	if p.Start, err = link.StartTime(p.PID); err != nil {
-		t.Fatal(err)
-	}
-	b, _ := json.Marshal(p)
-	if err := os.WriteFile(link.PIDFile(dir, string(link.Locks)), b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	otherProgram(t, dir, link.Locks)
 	if got := w.Old(); !slices.Equal(got, []string{"locks"}) {
 		t.Errorf("old are %v, want the locks worker", got)
 	}
@@ -69,31 +83,60 @@ func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
 	defer same.Close()
 	w.replace(t.Context(), link.Locks, log)
 
-	other := exec.Command("sleep", "60")
-	if err := other.Start(); err != nil {
-		t.Fatal(err)
-	}
-	p := link.Proc{PID: other.Process.Pid}
-	if p.Start, err = link.StartTime(p.PID); err != nil {
-		t.Fatal(err)
-	}
-	b, _ := json.Marshal(p)
-	if err := os.WriteFile(link.PIDFile(dir, string(link.Services)), b, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var how error
-	var wg sync.WaitGroup
-	wg.Go(func() { how = other.Wait() })
+	p, ended := otherProgram(t, dir, link.Services)
 	w.replace(t.Context(), link.Services, log)
 	if p.Alive() {
-		t.Error("it runs on")
-		_ = other.Process.Kill()
+		t.Fatal("it runs on")
 	}
-	if wg.Wait(); how == nil || how.Error() != "signal: terminated" {
+	if how := ended(); how == nil || how.Error() != "signal: terminated" {
 		t.Errorf("it ended with %v", how)
 	}
 	if i := slices.IndexFunc(Kinds, func(k Kind) bool { return k.Replaced }); i < 0 || Kinds[i].Name != link.Services {
 		t.Error("another worker than that for services is replaced, or none")
+	}
+}
+
+// A new worker would kill a database that is recovering, and begin its start again.
+func TestAnUpgradeWaitsForAServiceThatStarts(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	boot, err := env.BootID()
+	if err := errors.Join(err, os.MkdirAll(memory.Dir(dir), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	reaches := func(phase service.Phase) {
+		if err := memory.Write(memory.Dir(dir), boot, map[string]*keep.Local{"db": {Phase: phase}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	reaches(service.Starting)
+	p, ended := otherProgram(t, dir, link.Services)
+	w := New(Config{RunDir: dir, Clock: env.Real{}, Log: zaptest.NewLogger(t),
+		Command: func(link.Kind) *exec.Cmd { return exec.CommandContext(t.Context(), "sleep", "600") }})
+	kind, polls := Kinds[0], make(chan struct{})
+	kind.Busy = func(runDir string) bool {
+		select {
+		case polls <- struct{}{}:
+		default:
+		}
+		return Kinds[0].Busy(runDir)
+	}
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() { w.keep(t.Context(), kind) })
+	for range 3 {
+		select {
+		case <-polls:
+		case <-time.After(time.Minute):
+			t.Fatal("the replacement does not wait for the start")
+		}
+	}
+	if !p.Alive() {
+		t.Fatal("the worker was replaced during a start")
+	}
+	reaches(service.Started)
+	if how := ended(); how == nil || how.Error() != "signal: terminated" {
+		t.Errorf("the old worker ended with %v", how)
 	}
 }
 
