@@ -198,6 +198,9 @@ func (d *Daemon) metrics() error {
 	if err := d.reg.Register(&replicaMetrics{d.member}); err != nil {
 		return fmt.Errorf("register metrics of volumes: %w", err)
 	}
+	if err := d.reg.Register(serviceMetrics{d.serviceView}); err != nil {
+		return fmt.Errorf("register metrics of services: %w", err)
+	}
 	for _, g := range []struct {
 		name, help string
 		fn         func(*member) float64

@@ -1,0 +1,68 @@
+package control
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/plan"
+)
+
+var (
+	descServiceEnabled  = metricDesc("blockhouse_service_enabled", "1 unless an operator has stopped the service or its recovery policy has disabled it.", "service")
+	descServiceRunning  = metricDesc("blockhouse_service_running", "1 on the node where the service runs and has passed its last check.", "service")
+	descServiceFailures = metricDesc("blockhouse_service_recent_failures", "Failed checks of the service on any node within the last 10 minutes.", "service")
+)
+
+// serviceView is the input of the service metrics.
+type serviceView struct {
+	services map[string]*service.Service
+	// node and incarnation identify this node. The incarnation is 0 while the node has no lease,
+	// because its services are then killed, whatever its copy of the cluster state says.
+	node        string
+	incarnation uint64
+	now         time.Time
+}
+
+// serviceView returns the services as this node knows them. It is empty outside of a cluster.
+func (d *Daemon) serviceView() (out serviceView) {
+	m := d.member()
+	if m == nil {
+		return out
+	}
+	m.cluster.Read(func(v machines.View) { out.services = v.Services.State().Services })
+	self := m.identity()
+	out.node, out.now = self.Node, d.clock.Wall()
+	if m.leaseLeft() > 0 {
+		out.incarnation = self.Incarnation
+	}
+	return out
+}
+
+// serviceMetrics exports the state of the HA services. docs/manual/monitoring.md lists the metrics.
+type serviceMetrics struct {
+	view func() serviceView
+}
+
+// Describe implements prometheus.Collector.
+func (serviceMetrics) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descServiceEnabled, descServiceRunning, descServiceFailures} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c serviceMetrics) Collect(ch chan<- prometheus.Metric) {
+	v := c.view()
+	for name, s := range v.services {
+		send := func(d *prometheus.Desc, value float64) {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, name)
+		}
+		o := s.Owner
+		send(descServiceEnabled, one(!s.Disabled))
+		send(descServiceRunning, one(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
+		send(descServiceFailures, float64(len(plan.RecentFailures(s, v.now))))
+	}
+}
