@@ -47,6 +47,13 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "node " + n + " is in standby: it takes no services",
 			Cause: "an operator said so", Action: "end it when the work is done", Command: "clusteradm node standby --off " + n})
 	}
+	for _, n := range c.Nodes {
+		if n.Leaving && c.Site.Up[n.Name] {
+			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "node " + n.Name + " is evacuated: it takes no services",
+				Cause:  "it is shutting down, or clusterd-services.service was stopped there",
+				Action: "if the node is meant to keep running, end the evacuation", Command: "clusteradm service evacuate --off, on " + n.Name})
+		}
+	}
 	return out
 }
 

@@ -54,3 +54,15 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 		t.Errorf("what is easily forgotten: %+v", ps)
 	}
 }
+
+func TestStatusNamesAnEvacuatedNode(t *testing.T) {
+	t.Parallel()
+	c := plan.Cluster{
+		Nodes:    []plan.Node{{Name: "n1", Leaving: true}, {Name: "n2", Leaving: true}, {Name: "n3"}},
+		Site:     plan.Site{Up: map[string]bool{"n1": true, "n3": true}}, // n2 has finished its shutdown
+		Services: &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}}},
+	}
+	if ps := problemsOf(c, api.ServiceLock{}); len(ps) != 1 || ps[0].Command != "clusteradm service evacuate --off, on n1" {
+		t.Errorf("problems: %+v", ps)
+	}
+}
