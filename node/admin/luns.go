@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -75,6 +76,9 @@ func (m *Admin) lunCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := m.refuseLUNOfService(id); err != nil {
+		return nil, err
+	}
 	res, err := m.Apply(r.Context(), storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: id, ReadOnly: q.ReadOnly})
 	l, err := web.Value[storage.LUN](res, err)
 	if err != nil {
@@ -82,6 +86,21 @@ func (m *Admin) lunCreate(r *http.Request) (any, error) {
 	}
 	m.Settle(r.Context(), res.Index)
 	return status.LUN(m.Picture(r.Context()), iqn, l.Number)
+}
+
+// refuseLUNOfService returns an error if a service needs a volume for itself. The service could
+// not attach the volume while a LUN exports it to other hosts.
+func (m *Admin) refuseLUNOfService(id string) (err error) {
+	m.Cluster().Read(func(v machines.View) {
+		x, _ := v.Storage.Volume(id)
+		st := v.Services.State()
+		user := st.UserOf(id, x.Name)
+		if user != "" && !st.Services[user].Shares(id, x.Name) && (x.Disk == nil || !x.Disk.GFS2) {
+			err = api.Errorf(api.CodeRefused, "clusteradm service show "+user,
+				"create a LUN for volume %s: service %s needs that volume for itself", x.Name, user)
+		}
+	})
+	return err
 }
 
 func (m *Admin) lunDelete(r *http.Request) (any, error) {

@@ -42,6 +42,13 @@ func (s *State) UserOf(volume ...string) string {
 	return ""
 }
 
+// Shares reports whether the service lets other hosts use a volume, which has one of the given names.
+func (s *Spec) Shares(volume ...string) bool {
+	return anyResource(s.Resources, func(r *Resource) bool {
+		return r.Params["shared"] == "true" && slices.Contains(volume, r.Params["volume"])
+	})
+}
+
 // Volumes are those that a service has, by name or UUID.
 func (s *Spec) Volumes() (out []string) {
 	for _, c := range s.Claims() {
