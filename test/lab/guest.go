@@ -36,6 +36,9 @@ type Config struct {
 	// Nice is the priority of the guest's host processes, if the host permits it. A guest that must renew a short lease needs
 	// it, because a priority inside the guest does not protect against other processes of the host.
 	Nice int
+	// Systemd makes the guest a whole machine: systemd is its first process, and its root survives a reboot. Disks[0]
+	// must hold an ext4 filesystem for that root, and the guest must have one link. Modules is not used.
+	Systemd bool
 }
 
 // Link puts a guest on a segment with the address CIDR.
@@ -221,8 +224,13 @@ func (g *Guest) powerOn() error {
 	for i, d := range c.Disks {
 		args = append(args, fmt.Sprintf("ubd%c=%s", 'a'+i, d))
 	}
+	if c.Systemd {
+		args = append(args, "lab.machine="+c.Links[0].CIDR, "systemd.show_status=no")
+	}
 	if cpu.X86.HasAMXTile {
-		args = append(args, noAVX...)
+		for _, variable := range noAVX {
+			args = append(args, variable, "systemd.setenv="+variable)
+		}
 	}
 	spec := testproc.Spec{Name: c.Name + "-console", Args: args, ExtraFiles: []*os.File{theirs}, Env: []string{"LANG=C"}}
 	if unix.Access("/dev/shm", unix.W_OK) == nil {
@@ -299,6 +307,9 @@ func (g *Guest) AwaitReset(limit time.Duration) error {
 
 // configure gives a booted guest its addresses and modules.
 func (g *Guest) configure() error {
+	if g.cfg.Systemd {
+		return nil // its units do that
+	}
 	var s strings.Builder
 	for i, l := range g.cfg.Links {
 		fmt.Fprintf(&s, "ip addr add %s dev eth%d; ip link set eth%d up\n", l.CIDR, i, i)

@@ -10,10 +10,15 @@ for word in $(cat /proc/cmdline); do
 	case $word in
 	lab.share=*) share=${word#*=} ;;
 	lab.name=*) name=${word#*=} ;;
+	lab.machine=*) address=${word#*=} ;;
 	esac
 done
 busybox insmod "/usr/lib/uml/modules/$(uname -r)/kernel/fs/overlayfs/overlay.ko" || die "no overlay module"
-mnt -t tmpfs -o size=70% tmpfs /mnt
+if [ -n "$address" ]; then # Config.Systemd: the upper layer is on the guest's first disk
+	mnt -t ext4 /dev/ubda /mnt
+else
+	mnt -t tmpfs -o size=70% tmpfs /mnt
+fi
 mkdir -p /mnt/up /mnt/work /mnt/root
 mnt -t overlay -o nosuid,lowerdir=/,upperdir=/mnt/up,workdir=/mnt/work overlay /mnt/root
 cd /mnt/root || die "no root"
@@ -34,5 +39,14 @@ for d in dlm-control dlm-monitor dlm_plock; do ln -s ../$d dev/misc/$d; done
 busybox hostname "$name"
 busybox ip link set lo up
 echo "lab init: $name up after $(cut -d' ' -f1 proc/uptime) s"
+if [ -n "$address" ]; then
+	for d in var/lib/blockhouse var/lib/dpkg; do # these start empty, and are not overlays
+		mkdir -p /mnt/$d $d
+		mnt -o bind /mnt/$d $d
+	done
+	[ -e etc/lab-machine ] || chroot . bash -eu /lab/machine.sh "$name" "$address" || die "machine.sh"
+	busybox pivot_root . mnt && busybox umount -l /mnt || die "pivot_root"
+	exec /lib/systemd/systemd
+fi
 chroot . /lab/bin/labagent </dev/null
 die "labagent ended with $?"

@@ -16,6 +16,7 @@ package lab
 
 import (
 	_ "embed"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -30,6 +31,9 @@ import (
 
 //go:embed init.sh
 var initScript []byte
+
+//go:embed machine.sh
+var machineScript []byte
 
 const (
 	modules  = "/usr/lib/uml/modules"
@@ -78,7 +82,8 @@ func New(t testing.TB, opts ...testnet.Option) *Lab {
 		}
 	}
 	l.init = filepath.Join(l.Share, "init.sh")
-	if err := os.WriteFile(l.init, initScript, 0o755); err != nil {
+	if err := errors.Join(os.WriteFile(l.init, initScript, 0o755),
+		os.WriteFile(filepath.Join(l.Share, "machine.sh"), machineScript, 0o644)); err != nil {
 		t.Fatalf("lab: %v", err)
 	}
 	l.Build("./test/lab/cmd/labagent")

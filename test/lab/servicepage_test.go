@@ -1,11 +1,8 @@
 package lab
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -36,22 +33,15 @@ func newBare(t *testing.T, l *Lab) *bare {
 	var cfgs []Config
 	for i := 1; i <= 3; i++ {
 		name := fmt.Sprintf("n%d", i)
-		disk := filepath.Join(l.Share, name+".disk")
-		format := exec.Command("sh", "-c", "truncate -s 3G "+disk+" && mkfs.ext4 -q -E nodiscard "+disk)
-		if out, err := format.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
 		cfgs = append(cfgs, Config{Name: name, MemMB: 768, Links: []Link{{br, fmt.Sprintf("192.0.2.%d/24", i)}},
-			Disks: []string{disk}, Modules: multipathModules, Timeout: 20 * time.Minute, Lifetime: time.Hour})
+			Disks: []string{l.ext4Disk(t, name)}, Modules: multipathModules, Timeout: 20 * time.Minute, Lifetime: time.Hour})
 	}
 	b := &bare{all: l.Boot(cfgs...)}
 	for _, g := range b.all {
-		// A guest has little memory.
-		g.MustRun(`mkdir -p /var/lib/blockhouse /etc/mysql/mariadb.conf.d
+		g.MustRun(`mkdir -p /var/lib/blockhouse
 mount /dev/ubda /var/lib/blockhouse
 for i in 1 2 3; do echo "192.0.2.$i n$i" >>/etc/hosts; done
-printf '%s\n' '[mysqld]' innodb_buffer_pool_size=32M innodb_buffer_pool_size_max=64M innodb_log_file_size=16M \
-	>/etc/mysql/mariadb.conf.d/99-lab.cnf`)
+` + smallMariaDB)
 		g.StartInitiator("iqn.1993-08.org.debian:01:" + g.Name())
 		g.disksUp()
 	}
@@ -117,13 +107,9 @@ mkdir -p /run/blockhouse; umask 077; exec clusterd --config /etc/blockhouse/clus
 
 // find asks a machine which one runs the service.
 func (b *bare) find(g *Guest) error {
-	out, err := g.Run("clusteradm service show db -o json")
+	s, err := query[api.Service](g, "service show db")
 	if err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
-	}
-	var s api.Service
-	if err := json.Unmarshal([]byte(out), &s); err != nil {
-		return fmt.Errorf("read the service: %w", err)
+		return err
 	}
 	for _, x := range b.all {
 		if x.Name() == s.Node {
@@ -131,7 +117,7 @@ func (b *bare) find(g *Guest) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("no machine runs it: %s", out)
+	return fmt.Errorf("no machine runs it: %+v", s)
 }
 
 // TestMariaDBPage: docs/manual/mariadb.md as it stands, on three machines with kernels of their own. Then somebody
@@ -150,10 +136,7 @@ func TestMariaDBPage(t *testing.T) {
 		t.Logf("%6.1f s  %s", time.Since(begin).Seconds(), fmt.Sprintf(format, a...))
 	}
 	l := New(t)
-	pack := exec.Command("sh", "-c", "make -C ../.. deb && cp ../../dist/blockhouse_*.deb "+l.Share)
-	if out, err := pack.CombinedOutput(); err != nil {
-		t.Fatalf("make the package: %v\n%s", err, out)
-	}
+	l.buildPackage(t)
 	step("the package is made")
 	b := newBare(t, l)
 	step("three machines")
