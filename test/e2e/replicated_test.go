@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -24,18 +25,26 @@ type path struct {
 	node *cluster.Node
 	s    *initiator.Session
 	told []scsi.ASC // unit attentions, in order
+
+	// login replaces s with a new session.
+	login func()
+	// resets counts the sessions that exec has replaced.
+	resets int
 }
 
 func newPath(t *testing.T, c *cluster.Cluster, n *cluster.Node, initiatorName, iqn string) *path {
 	t.Helper()
 	p := &path{t: t, node: n}
-	c.Wait("a login at "+n.Name, 30*time.Second, func() (bool, string) {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: initiatorName, Path: uint16(n.Index)})
-		p.s = s
-		return err == nil, fmt.Sprint(err)
-	})
+	p.login = func() {
+		c.Wait("a login at "+n.Name, 30*time.Second, func() (bool, string) {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: initiatorName, Path: uint16(n.Index)})
+			p.s = s
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+	p.login()
 	t.Cleanup(func() { _ = p.s.Close() })
 	return p
 }
@@ -75,6 +84,17 @@ func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path)
 	return p
 }
 
+// missedPing reports whether the target has ended a session because a ping took more than its limit
+// of one second. A busy machine causes that, and a host's initiator then logs in again.
+func (p *path) missedPing() bool {
+	for end := time.Now().Add(10 * time.Second); p.login != nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if strings.Count(p.node.Logs(), "the initiator does not answer a NOP-In") > p.resets {
+			return true
+		}
+	}
+	return false
+}
+
 // exec runs a command on LUN 1 and notes the unit attentions before it.
 func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 	p.t.Helper()
@@ -89,6 +109,13 @@ func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 		ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
 		res, err := p.s.Exec(ctx, 1, cdb.Bytes(), dir, out, in)
 		cancel()
+		if err != nil && p.missedPing() {
+			p.t.Logf("PROOF logging in at %s again, because the machine stalled during a ping: %v", p.node.Name, err)
+			_ = p.s.Close()
+			p.resets++
+			p.login()
+			continue
+		}
 		if err != nil {
 			p.t.Fatalf("%s at %s: %v", cdb.Cmd, p.node.Name, err)
 		}
