@@ -86,7 +86,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 			return fmt.Errorf("add %s to %s: %w", a, l.Attrs().Name, err)
 		}
 	}
-	if err := on.route(l, a); err != nil {
+	if err := on.Route(a); err != nil {
 		return err
 	}
 	return tell(l, a)
@@ -142,6 +142,11 @@ func drop(a netip.Addr, ours bool) error {
 		}
 		if err := netlink.AddrDel(l, &x); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return fmt.Errorf("drop %s from %s: %w", a, l.Attrs().Name, err)
+		}
+		if a.Is6() {
+			if err := pruneRoutes(l); err != nil {
+				return fmt.Errorf("drop %s: %w", a, err)
+			}
 		}
 	}
 	return nil

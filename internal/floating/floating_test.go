@@ -132,9 +132,16 @@ func TestMove(t *testing.T) {
 		reach(a, x.second)
 		do(a, "drop", x.second, "")
 	}
-	if out, err := a.Node().Run("ip", "route", "show", "10.84.0.0/24"); err != nil || out != "" {
-		t.Errorf("the route outlives its addresses: %s %v", out, err)
+	noRoutes := func(why string) {
+		t.Helper()
+		if out, err := a.Node().Run("sh", "-ec", "ip -4 route show proto $0; ip -6 route show proto $0", fmt.Sprint(routeProtocol)); err != nil || out != "" {
+			t.Errorf("%s: %s %v", why, out, err)
+		}
 	}
+	noRoutes("a route outlives its addresses")
+	do(a, "take", moving+"/25@"+a.If, "")
+	noRoutes("a route diverts the traffic of the node's own network")
+	do(a, "drop", moving, "")
 	// Who has it tells the neighbours as often as asked, and nobody else does.
 	do(b, "take", moving, "")
 	hears := func(p *testnet.Port) (got string) {

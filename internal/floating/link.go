@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 )
 
 // ErrNoNetwork means that this machine has no interface that can take the address.
@@ -47,35 +46,15 @@ func (on Link) find(a netip.Addr) (netlink.Link, error) {
 	return nil, fmt.Errorf("%s: %w", a, ErrNoNetwork)
 }
 
-// onNetwork reports whether one of the interface's networks contains the address.
+// onNetwork reports whether one of the interface's networks contains the address. If l is nil,
+// it checks all interfaces.
 func onNetwork(l netlink.Link, a netip.Addr) (bool, error) {
 	own, err := netlink.AddrList(l, family(a))
 	if err != nil {
-		return false, fmt.Errorf("list addresses of %s: %w", l.Attrs().Name, err)
+		return false, fmt.Errorf("list addresses: %w", err)
 	}
 	return slices.ContainsFunc(own, func(x netlink.Addr) bool {
 		ones, bits := x.Mask.Size()
 		return ones < bits && x.Contains(a.AsSlice())
 	}), nil
-}
-
-// route adds a route to the address's network if the interface is not on that network already.
-//
-// The address itself keeps a host prefix. With the network's prefix, a second address would become
-// a secondary one, which the kernel removes together with the first. The kernel removes an IPv4
-// route with its source address. An IPv6 route stays, and still leads to the right link.
-func (on Link) route(l netlink.Link, a netip.Addr) error {
-	if found, err := onNetwork(l, a); found || err != nil || on.Bits == 0 || on.Bits == a.BitLen() {
-		return err
-	}
-	network := netip.PrefixFrom(a, on.Bits).Masked()
-	r := &netlink.Route{LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK,
-		Dst: &net.IPNet{IP: network.Addr().AsSlice(), Mask: net.CIDRMask(on.Bits, a.BitLen())}}
-	if a.Is4() {
-		r.Src = a.AsSlice()
-	}
-	if err := netlink.RouteAppend(r); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("add a route to %s on %s: %w", network, l.Attrs().Name, err)
-	}
-	return nil
 }

@@ -19,6 +19,7 @@ import (
 type linked interface {
 	Carrier(a netip.Addr) error
 	Announce(a netip.Addr) error
+	Route(a netip.Addr) error
 }
 
 // network implements Addresses and linked with the interfaces of this machine.
@@ -107,7 +108,12 @@ func (ip) monitor(ctx context.Context, m *Machine, j job) error {
 	if has, err := m.Addresses.Has(a); err != nil || !has {
 		return cmp.Or(err, errStopped)
 	}
-	return awaitCarrier(ctx, m.addressesFor(j.placed), a, j.timeout("check", carrierTime), true)
+	on := m.addressesFor(j.placed)
+	err = awaitCarrier(ctx, on, a, j.timeout("check", carrierTime), true)
+	if network, ok := on.(linked); ok && err == nil {
+		err = network.Route(a) // the interface may have been down since the last check
+	}
+	return err
 }
 
 func (ip) stop(ctx context.Context, m *Machine, j job) error {

@@ -122,10 +122,12 @@ func TestMountsOfTwoServicesAreNotNested(t *testing.T) {
 // bouncing is a network whose interface is switched off for the first look.
 type bouncing struct {
 	*card
-	looks int
+	looks  int
+	routed bool
 }
 
 func (*bouncing) Announce(netip.Addr) error { return nil }
+func (b *bouncing) Route(netip.Addr) error  { b.routed = true; return nil }
 func (b *bouncing) Carrier(netip.Addr) error {
 	if b.looks++; b.looks == 1 {
 		return floating.ErrNoNetwork
@@ -140,6 +142,9 @@ func TestACheckOutlastsAnInterfaceThatBounces(t *testing.T) {
 	r.Timeouts.Check = time.Minute
 	if f := m.Monitor(t.Context(), nil, spec(r)); f != nil {
 		t.Error(f.Text())
+	}
+	if !m.Addresses.(*bouncing).routed {
+		t.Error("the route that went with the link is not restored")
 	}
 }
 
