@@ -47,24 +47,28 @@ func DisksOf(ctx context.Context, s *service.Spec) (out []DiskUse) {
 
 // Shareable reports whether the disk holds a cluster filesystem. It reads the disk.
 func (a DiskUse) Shareable(ctx context.Context) bool {
-	return clusterFilesystem(typeOnDisk(ctx, a.Device))
+	return clusterFilesystem(query(ctx, typeQuery(ctx, a.Device)...))
 }
 
-// typeOnDisk returns the type of the filesystem on a disk, or "" if it is not known.
-func typeOnDisk(ctx context.Context, device string) string {
-	return query(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", "--", devicePath(ctx, device))
+// typeQuery returns the command that prints the type of the filesystem on a disk.
+func typeQuery(ctx context.Context, device string) []string {
+	return []string{"blkid", "-p", "-o", "value", "-s", "TYPE", "--", devicePath(ctx, device)}
 }
 
-// filesystemType returns the type with which a resource mounts its disk. It returns "" for a share
-// or a bind mount.
-func filesystemType(ctx context.Context, r placed) string {
-	switch kind := r.Params["fstype"]; {
-	case r.Device() == "":
-		return ""
+// filesystemType returns the type with which a resource mounts its disk. It returns "" for a share,
+// a bind mount and an unknown type, and an error if the disk does not respond.
+func filesystemType(ctx context.Context, j job) (string, error) {
+	switch kind := j.Params["fstype"]; {
+	case j.Device() == "":
+		return "", nil
 	case kind != "" && kind != "auto":
-		return kind
+		return kind, nil
 	}
-	return typeOnDisk(ctx, r.Device())
+	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, typeQuery(ctx, j.Device())...)
+	if err != nil || r.TimedOut {
+		return "", outcome("blkid", r, err)
+	}
+	return strings.TrimSpace(r.Output), nil
 }
 
 func clusterFilesystem(kind string) bool { return kind == "gfs2" || kind == "ocfs2" }

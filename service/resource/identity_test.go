@@ -7,8 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
 func mounting(device string, more ...string) *service.Spec {
@@ -76,14 +78,34 @@ func TestPathsMapsAndPartitionsAreOneDisk(t *testing.T) {
 	}
 }
 
+// answering is a Holder that gives the same result for every program.
+type answering struct {
+	Direct
+	result hold.Result
+}
+
+func (h answering) Run(context.Context, time.Duration, []string, ...string) (hold.Result, error) {
+	return h.result, nil
+}
+
 func TestGFS2OnADiskGoesThroughTheAdmission(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "g")
 	m := &Machine{MountGFS2: func(_ context.Context, device, dir, options string) error {
 		return fmt.Errorf("refused: %s %s %s", device, filepath.Base(dir), options)
 	}}
-	f := m.Start(t.Context(), nil, spec(of("fs", "fs", "device", "/dev/sdx", "directory", dir+"/g", "fstype", "gfs2", "options", "noatime")))
-	if f == nil || f.Why != "refused: /dev/sdx g noatime" {
-		t.Errorf("start: %+v", f)
+	for _, c := range []struct {
+		fstype string
+		blkid  hold.Result
+		want   string
+	}{
+		{"gfs2", hold.Result{}, "refused: /dev/sdx g noatime"},
+		{"", hold.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
+		{"auto", hold.Result{TimedOut: true}, "blkid took too long, and was ended"},
+	} {
+		s := spec(of("fs", "fs", "device", "/dev/sdx", "directory", dir, "fstype", c.fstype, "options", "noatime"))
+		if f := m.Start(t.Context(), answering{result: c.blkid}, s); f == nil || f.Why != c.want {
+			t.Errorf("%+v: %+v", c, f)
+		}
 	}
 }

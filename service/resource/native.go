@@ -61,10 +61,15 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return hardError{err}
 	}
-	if m.MountGFS2 != nil && filesystemType(ctx, j.placed) == "gfs2" {
-		ctx, cancel := context.WithTimeout(ctx, j.timeout("start", mountTime))
-		defer cancel()
-		return m.MountGFS2(ctx, devicePath(ctx, device), dir, j.Params["options"])
+	if m.MountGFS2 != nil {
+		switch kind, err := filesystemType(ctx, j); {
+		case err != nil:
+			return err
+		case kind == "gfs2":
+			ctx, cancel := context.WithTimeout(ctx, j.timeout("start", mountTime))
+			defer cancel()
+			return m.MountGFS2(ctx, devicePath(ctx, device), dir, j.Params["options"])
+		}
 	}
 	args := []string{"mount"}
 	if t := j.Params["fstype"]; t != "" {

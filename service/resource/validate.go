@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -97,13 +98,11 @@ type action struct {
 // CheckAgents compares the parameters of a service's OCF agents with their metadata on this
 // machine. It accepts an agent that is missing here or does not describe its parameters.
 //
-// It also runs validate-all, but only for an agent that needs nothing that is still to be started.
-// Most agents look for their files, which may be on a filesystem that is not mounted here.
+// It also runs validate-all, but only for an agent that needs nothing to be started first. Agents
+// look for their files and bind their addresses, which other resources may provide.
 func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
-	dependent := len(s.Requires()) > 0
-	for _, r := range ordered(s.Resources, "") {
-		standsAlone := !dependent
-		dependent = dependent || r.Type != "ip"
+	for i, r := range ordered(s.Resources, "") {
+		standsAlone := i == 0 && len(s.Requires()) == 0
 		a, ok := agentOf(r.Type)
 		if !ok {
 			continue
@@ -129,7 +128,8 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 // describe the node, and are left to the start.
 func (a agent) validate(ctx context.Context, m *Machine, j job) error {
 	const invalidArguments, notConfigured = 2, 6
-	r, err := j.holder.Run(ctx, actionTime, a.env(m, j, "validate-all", actionTime), a.file(m), "validate-all")
+	const limit = 5 * time.Second // the node's whole report on a service is lost if it comes late
+	r, err := j.holder.Run(ctx, limit, a.env(m, j, "validate-all", limit), a.file(m), "validate-all")
 	if r.Exit != invalidArguments && r.Exit != notConfigured {
 		return nil
 	}

@@ -178,7 +178,8 @@ echo '<resource-agent><parameters><parameter name="exit"/></parameters>
 	}{
 		"valid":                 {spec(exits("0")), false},
 		"invalid arguments":     {spec(exits("2")), true},
-		"invalid configuration": {spec(address(), exits("6")), true},
+		"invalid configuration": {spec(exits("6")), true},
+		"after an address":      {spec(address(), exits("6")), false},
 		"a generic error":       {spec(exits("1")), false},
 		"after a filesystem":    {spec(of("fs", "fs", "volume", "v", "directory", "/srv"), exits("6")), false},
 		"after another service": {follower, false},
