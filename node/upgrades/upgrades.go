@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/leader"
+	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/node/part"
 	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -123,6 +124,9 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 		text := fmt.Sprintf("cluster format %d is in force, the newest that the nodes know", u.Format.InForce)
 		return api.Done{APIVersion: api.Version, Message: text}, nil
 	}
+	if err := oldServicesWorker(u); err != nil {
+		return nil, err
+	}
 	res, err := up.Apply(r.Context(), settings.Activate{Format: u.Format.Possible})
 	text := fmt.Sprintf("cluster format %d is in force", u.Format.Possible)
 	if err == nil && res.Err == nil {
@@ -163,4 +167,16 @@ func (up *upgrades) routes(mux *web.Router) {
 		}
 		run.ServeHTTP(w, r)
 	})
+}
+
+// oldServicesWorker refuses a new format while a node runs its services with an older worker, which
+// would ignore the settings that the format adds.
+func oldServicesWorker(u api.Upgrade) error {
+	for _, n := range u.Nodes {
+		if slices.Contains(n.OldWorkers, string(link.Services)) {
+			return api.Errorf(api.CodeRefused, "clusteradm service list; repeat this command when no service is starting on "+n.Name,
+				"cluster format %d stays in force, because %s still runs its services with the old version", u.Format.InForce, n.Name)
+		}
+	}
+	return nil
 }
