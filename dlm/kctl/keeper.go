@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -146,8 +147,18 @@ func Release() error {
 	if err != nil {
 		return err
 	}
+	return release(c)
+}
+
+// release keeps the connection open until the keeper has closed it. The keeper greets each client
+// before it reads, and ignores a client that is gone by then.
+func release(c net.Conn) error {
 	defer c.Close()
-	_, err = c.Write([]byte("end"))
+	_ = c.SetDeadline(time.Now().Add(5 * time.Second))
+	_, err := c.Write([]byte("end"))
+	if err == nil {
+		_, err = io.Copy(io.Discard, c)
+	}
 	return err
 }
 

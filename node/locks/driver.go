@@ -108,6 +108,9 @@ func (d *driver) drive(ctx context.Context) error {
 		case <-d.kick:
 		case <-time.After(wait):
 		case err := <-failed:
+			if ctx.Err() != nil { // that has closed the source of the events
+				return d.end()
+			}
 			return err
 		case <-ctx.Done():
 			return d.end()
