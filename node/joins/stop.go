@@ -33,7 +33,8 @@ const (
 	pathStopped  = "/v1/cluster/stopped"
 )
 
-// stopTime is by how much a stop may take longer for this.
+// stopTime is how long a stop waits for a leader to be elected. A leader that exists gets one lease
+// period to respond, because the node is fenced if it gives up.
 const stopTime = time.Second
 
 // Process is the noun under which a node says which control process renews its lease.
@@ -57,7 +58,7 @@ type stoppedIn struct {
 // Stop has the others go on at once with what this node had. Its workers have ended, and nobody
 // starts them again. After an error they wait for a fence, as for any node that is gone.
 func (jo *Joins) Stop(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, stopTime)
+	ctx, cancel := context.WithTimeout(ctx, max(stopTime, jo.Config.Times().TTL))
 	defer cancel()
 	jo.mu.Lock()
 	waits := jo.mu.asking
@@ -97,12 +98,12 @@ func (q *admission) left() error {
 
 // tellLeader posts body to whoever leads, again and again until ctx ends or it is refused.
 func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
-	for {
+	for began := jo.Clock.Now(); ; {
 		p, us := jo.Leader()
 		switch {
 		case us:
 			return out, errors.New("there is no other node that could lead")
-		case p.API == "" && jo.LeaseLeft() <= 0:
+		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(began) > stopTime):
 			return out, errors.New("there is no quorum")
 		case p.API != "":
 			if out, err = api.Post[T](ctx, jo.Client(p), path, body); err == nil {
