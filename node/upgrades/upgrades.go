@@ -174,7 +174,7 @@ func (up *upgrades) routes(mux *web.Router) {
 func oldServicesWorker(u api.Upgrade) error {
 	for _, n := range u.Nodes {
 		if slices.Contains(n.OldWorkers, string(link.Services)) {
-			return api.Errorf(api.CodeRefused, "clusteradm service list; repeat this command when no service is starting on "+n.Name,
+			return api.Errorf(api.CodeRefused, "systemctl restart clusterd, on "+n.Name+", when no service is starting there",
 				"cluster format %d stays in force, because %s still runs its services with the old version", u.Format.InForce, n.Name)
 		}
 	}

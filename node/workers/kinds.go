@@ -23,8 +23,8 @@ type Kind struct {
 	Tells bool
 	// Replaced: nothing stops when its process does, so one of another program makes way for the next.
 	Replaced bool
-	// Busy reports whether the replacement must wait, because the next worker would have to repeat
-	// what this one is doing. A kind that is Replaced must set it.
+	// Busy reports whether the old worker must stay, because the next one would have to repeat
+	// what it is doing. A kind that is Replaced must set it.
 	Busy func(runDir string) bool
 }
 

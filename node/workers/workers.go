@@ -110,21 +110,9 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 	if !w.needed(ctx, kind) {
 		return
 	}
-	if kind.Replaced {
-		var replacing sync.WaitGroup
-		defer replacing.Wait()
-		if busy := func() bool { return kind.Busy(w.RunDir) }; !busy() {
-			w.replace(ctx, k, log)
-		} else { // the old worker is adopted meanwhile, because it needs the lease
-			replacing.Go(func() {
-				for busy() {
-					if w.Clock.Sleep(ctx, 200*time.Millisecond) != nil {
-						return
-					}
-				}
-				w.replace(ctx, k, log)
-			})
-		}
+	// A worker is replaced now or never, because only the longer lease of a restart covers the gap.
+	if kind.Replaced && !kind.Busy(w.RunDir) {
+		w.replace(ctx, k, log)
 	}
 	for backoff := 50 * time.Millisecond; ctx.Err() == nil; {
 		c, err := w.reach(ctx, k, log)

@@ -13,7 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -97,46 +99,26 @@ func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
 }
 
 // A new worker would kill a database that is recovering, and begin its start again.
-func TestAnUpgradeWaitsForAServiceThatStarts(t *testing.T) {
+func TestAnUpgradeKeepsTheWorkerOfAServiceThatStarts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	boot, err := env.BootID()
 	if err := errors.Join(err, os.MkdirAll(memory.Dir(dir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	reaches := func(phase service.Phase) {
+	p, _ := otherProgram(t, dir, link.Services)
+	for _, phase := range []service.Phase{service.Starting, service.Started} {
 		if err := memory.Write(memory.Dir(dir), boot, map[string]*keep.Local{"db": {Phase: phase}}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	reaches(service.Starting)
-	p, ended := otherProgram(t, dir, link.Services)
-	w := New(Config{RunDir: dir, Clock: env.Real{}, Log: zaptest.NewLogger(t),
-		Command: func(link.Kind) *exec.Cmd { return exec.CommandContext(t.Context(), "sleep", "600") }})
-	kind, polls := Kinds[0], make(chan struct{})
-	kind.Busy = func(runDir string) bool {
-		select {
-		case polls <- struct{}{}:
-		default:
+		core, logs := observer.New(zap.InfoLevel)
+		over, cancel := context.WithCancel(t.Context())
+		cancel() // keep decides on the replacement, and then returns
+		New(Config{RunDir: dir, Clock: env.Real{}, Log: zap.New(core)}).keep(over, Kinds[0])
+		replaced := logs.FilterField(zap.Int("pid", p.PID)).Len() > 0
+		if replaced != (phase == service.Started) {
+			t.Errorf("with a service that is %s, the worker is replaced: %v", phase, replaced)
 		}
-		return Kinds[0].Busy(runDir)
-	}
-	var wg sync.WaitGroup
-	t.Cleanup(wg.Wait)
-	wg.Go(func() { w.keep(t.Context(), kind) })
-	for range 3 {
-		select {
-		case <-polls:
-		case <-time.After(time.Minute):
-			t.Fatal("the replacement does not wait for the start")
-		}
-	}
-	if !p.Alive() {
-		t.Fatal("the worker was replaced during a start")
-	}
-	reaches(service.Started)
-	if how := ended(); how == nil || how.Error() != "signal: terminated" {
-		t.Errorf("the old worker ended with %v", how)
 	}
 }
 
