@@ -33,9 +33,13 @@ const (
 	pathStopped  = "/v1/cluster/stopped"
 )
 
-// stopTime is how long a stop waits for a leader to be elected. A leader that exists gets one lease
-// period to respond, because the node is fenced if it gives up.
-const stopTime = time.Second
+const (
+	// stopTime is how long a stop waits for a leader that is slow to respond, unless a lease is
+	// longer. The node is fenced if it gives up.
+	stopTime = 5 * time.Second
+	// electionTime is how long a stop waits while there is no leader.
+	electionTime = time.Second
+)
 
 // Process is the noun under which a node says which control process renews its lease.
 const Process = "process"
@@ -98,12 +102,12 @@ func (q *admission) left() error {
 
 // tellLeader posts body to whoever leads, again and again until ctx ends or it is refused.
 func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
-	for began := jo.Clock.Now(); ; {
+	for lastLeader := jo.Clock.Now(); ; {
 		p, us := jo.Leader()
 		switch {
 		case us:
 			return out, errors.New("there is no other node that could lead")
-		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(began) > stopTime):
+		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(lastLeader) > electionTime):
 			return out, errors.New("there is no quorum")
 		case p.API != "":
 			if out, err = api.Post[T](ctx, jo.Client(p), path, body); err == nil {
@@ -112,6 +116,7 @@ func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (o
 			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
 				return out, err
 			}
+			lastLeader = jo.Clock.Now()
 		}
 		if jo.Clock.Sleep(ctx, 10*time.Millisecond) != nil {
 			return out, errors.Join(err, ctx.Err())
