@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
@@ -54,7 +55,10 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	wg.Go(func() { d.maintain(ctx, log) })
 	m := resource.Here()
 	m.Disks, m.Log = d, log.Warn
-	m.MountGFS2 = (&hostdisk.Host{Socket: cfg.Socket()}).MountGFS2
+	m.MountGFS2 = func(ctx context.Context, device, dir, options string) error {
+		host := &hostdisk.Host{Socket: cfg.Socket(), External: dlmc.ControldRuns()}
+		return host.MountGFS2(ctx, device, dir, options)
+	}
 	return run(ctx, cfg.RunDir, m, func(dir string, incarnation uint64) *exec.Cmd {
 		cmd := exec.Command(exe, "worker", "hold", dir, strconv.FormatUint(incarnation, 10))
 		cmd.Stderr = os.Stderr // the journal, for the output of the service's daemons

@@ -55,18 +55,24 @@ func typeQuery(ctx context.Context, device string) []string {
 	return []string{"blkid", "-p", "-o", "value", "-s", "TYPE", "--", devicePath(ctx, device)}
 }
 
+// anyButGFS2 is the type with which mount(8) tries every filesystem except GFS2.
+const anyButGFS2 = "nogfs2"
+
 // filesystemType returns the type with which a resource mounts its disk. It returns "" for a share,
-// a bind mount and an unknown type, and an error if the disk does not respond.
+// a bind mount and an image file, and an error if the disk does not respond.
 func filesystemType(ctx context.Context, j job) (string, error) {
-	switch kind := j.Params["fstype"]; {
-	case j.Device() == "":
+	if info, err := os.Stat(j.Device()); j.Device() == "" || err == nil && info.Mode().IsRegular() {
 		return "", nil
-	case kind != "" && kind != "auto":
+	}
+	if kind := j.Params["fstype"]; kind != "" && kind != "auto" {
 		return kind, nil
 	}
 	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, typeQuery(ctx, j.Device())...)
-	if err != nil || r.TimedOut {
+	switch {
+	case err != nil || r.TimedOut:
 		return "", outcome("blkid", r, err)
+	case r.Exit != 0: // the disk may be readable a moment later
+		return anyButGFS2, nil
 	}
 	return strings.TrimSpace(r.Output), nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -78,13 +79,16 @@ func TestPathsMapsAndPartitionsAreOneDisk(t *testing.T) {
 	}
 }
 
-// answering is a Holder that gives the same result for every program.
+// answering is a Holder whose blkid has the given result, and whose mount fails with its arguments.
 type answering struct {
 	Direct
 	result hold.Result
 }
 
-func (h answering) Run(context.Context, time.Duration, []string, ...string) (hold.Result, error) {
+func (h answering) Run(_ context.Context, _ time.Duration, _ []string, args ...string) (hold.Result, error) {
+	if args[0] == "mount" {
+		return hold.Result{Exit: 32, Output: strings.Join(args[1:3], " ")}, nil
+	}
 	return h.result, nil
 }
 
@@ -95,15 +99,17 @@ func TestGFS2OnADiskGoesThroughTheAdmission(t *testing.T) {
 		return fmt.Errorf("refused: %s %s %s", device, filepath.Base(dir), options)
 	}}
 	for _, c := range []struct {
-		fstype string
-		blkid  hold.Result
-		want   string
+		device, fstype string
+		blkid          hold.Result
+		want           string
 	}{
-		{"gfs2", hold.Result{}, "refused: /dev/sdx g noatime"},
-		{"", hold.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
-		{"auto", hold.Result{TimedOut: true}, "blkid took too long, and was ended"},
+		{"/dev/sdx", "gfs2", hold.Result{}, "refused: /dev/sdx g noatime"},
+		{"/dev/sdx", "", hold.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
+		{"/dev/sdx", "auto", hold.Result{TimedOut: true}, "blkid took too long, and was ended"},
+		{"/dev/sdx", "", hold.Result{Exit: 2}, "mount failed (exit 32): -t nogfs2"},
+		{os.Args[0], "gfs2", hold.Result{}, "mount failed (exit 32): -t gfs2"}, // an image file
 	} {
-		s := spec(of("fs", "fs", "device", "/dev/sdx", "directory", dir, "fstype", c.fstype, "options", "noatime"))
+		s := spec(of("fs", "fs", "device", c.device, "directory", dir, "fstype", c.fstype, "options", "noatime"))
 		if f := m.Start(t.Context(), answering{result: c.blkid}, s); f == nil || f.Why != c.want {
 			t.Errorf("%+v: %+v", c, f)
 		}

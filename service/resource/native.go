@@ -61,10 +61,13 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return hardError{err}
 	}
+	fstype := j.Params["fstype"]
 	if m.MountGFS2 != nil {
 		switch kind, err := filesystemType(ctx, j); {
 		case err != nil:
 			return err
+		case kind == anyButGFS2:
+			fstype = kind
 		case kind == "gfs2":
 			ctx, cancel := context.WithTimeout(ctx, j.timeout("start", mountTime))
 			defer cancel()
@@ -72,8 +75,8 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 		}
 	}
 	args := []string{"mount"}
-	if t := j.Params["fstype"]; t != "" {
-		args = append(args, "-t", t)
+	if fstype != "" {
+		args = append(args, "-t", fstype)
 	}
 	if o := j.Params["options"]; o != "" {
 		args = append(args, "-o", o)
