@@ -46,12 +46,11 @@ func (on Link) find(a netip.Addr) (netlink.Link, error) {
 	return nil, fmt.Errorf("%s: %w", a, ErrNoNetwork)
 }
 
-// onNetwork reports whether one of the interface's networks contains the address. If l is nil,
-// it checks all interfaces.
+// onNetwork reports whether one of the interface's networks contains the address.
 func onNetwork(l netlink.Link, a netip.Addr) (bool, error) {
 	own, err := netlink.AddrList(l, family(a))
 	if err != nil {
-		return false, fmt.Errorf("list addresses: %w", err)
+		return false, fmt.Errorf("list addresses of %s: %w", l.Attrs().Name, err)
 	}
 	return slices.ContainsFunc(own, func(x netlink.Addr) bool {
 		ones, bits := x.Mask.Size()

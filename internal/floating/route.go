@@ -32,7 +32,7 @@ func (on Link) Route(a netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	if found, err := onNetwork(nil, a); found || err != nil {
+	if _, err := (Link{}).find(a); !errors.Is(err, ErrNoNetwork) {
 		return err
 	}
 	network := netip.PrefixFrom(a, on.Bits).Masked()
