@@ -82,7 +82,11 @@ func (d *driver) run(ctx context.Context) error {
 			d.log.Error("dlm_tool gets no answers", zap.Error(err))
 		}
 	})
-	return d.drive(ctx)
+	// The end of ctx closes the source of the events, so drive may report it as an error.
+	if err := d.drive(ctx); ctx.Err() == nil {
+		return err
+	}
+	return d.end()
 }
 
 // drive does one step after the other until ctx ends.
@@ -108,12 +112,9 @@ func (d *driver) drive(ctx context.Context) error {
 		case <-d.kick:
 		case <-time.After(wait):
 		case err := <-failed:
-			if ctx.Err() != nil { // that has closed the source of the events
-				return d.end()
-			}
 			return err
 		case <-ctx.Done():
-			return d.end()
+			return nil
 		}
 	}
 }
@@ -140,10 +141,11 @@ func (d *driver) end() error {
 	if _, _, err := d.e.Step(control.View{}); err != nil {
 		return err
 	}
-	if len(d.e.Spaces()) == 0 {
-		return kctl.Release()
+	// The kernel may have a lockspace whose event is still queued.
+	if inKernel, err := kctl.Lockspaces(); err != nil || len(inKernel)+len(d.e.Spaces()) > 0 {
+		return err
 	}
-	return nil
+	return kctl.Release()
 }
 
 // want notes what the kernel says.
