@@ -71,24 +71,27 @@ test: testsum ## the unit tier; needs only Go
 
 # These packages start no goroutines. The race detector finds nothing in them and makes them
 # five to ten times slower.
-NORACE := ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta
-# These packages take longest, and most of them spend that time waiting. They start first, and
-# the others run next to them.
-SLOW := ./test/lab ./test/failover ./test/e2e ./test/recovery ./test/faults ./test/year ./test/interop/libiscsi
-# JOBS is the number of packages that are tested at the same time.
-JOBS ?= 4
+NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta \
+  ./test/sim/lockspace ./test/sim/service
+# These packages start many daemons or guest kernels that have leases to renew. Too many of them at
+# once starve each other, so they have a queue of their own, with the longest first.
+CLUSTERS := ./test/lab ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/year \
+  ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
+# JOBS is the number of packages that each of the two queues tests at the same time.
+JOBS ?= 2
+# Each of these tests keeps every processor busy, so they run one after the other at the end.
+ALONE := ^(TestBusyNodesAreNotEvicted|TestServiceAdministration)$$
 
-# TestBusyNodesAreNotEvicted saturates every processor on purpose, so it runs alone at the end.
 .PHONY: test-integration test-system
 test-integration: ## the unit and integration tiers with the race detector; needs Go, gcc and git
 test-system: ## the unit, integration and system tiers; needs root and `make deps`
 test-integration test-system: test-%: testsum
 	@echo "BLOCKHOUSE_TIER=$* go test -race -p $(JOBS) ./..."
 	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
-	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '^TestBusyNodesAreNotEvicted$$' \
-	     $(SLOW) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(SLOW) $(NORACE))") \
+	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '$(ALONE)' $(CLUSTERS) \
+	  --and $(GOTEST) -race -timeout 60m -p $(JOBS) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CLUSTERS) $(NORACE))") \
 	  -- $(GOTEST) -timeout 20m $(NORACE) \
-	  -- $(GOTEST) -race -timeout 20m -run '^TestBusyNodesAreNotEvicted$$' ./test/faults
+	  -- $(GOTEST) -race -timeout 30m -p 1 -run '$(ALONE)' ./test/lab ./test/faults
 
 .PHONY: soak
 soak: ## all tiers with long counts, the long simulations and fuzzing; takes many hours, as root

@@ -12,7 +12,6 @@ import (
 // The lines of the tutorial from lvmconf to gfs_tool df, as they stand in docs/manual/coming-from-tgt-and-cman.md: they
 // end in a filesystem on a shared volume, which a second host then has, too.
 func TestLVMTutorial(t *testing.T) {
-	t.Parallel()
 	const page = "docs/manual/coming-from-tgt-and-cman.md"
 	blocks, err := docrun.Read("../../" + page)
 	if err != nil {

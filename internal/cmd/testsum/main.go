@@ -3,6 +3,9 @@
 //
 //	testsum [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
 //
+// A command after "--" starts when the previous ones have ended. A command after
+// "--and" runs at the same time as the previous one.
+//
 // It prints one line a package as it ends, the whole output of every test that
 // failed, each reason for skipping once, the N slowest tests, the failed ones with
 // their last words, and as its last line
@@ -19,13 +22,16 @@
 package main
 
 import (
-	"errors"
+	"bufio"
+	"cmp"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -42,8 +48,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	if err := fs.Parse(args); err != nil {
 		return 2
 	}
-	cmds := split(fs.Args())
-	if len(cmds) == 0 {
+	stages := split(fs.Args(), "--")
+	if len(stages) == 0 {
 		_, _ = fmt.Fprintln(stderr, "testsum: no command given; run: testsum -- go test -json ./...")
 		return 2
 	}
@@ -66,20 +72,18 @@ func run(args []string, stdout, stderr io.Writer) int {
 	defer signal.Stop(sig)
 
 	s := newSummary(stdout)
-	for _, argv := range cmds {
-		if err := stream(argv, s, raw, stderr); err != nil {
-			s.commandFailed(argv, err)
-		}
+	for _, stage := range stages {
+		runStage(split(stage, "--and"), s, raw, stderr)
 	}
 	return s.finish(*slowest)
 }
 
-// split cuts the arguments at each "--" into commands; empty ones are left out.
-func split(args []string) [][]string {
+// split cuts the arguments at each separator; empty parts are left out.
+func split(args []string, separator string) [][]string {
 	var cmds [][]string
 	var cur []string
-	for _, a := range append(args, "--") {
-		if a != "--" {
+	for _, a := range append(slices.Clip(args), separator) {
+		if a != separator {
 			cur = append(cur, a)
 			continue
 		}
@@ -91,9 +95,31 @@ func split(args []string) [][]string {
 	return cmds
 }
 
-// stream runs argv and feeds what it writes to s. The error is the command's
-// exit status or why it could not be run.
-func stream(argv []string, s *summary, raw, stderr io.Writer) error {
+// runStage runs commands at the same time, and feeds their output to s.
+func runStage(cmds [][]string, s *summary, raw, stderr io.Writer) {
+	r, w := io.Pipe()
+	errs := make([]error, len(cmds))
+	var wg sync.WaitGroup
+	for i, argv := range cmds {
+		wg.Go(func() { errs[i] = stream(argv, w, stderr) })
+	}
+	go func() {
+		wg.Wait()
+		_ = w.Close()
+	}()
+	readErr := s.read(io.TeeReader(r, raw))
+	_ = r.Close() // after an error, this ends the commands' writes
+	wg.Wait()
+	for i, argv := range cmds {
+		if err := cmp.Or(readErr, errs[i]); err != nil {
+			s.commandFailed(argv, err)
+		}
+	}
+}
+
+// stream runs argv and copies its output to w with one write for each line, so that the lines of
+// concurrent commands stay whole. The error is the command's exit status or why it could not be run.
+func stream(argv []string, w, stderr io.Writer) error {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stderr = stderr
 	out, err := cmd.StdoutPipe()
@@ -103,6 +129,11 @@ func stream(argv []string, s *summary, raw, stderr io.Writer) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	readErr := s.read(io.TeeReader(out, raw))
-	return errors.Join(readErr, cmd.Wait())
+	for lines := bufio.NewReader(out); err == nil; {
+		var line []byte
+		if line, err = lines.ReadBytes('\n'); len(line) > 0 {
+			_, _ = w.Write(line) // the reader reports why it has stopped
+		}
+	}
+	return cmd.Wait()
 }

@@ -220,3 +220,15 @@ func TestUsage(t *testing.T) {
 		}
 	}
 }
+
+// Each command writes half of a line, and finishes it only after the other has written its half.
+func TestConcurrentCommandsKeepTheirLinesWhole(t *testing.T) {
+	t.Parallel()
+	const script = `cd "$0"; printf '{"Action":"pass",'; touch $1
+for i in $(seq 600); do test -e $2 && break; sleep 0.1; done
+test -e $2 && printf '"Package":"%s","Test":"T"}\n{"Action":"pass","Package":"%s"}\n' $1 $1`
+	dir := t.TempDir()
+	var out bytes.Buffer
+	status := run([]string{"--", "sh", "-c", script, dir, "a", "b", "--and", "sh", "-c", script, dir, "b", "a", "--and", "false"}, &out, os.Stderr)
+	check(t, out.String(), status, 1, "2 passed, 1 failed, 0 skipped", []string{"false: exit status 1"}, nil)
+}
