@@ -41,8 +41,9 @@ var chores = map[string]func(*workday){
 
 // Three machines with systemd, the installed package and friendly multipath names run MariaDB. No
 // round loses an acknowledged row or needs an operator, and only a pulled plug leads to a fence.
+//
+// The machines need every processor, so the Makefile selects this test by name and runs it alone.
 func TestServiceAdministration(t *testing.T) {
-	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mariadbd", "mariadb")
 	seed, begin := testproc.Number(t, "ADMINISTRATION_SEED", rand.IntN(1e6)), time.Now()
 	w := &workday{machines: newMachines(t, 3)}

@@ -17,6 +17,7 @@ func TestGFS2PanicsAfterReboot(t *testing.T) {
 mkfs-gfs -O -q -p lock_dlm -t demo:g -j 1 -J 8 $(clusteradm disk attach shared -o name)
 clusteradm disk attach shared --mount /srv/g; echo kept >/srv/g/file; ` + panics)
 	m.reboot(g)
+	g = m.all[0]
 	g.MustRun(eventually + "eventually mountpoint -q /srv/g; grep kept /srv/g/file; " + panics)
 	g.MustRun(`clusteradm disk detach shared
 clusteradm service add files --device $(clusteradm disk attach shared -o name) --fs /srv/g --timeout 5m

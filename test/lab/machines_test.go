@@ -2,6 +2,7 @@ package lab
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -146,10 +147,14 @@ func (m *machines) awaitHealth() api.Status {
 func (m *machines) reboot(g *Guest) {
 	m.t.Helper()
 	g.Start("systemctl reboot")
-	if err := g.AwaitReset(machineWait); err != nil {
+	err := g.AwaitReset(machineWait)
+	m.checkShutdown(g)
+	switch {
+	case errors.Is(err, ErrGone) && strings.Contains(g.Console(), "reboot: Restarting system") && !errors.Is(err, ErrKernelDied):
+		m.powerOn(g) // user-mode Linux sometimes aborts after a complete shutdown
+	case err != nil:
 		m.t.Fatal(err)
 	}
-	m.checkShutdown(g)
 }
 
 // checkShutdown fails the test if a process has ignored the last SIGTERM of a shutdown. systemd
