@@ -38,6 +38,9 @@ type contacts struct {
 		// offered is when leadership was last offered to somebody.
 		offered env.Boot
 	}
+	// handling is held for reading while raft handles a heartbeat.
+	handling sync.RWMutex
+
 	memory *memory
 	look   func(raft.ServerID) // asks a node anew where its log ends
 	voters func() []string     // in the log's configuration
@@ -159,6 +162,8 @@ func (c *contacts) SetHeartbeatHandler(f func(raft.RPC)) {
 // noting notes what f answers to heartbeats before it leaves this node.
 func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
+		c.handling.RLock()
+		defer c.handling.RUnlock()
 		a, ok := rpc.Command.(*raft.AppendEntriesRequest)
 		if !ok {
 			f(rpc)
@@ -179,6 +184,15 @@ func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
 			c.answered(a.Term, false)
 		}
 	}
+}
+
+// afterHeartbeats calls f when no heartbeat is being handled. raft handles heartbeats on the
+// goroutines of the transport, its Shutdown does not wait for them, and one that finds the store
+// closed panics.
+func (c *contacts) afterHeartbeats(f func() error) error {
+	c.handling.Lock()
+	defer c.handling.Unlock()
+	return f()
 }
 
 func (c *contacts) answered(term uint64, obeyed bool) {

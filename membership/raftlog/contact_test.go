@@ -116,3 +116,17 @@ func TestContactAfterAnElection(t *testing.T) {
 		}
 	})
 }
+
+func TestTheStoreClosesAfterTheLastHeartbeat(t *testing.T) {
+	c := newContacts(nil, env.Real{}, nil)
+	closed := make(chan struct{})
+	c.noting(func(raft.RPC) {
+		go func() { _ = c.afterHeartbeats(func() error { close(closed); return nil }) }()
+		select {
+		case <-closed:
+			t.Error("the store was closed during a heartbeat")
+		case <-time.After(100 * time.Millisecond):
+		}
+	})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: 2}})
+	<-closed
+}

@@ -734,7 +734,7 @@ func (n *Node) Close() error {
 		err := n.raft.Shutdown().Error()
 		close(n.stop)
 		n.wg.Wait()
-		n.closeErr = errors.Join(err, n.closeTransport(), n.store.Close(), n.memory.close())
+		n.closeErr = errors.Join(err, n.closeTransport(), n.trans.afterHeartbeats(n.store.Close), n.memory.close())
 	})
 	return n.closeErr
 }
