@@ -135,6 +135,9 @@ func newPicker(c Cluster) *picker {
 		p.indexConstraints(s)
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
+			if s.Owner.Stop != "" && s.To != "" && s.To != s.Owner.Node {
+				p.take(s, s.To) // an earlier plan has promised that node
+			}
 		}
 	}
 	return p

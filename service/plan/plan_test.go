@@ -118,6 +118,9 @@ func TestNext(t *testing.T) {
 	}{
 		{"a cold start spreads the services", three, []*service.Service{one("a"), one("b"), one("c")}, "",
 			"start a on n1, start b on n2, start c on n3 | a: it is about to start on n1 | b: it is about to start on n2 | c: it is about to start on n3"},
+		{"an exclusive service avoids the node to which another one is moving", three, []*service.Service{
+			one("a", on("n2", func(o *service.Owner) { o.Stop = "it moves" }), to("n1")), one("b", exclusive)}, "",
+			"start b on n3 | a: it is being stopped on n2: it moves | b: it is about to start on n3"},
 		{"a cold start in an ordered domain", three, []*service.Service{one("a", database(false)), one("b", database(false))}, "",
 			"start a on n1, start b on n1 | a: it is about to start on n1 | b: it is about to start on n1"},
 		{"the owner is dead and not fenced", nodes("-n1", "n2"), []*service.Service{one("a", on("n1"))}, "", "| a: n1 ran it, and is not fenced yet"},
