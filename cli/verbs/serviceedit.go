@@ -37,10 +37,7 @@ func (a *app) serviceAddCmd() *cobra.Command {
 			return err
 		}
 		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || runs(s) })
-		if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeInternal && e.Next != "" {
-			e.Next += "; or clusteradm service remove " + q.Name + ", or clusteradm service edit " + q.Name
-		}
-		return err
+		return alsoSuggest(err, "clusteradm service remove "+q.Name+", or clusteradm service edit "+q.Name)
 	})
 	c.Long = `Add a service, and start it. It runs on one node of the cluster at a time, and on
 another one when that is lost. Its resources start in this order: volumes, filesystems,
@@ -52,7 +49,7 @@ compares the parameters of OCF agents with their metadata.
 --mariadb and --mysql keep a server of that kind in the directory mysql of the filesystem, and
 create it if it is not there. It answers at the addresses of the service, and on its node at
 /run/mysqld/NAME.sock, where root needs no password. The distribution's own server has to be
-off: systemctl disable --now mariadb, or mysql.`
+off: systemctl disable --now mariadb mariadb.socket, or mysql.`
 	c.Example = `  clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb
   clusteradm service add web --ip 192.0.2.51/24 --ocf heartbeat:apache,configfile=/etc/apache2/apache2.conf --after db
   clusteradm service add app --mount data=/srv/app --mount logs=/srv/app/log --script /opt/app/init --stop-timeout 10m`
@@ -83,7 +80,8 @@ func (a *app) serviceEditCmd() *cobra.Command {
 		if !s.Editing || s.State == api.ServiceLost {
 			return printOne(a, s, serviceView())
 		}
-		return a.serviceWait(ctx, args[0], func(s api.Service) bool { return runs(s) && !s.Editing })
+		err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return runs(s) && !s.Editing })
+		return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
 	})
 	c.Long = `Change a service. Settings that you do not name stay as they are.
 
@@ -101,6 +99,14 @@ node no longer satisfies them.`
 	c.Flags().StringArrayVar(&flags.remove, "remove", nil, "remove the resource with this `NAME`")
 	c.Flags().StringArrayVar(&flags.unset, "unset", nil, "remove a parameter, given as `RESOURCE:KEY`")
 	return c
+}
+
+// alsoSuggest adds a second way out to the error of a service that does not start.
+func alsoSuggest(err error, next string) error {
+	if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeInternal && e.Next != "" {
+		e.Next += "; or " + next
+	}
+	return err
 }
 
 // printServiceSettings prints the parameters, the policy and the warnings below a service's fields.

@@ -84,7 +84,7 @@ func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool
 	err := m.CheckAgents(ctx, spec)
 	if old := st.Services[spec.Name]; err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
 		_, part := resource.Changed(&old.Spec, spec)
-		err = m.Startable(spec, part)
+		err = m.Startable(ctx, spec, part)
 	}
 	if err != nil {
 		n.Invalid = err.Error()

@@ -44,7 +44,7 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		if i := slices.IndexFunc(all, func(c service.Claim) bool { return theirs[c] != "" }); i >= 0 {
 			return failure(service.Starting, r, fmt.Errorf("service %s has %s on this node: give each its own, or other nodes", theirs[all[i]], all[i]))
 		}
-		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r)); err != nil {
+		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r), unitTaken(r, here)); err != nil {
 			return failure(service.Starting, r, err)
 		}
 		dir := folderOf(r)
@@ -62,6 +62,16 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		}
 		if err != nil {
 			return failure(service.Starting, r, err)
+		}
+	}
+	return nil
+}
+
+// unitTaken refuses a systemd unit that another service runs on this machine. A stop would end it.
+func unitTaken(r placed, here []*service.Spec) error {
+	for _, other := range here {
+		if unitOf(r) != "" && slices.ContainsFunc(ordered(other.Resources, ""), r.resembles) {
+			return fmt.Errorf("service %s runs the unit %s on this node: give each service its own unit, or other nodes", other.Name, unitOf(r))
 		}
 	}
 	return nil

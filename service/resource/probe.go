@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/floating"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
@@ -82,9 +82,21 @@ func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.
 	return labels
 }
 
+// unitOf returns the full name of the systemd unit that a resource runs, or "".
+func unitOf(r placed) string {
+	switch unit := r.Params["unit"]; {
+	case r.Type != "ocf:blockhouse:systemd":
+		return ""
+	case strings.Contains(unit, "."):
+		return unit
+	default:
+		return unit + ".service"
+	}
+}
+
 // resembles reports whether a probe for r might find the instance of other.
 func (r placed) resembles(other placed) bool {
-	return r.Type == other.Type && !slices.ContainsFunc([]string{"path", "unit", "address"}, func(key string) bool {
+	return r.Type == other.Type && unitOf(r) == unitOf(other) && !slices.ContainsFunc([]string{"path", "address"}, func(key string) bool {
 		return r.Params[key] != other.Params[key]
 	})
 }
@@ -103,8 +115,8 @@ func (m *Machine) runs(ctx context.Context, j job) bool {
 	case !isAgent:
 		return false
 	}
-	if a == (agent{"blockhouse", "systemd"}) { // that agent reports a unit that it has not started as failed
-		return query(ctx, "systemctl", "is-active", "--", j.Params["unit"]) == "active"
+	if unit := unitOf(j.placed); unit != "" { // its agent reports a unit that it has not started as failed
+		return query(ctx, "systemctl", "is-active", "--", unit) == "active"
 	}
 	return a.do(ctx, m, j, probe) == nil
 }
@@ -115,22 +127,6 @@ func (m *Machine) Stopped(ctx context.Context, h Holder, s *service.Spec) error 
 		k, _ := kindOf(r) // a resource of an unknown type never started
 		if a, ok := k.(asked); ok && !a.gone(ctx, m, job{placed: r, service: s.Name, holder: h}) {
 			return fmt.Errorf("%s does not report that it has stopped", label(r))
-		}
-	}
-	return nil
-}
-
-// Startable returns an error if a resource of part, which an edit adds to s, cannot start on this
-// machine. It cannot judge a program that is stored on a filesystem of the service.
-func (m *Machine) Startable(s, part *service.Spec) error {
-	for _, r := range ordered(part.Resources, "") {
-		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
-			return fmt.Errorf("%s is missing or cannot be executed", label(r))
-		}
-	}
-	for a, network := range m.links(part) {
-		if err := network.Carrier(a); errors.Is(err, floating.ErrNoNetwork) {
-			return err
 		}
 	}
 	return nil

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	questionTime = time.Minute // the machine may be busy
 	goleak.VerifyTestMain(m)
 }
 

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
@@ -128,8 +127,7 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 // describe the node, and are left to the start.
 func (a agent) validate(ctx context.Context, m *Machine, j job) error {
 	const invalidArguments, notConfigured = 2, 6
-	const limit = 5 * time.Second // the node's whole report on a service is lost if it comes late
-	r, err := j.holder.Run(ctx, limit, a.env(m, j, "validate-all", limit), a.file(m), "validate-all")
+	r, err := j.holder.Run(ctx, questionTime, a.env(m, j, "validate-all", questionTime), a.file(m), "validate-all")
 	if r.Exit != invalidArguments && r.Exit != notConfigured {
 		return nil
 	}
