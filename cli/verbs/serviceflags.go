@@ -37,11 +37,11 @@ type serviceFlags struct {
 	params, unset, remove, order []string
 	timeouts                     [len(serviceActions)][]string
 
-	nodes, prefer, after, apart  []string
-	with, recovery               string
-	maxRestarts, priority        int
-	window, interval             time.Duration
-	failback, exclusive, noProbe bool
+	nodes, prefer, after, apart, with []string
+	recovery                          string
+	maxRestarts, priority             int
+	window, interval                  time.Duration
+	failback, exclusive, noProbe      bool
 }
 
 func (s *serviceFlags) register(f *pflag.FlagSet) {
@@ -75,7 +75,7 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.prefer, "prefer", nil, "the preferred `NODES`, the best one first; other nodes may run the service too")
 	f.BoolVar(&s.failback, "failback", false, "move the service to a better node when that returns")
 	f.StringSliceVar(&s.after, "after", nil, "start after these `SERVICES`, and stop before them")
-	f.StringVar(&s.with, "with", "", "run on the same node as this `SERVICE`, and start after it")
+	f.StringArrayVar(&s.with, "with", nil, "run on the same node as this `SERVICE`, and start after it")
 	f.StringSliceVar(&s.apart, "apart-from", nil, "never share a node with these `SERVICES`")
 	f.BoolVar(&s.exclusive, "exclusive", false, "never share a node with any other service")
 	f.IntVar(&s.priority, "priority", 0, "place the service before those with a higher number")
@@ -97,8 +97,11 @@ func (s *serviceFlags) edit(existing []api.ServiceResource) (api.ServiceEdit, er
 		Policy: api.ServicePolicy{Prefer: given(s, "prefer", &s.prefer), Recovery: given(s, "recovery", &s.recovery),
 			MaxRestarts: given(s, "max-restarts", &s.maxRestarts), RestartWindow: given(s, "restart-window", &s.window),
 			Interval: given(s, "check-interval", &s.interval), Exclusive: given(s, "exclusive", &s.exclusive),
-			Priority: given(s, "priority", &s.priority), After: given(s, "after", &s.after), With: given(s, "with", &s.with),
+			Priority: given(s, "priority", &s.priority), After: given(s, "after", &s.after), With: given(s, "with", new(strings.Join(s.with, ""))),
 			ApartFrom: given(s, "apart-from", &s.apart), NoProbe: given(s, "no-probe", &s.noProbe)}}
+	if len(s.with) > 1 {
+		return q, fmt.Errorf("--with is given %d times: a service follows one other service, which can follow a third", len(s.with))
+	}
 	b := &editBuilder{q: &q, kept: slices.DeleteFunc(slices.Clone(existing), func(r api.ServiceResource) bool {
 		return slices.Contains(s.remove, r.Name) || slices.Contains(s.remove, r.Type+":"+r.Name)
 	})}

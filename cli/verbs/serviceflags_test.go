@@ -30,6 +30,8 @@ func TestServiceFlagsLoseNothing(t *testing.T) {
 		"--ocf ocf:heartbeat:exportfs,options=rw,no_root_squash,fsid=1": `ocf:heartbeat:exportfs exportfs map["fsid":"1" "options":"rw,no_root_squash"]`,
 		"--ocf heartbeat:Dummy --ocf heartbeat:Dummy":                   `ocf:heartbeat:Dummy Dummy-2 map[]`,
 		"--ocf heartbeat:Dummy,state=a,state=b":                         "state is given twice",
+		"--with a --with b":                                             "--with is given 2 times",
+		"--interface eth1":                                              "together with --ip",
 		"--volume a --volume b":                                         "--volume is given 2 times",
 		"--ip 192.0.2.1 --mount-options ro":                             "--mount-options needs --fs or --mount",
 		"--mount LABEL=x=/srv/x --mount-options noatime,nodev":          `fs fs-x map["device":"LABEL=x" "directory":"/srv/x" "options":"noatime,nodev"]`,

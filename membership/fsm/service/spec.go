@@ -84,6 +84,9 @@ func (s *Spec) validateLimits() error {
 	if s.With == s.Name || slices.Contains(s.After, s.Name) || slices.Contains(s.Apart, s.Name) {
 		return fmt.Errorf("service %s: a constraint must name another service", s.Name)
 	}
+	if s.Exclusive && s.With != "" {
+		return fmt.Errorf("service %s cannot both be exclusive and run with %s", s.Name, s.With)
+	}
 	if slices.Contains(s.Apart, s.With) {
 		return fmt.Errorf("service %s cannot run both with and apart from %s", s.Name, s.With)
 	}
