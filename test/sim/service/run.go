@@ -518,6 +518,9 @@ func (w *world) settle() {
 		}
 	}
 	for _, s := range w.services().List() {
+		if s.Owner == nil && s.Exclusive && !slices.ContainsFunc(w.hosts, func(h *host) bool { return len(h.procs) == 0 }) {
+			continue // every node runs another service, and none is interrupted to make room
+		}
 		if s.Owner == nil || s.Owner.Phase != service.Started || s.Owner.Stop != "" {
 			w.broken("nothing stands in the way of %s, and it does not run: %+v %+v", s.Name, *s, s.Owner)
 			continue
