@@ -30,9 +30,9 @@ type Leader struct {
 
 	mu struct {
 		sync.Mutex
-		why      map[string]string   // what each open fence waits for, by node
-		draining map[string]env.Boot // nodes that are about to stop, since when
-		proving  map[string]env.Boot // nodes that were stopped in order, and until when they may prove it
+		why      map[string]string    // what each open fence waits for, by node
+		draining map[string]env.Boot  // nodes that are about to stop, since when
+		proving  map[string]proofWait // nodes that were stopped in order, and until when they may prove it
 	}
 }
 

@@ -13,18 +13,24 @@ import (
 )
 
 // proofTime is how long a node that is being stopped in order has to prove that nothing is left
-// on it, before agents are sent to it as to any other that was evicted: they would reset a
-// machine that ends by itself, or that somebody is about to upgrade.
-const proofTime = 2 * time.Second
+// on it, before it is fenced like any other node that was evicted. An agent would reset a machine
+// that is shutting down, and a target-level fence would record the stop as a failure.
+const proofTime = 5 * time.Second
+
+// proofWait is the time until which one incarnation of a node may prove its orderly stop.
+type proofWait struct {
+	incarnation uint64
+	end         env.Boot
+}
 
 // EvictStopped ends the membership of a node that is being stopped in order, in the incarnation
 // of v. Its fence is open as after Evict.
 func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result, error) {
 	ld.mu.Lock()
 	if ld.mu.proving == nil {
-		ld.mu.proving = map[string]env.Boot{}
+		ld.mu.proving = map[string]proofWait{}
 	}
-	ld.mu.proving[v.Node] = ld.Clock.Now().Add(proofTime)
+	ld.mu.proving[v.Node] = proofWait{v.Incarnation, ld.Clock.Now().Add(proofTime)}
 	ld.mu.Unlock()
 
 	res, err := ld.evict(ctx, v, "it was stopped in order")
@@ -38,11 +44,11 @@ func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result
 }
 
 // proves tells whether a node has the time of EvictStopped.
-func (ld *Leader) proves(node string) bool {
+func (ld *Leader) proves(node string, incarnation uint64) bool {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	end, ok := ld.mu.proving[node]
-	if ok && ld.Clock.Now() >= end {
+	wait, ok := ld.mu.proving[node]
+	if ok && (wait.incarnation != incarnation || ld.Clock.Now() >= wait.end) {
 		delete(ld.mu.proving, node)
 		ok = false
 	}
