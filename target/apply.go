@@ -360,7 +360,16 @@ func (ch *change) carryOut() {
 	var drain sync.WaitGroup
 	for _, r := range ch.removals {
 		drain.Add(1)
-		r.sess.abort(func(t *task) bool { return t.lu == r.u }, drain.Done)
+		unanswered := false
+		r.sess.abort(func(t *task) bool {
+			unanswered = unanswered || t.lu == r.u && t.state != stateDone
+			return t.lu == r.u
+		}, drain.Done)
+		// An aborted command gets no response. Only the loss of the session makes the initiator
+		// send it on another path before its timeout.
+		if unanswered && len(*r.sess.tgt.luns.Load()) == 0 {
+			r.sess.end(errReconfigured)
+		}
 	}
 	for _, sess := range ch.drop {
 		sess.end(errReconfigured)

@@ -375,6 +375,12 @@ func TestApplyDrains(t *testing.T) {
 	}
 	close(hold)
 	<-done
+	// The command has no response, so the initiator must not keep waiting on this session.
+	waitFor(t, func() bool {
+		b.srv.mu.Lock()
+		defer b.srv.mu.Unlock()
+		return len(b.srv.sessions) == 0
+	})
 }
 
 func waitFor(t testing.TB, f func() bool) {
