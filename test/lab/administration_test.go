@@ -190,14 +190,14 @@ func (w *workday) moveWithShell() {
 // edit changes an option of the server, which must restart while its filesystem stays mounted.
 func (w *workday) edit() {
 	w.edits++
-	const mount = "grep ' /srv/db ' /proc/self/mountinfo; ls /sys/class/iscsi_session"
+	const mount = "stat -c %i /sys/fs/ext4/dm-*" // each mount creates that directory with a new inode
 	before, limit := w.owner.MustRun(mount), fmt.Sprint(200+w.edits)
 	w.other.MustRun("clusteradm service edit db --timeout 9m --mariadb=max_connections=" + limit)
 	if got := strings.TrimSpace(w.rows.Must(w.t, "SELECT @@max_connections")); got != limit {
 		w.t.Errorf("max_connections is %s, want %s", got, limit)
 	}
 	if after := w.owner.MustRun(mount); after != before {
-		w.t.Errorf("the edit attached the volume again: %q became %q", before, after)
+		w.t.Errorf("the edit mounted the volume again: %q became %q", before, after)
 	}
 }
 
