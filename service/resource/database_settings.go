@@ -40,6 +40,9 @@ for file in "$data/mariadb_upgrade_info" "$data/mysql_upgrade_info"; do
 	[ ! -f "$file" ] || { echo "data-version $(head -c 40 "$file" | tr -cd '0-9A-Za-z.-')"; break; }
 done`
 
+// missingDataDir returns a directory that does not exist. MariaDB opens files in its data directory even to print its help.
+func (l *launch) missingDataDir() string { return l.Params["datadir"] + ".blockhouse-none" }
+
 // settings asks the server for the values that result from its configuration files and the service's options.
 func (l *launch) settings(ctx context.Context) (settings, error) {
 	names := append([]string{"init-file"}, accountBlockers...)
@@ -49,8 +52,7 @@ func (l *launch) settings(ctx context.Context) (settings, error) {
 	for _, p := range pathSettings {
 		names = append(names, p.name)
 	}
-	// MariaDB opens files in the data directory even to print its help, so it gets a directory that does not exist.
-	missing := l.Params["datadir"] + ".blockhouse-none"
+	missing := l.missingDataDir()
 	out, err := l.run(ctx, "read the server's settings", prepareTime, slices.Concat(
 		[]string{"/bin/sh", "-c", printSettings, "sh", strings.Join(names, "|"), l.Params["datadir"]},
 		l.command(), []string{"--datadir=" + missing, "--skip-log-error"})...)

@@ -70,8 +70,7 @@ func (m *Machine) optionProblem(ctx context.Context, j job) error {
 	if err != nil {
 		return err
 	}
-	// The server opens files even to print its help, and the service's own server may be running.
-	missing := j.Params["datadir"] + ".blockhouse-none"
+	missing := l.missingDataDir() // the service's own server may be running
 	out, exit := m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
 		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
 	const unknownOption, unknownVariable, invalidValue = 2, 7, 9

@@ -20,7 +20,6 @@ type workday struct {
 	rows *rows.Rows
 	// owner runs the service at the start of a round, and other is another machine.
 	owner, other *Guest
-	service      api.Service
 	// history is the index of the last row of the fence history that a round has checked.
 	history uint64
 	edits   int
@@ -99,16 +98,16 @@ func (w *workday) round(chore string) {
 // settle waits until the cluster is healthy, and finds the service.
 func (w *workday) settle() {
 	w.awaitHealth()
-	w.service = await(w.machines, w.all[0], "service show db", func(s api.Service) string {
+	service := await(w.machines, w.all[0], "service show db", func(s api.Service) string {
 		if s.State != api.ServiceStarted || s.Editing {
 			return fmt.Sprintf("%+v", s)
 		}
 		return ""
 	})
-	if len(w.service.Failures) > 0 {
-		w.t.Errorf("the service has failed: %q", w.service.Failures)
+	if len(service.Failures) > 0 {
+		w.t.Errorf("the service has failed: %q", service.Failures)
 	}
-	w.owner, w.other = w.named(w.service.Node)
+	w.owner, w.other = w.named(service.Node)
 }
 
 // awaitRows waits until the database has acknowledged more rows.
