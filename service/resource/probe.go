@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -82,12 +82,15 @@ func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.
 	return labels
 }
 
+// unitTypes are the suffixes of systemd units. systemctl appends .service to any other name.
+var unitTypes = []string{".service", ".socket", ".target", ".device", ".mount", ".automount", ".swap", ".timer", ".path", ".slice", ".scope"}
+
 // unitOf returns the full name of the systemd unit that a resource runs, or "".
 func unitOf(r placed) string {
 	switch unit := r.Params["unit"]; {
 	case r.Type != "ocf:blockhouse:systemd":
 		return ""
-	case strings.Contains(unit, "."):
+	case slices.Contains(unitTypes, filepath.Ext(unit)):
 		return unit
 	default:
 		return unit + ".service"
