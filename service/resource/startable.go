@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -24,7 +25,7 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
 			return fmt.Errorf("%s is missing or cannot be executed", label(r))
 		}
-		if err := cmp.Or(m.unitProblem(ctx, r), m.optionProblem(ctx, job{placed: r, service: s.Name})); err != nil {
+		if err := cmp.Or(m.unitProblem(ctx, r), m.optionProblem(ctx, job{placed: r, service: s.Name}, mountPoints(s))); err != nil {
 			return fmt.Errorf("%s: %w", label(r), err)
 		}
 	}
@@ -36,48 +37,77 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 	return nil
 }
 
-// ask runs a program that judges a new configuration. A program that cannot be run finds nothing.
+// ask runs a program that judges a new configuration. A program that cannot be run, or that times
+// out, finds nothing.
 func (m *Machine) ask(ctx context.Context, args ...string) (output string, exit int) {
 	r, _ := Direct{}.Run(ctx, questionTime, []string{"PATH=" + m.path(), "LC_ALL=C"}, args...)
+	if r.TimedOut {
+		return "", 0
+	}
 	return r.Output, r.Exit
 }
 
-// unitProblem returns an error if the agent for systemd would refuse to start the resource's unit.
+// unitProblem returns an error if the agent for systemd could not start the resource's unit.
 func (m *Machine) unitProblem(ctx context.Context, r placed) error {
 	unit := unitOf(r)
 	if unit == "" {
 		return nil
 	}
-	out, _ := m.ask(ctx, "systemctl", "show", "--property=LoadState,UnitFileState", "--", unit)
-	switch state := strings.Fields(out); {
-	case slices.Contains(state, "LoadState=not-found"):
+	out, _ := m.ask(ctx, "systemctl", "show", "--property=LoadState", "--", unit)
+	_, state, _ := strings.Cut(out, "LoadState=")
+	switch state, _, _ = strings.Cut(state, "\n"); state {
+	case "", "loaded":
+	case "not-found":
 		return fmt.Errorf("unit %s not found", unit)
-	case slices.Contains(state, "LoadState=masked"):
+	case "masked":
 		return fmt.Errorf("unit %s is masked: run systemctl unmask %s", unit, unit)
-	case slices.Contains(state, "UnitFileState=enabled"):
+	default:
+		return fmt.Errorf("unit %s cannot be loaded (%s): run systemctl status %s", unit, state, unit)
+	}
+	// Only is-enabled knows whether a script in /etc/init.d starts at boot. It prints notices first.
+	out, _ = m.ask(ctx, "systemctl", "is-enabled", "--", unit)
+	if strings.Contains("\n"+out, "\nenabled") {
 		return fmt.Errorf("unit %s starts at boot: run systemctl disable %s", unit, unit)
 	}
 	return nil
 }
 
-// optionProblem returns an error if MariaDB rejects an option of the resource. MySQL cannot be
-// asked, because its validation does not know the options of plugins.
-func (m *Machine) optionProblem(ctx context.Context, j job) error {
+// optionProblem returns an error if MariaDB rejects an option of the resource. Options that name a
+// file below one of the service's mounts are left out, because most nodes cannot see that file.
+// MySQL cannot be asked, because its validation does not know the options of plugins.
+func (m *Machine) optionProblem(ctx context.Context, j job, mounts []string) error {
 	if x, _ := databaseOf(j.placed); x != mariadb {
 		return nil
 	}
+	why, exit, err := m.rejection(ctx, j, func(value string) bool { return !within(value, mounts) })
+	if err != nil || exit == 0 {
+		return err
+	}
+	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
+	if !slices.Contains([]int{unknownOption, unknownVariable, invalidValue}, exit) {
+		// Any other status blames the options only if the server succeeds without them.
+		if _, exit, err := m.rejection(ctx, j, func(string) bool { return false }); err != nil || exit != 0 {
+			return err
+		}
+	}
+	return errors.New(why)
+}
+
+// rejection returns the first error and the exit status of MariaDB for the options that keep selects.
+func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) bool) (why string, exit int, err error) {
+	r := *j.Resource
+	r.Params, j.Resource = maps.Clone(r.Params), &r
+	maps.DeleteFunc(r.Params, func(name, value string) bool { return name != "datadir" && name != "user" && !keep(value) })
 	l, err := mariadb.newLaunch(m, j, nil)
 	if err != nil {
-		return err
+		return "", 0, err
 	}
 	missing := l.missingDataDir() // the service's own server may be running
 	out, exit := m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
 		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
-	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
-	_, why, found := strings.Cut(out, "[ERROR] ")
-	if !found || !slices.Contains([]int{unknownOption, unknownVariable, invalidValue}, exit) {
-		return nil
+	if _, message, found := strings.Cut(out, "[ERROR] "); found {
+		out = message
 	}
-	why, _, _ = strings.Cut(why, "\n")
-	return errors.New(why)
+	why, _, _ = strings.Cut(out, "\n")
+	return cmp.Or(why, fmt.Sprint("the server exits with status ", exit)), exit, nil
 }

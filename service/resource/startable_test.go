@@ -19,10 +19,11 @@ func TestAnEditIsRefusedForAUnitThatCannotStart(t *testing.T) {
 	dir := t.TempDir()
 	m := &Machine{OCF: dir, Path: dir}
 	const systemctl = `#!/bin/sh
-case $4 in
-good.service) echo LoadState=loaded; echo UnitFileState=disabled ;;
-boot.service) echo LoadState=loaded; echo UnitFileState=enabled ;;
-*) echo LoadState=not-found; echo UnitFileState= ;;
+case "$*" in
+show*ngnix.service) echo LoadState=not-found ;;
+show*) echo LoadState=loaded ;;
+*boot.service) echo enabled ;;
+*) echo disabled ;;
 esac`
 	file := agent{"blockhouse", "systemd"}.file(m)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeScript(file, nil), writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
