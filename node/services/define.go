@@ -105,7 +105,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		}
 	}
 	if changed || !maps.Equal(old.Domain.Nodes, c.Spec.Domain.Nodes) || old.Domain.Restricted != c.Spec.Domain.Restricted {
-		if err := s.inspect(ctx, &c.Spec, changed && !c.Spec.NoProbe); err != nil {
+		if err := s.inspect(ctx, &c.Spec, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
 			return nil, err
 		}
 	}

@@ -81,9 +81,16 @@ func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool
 		return n
 	}
 	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool { return d.Shareable(ctx) })
-	err := m.CheckAgents(ctx, spec)
-	if old := st.Services[spec.Name]; err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
+	var err error
+	old := st.Services[spec.Name]
+	if old == nil || !service.SameResources(old.Resources, spec.Resources) {
+		err = m.CheckAgents(ctx, spec)
+	}
+	if err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
 		_, part := resource.Changed(&old.Spec, spec)
+		if !old.Domain.Allows(node) || !spec.Domain.Allows(old.Owner.Node) {
+			part = spec
+		}
 		err = m.Startable(ctx, spec, part)
 	}
 	if err != nil {
