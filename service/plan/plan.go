@@ -135,12 +135,19 @@ func newPicker(c Cluster) *picker {
 		p.indexConstraints(s)
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
-			if s.Owner.Stop != "" && s.To != "" && s.To != s.Owner.Node {
+			if p.moving(s) {
 				p.take(s, s.To) // an earlier plan has promised that node
 			}
 		}
 	}
 	return p
+}
+
+// moving reports whether a service that has an owner is being stopped in order to start on s.To.
+// A stop that waits for an operator or a fence reserves no node.
+func (p *picker) moving(s *service.Service) bool {
+	o := s.Owner
+	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.here(o) && !s.Disabled && !s.Frozen
 }
 
 // Next makes the plan of now.
@@ -268,7 +275,9 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 	}
 	if d := &s.Domain; d.Failback {
 		all, _ := p.takers(s)
-		all = slices.DeleteFunc(all, func(n string) bool { return p.passed(s, n) })
+		all = slices.DeleteFunc(all, func(n string) bool {
+			return p.passed(s, n) || p.strandedFollowers(s, n) > p.strandedFollowers(s, o.Node)
+		})
 		if len(all) > 0 && rank(d, all[0]) < rank(d, o.Node) && !p.failed(s, all[0]) {
 			return stop("failback to "+all[0], all[0]), Wait{}
 		}

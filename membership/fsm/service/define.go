@@ -1,6 +1,7 @@
 package service
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -33,6 +34,9 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 		return nil, err
 	}
 	if err := m.checkRequirements(op, &c.Spec); err != nil {
+		return nil, err
+	}
+	if err := m.checkColocation(op, &c.Spec); err != nil {
 		return nil, err
 	}
 	if s.Owner != nil && changesResources {
@@ -81,6 +85,33 @@ func (m *Machine) checkRequirements(op string, spec *Spec) error {
 		return &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: spec.Name,
 			Why: "it would wait for itself: " + spec.Name + " depends on " + strings.Join(path, " depends on "),
+		}
+	}
+	return nil
+}
+
+// checkColocation returns an error if the service and one that must share its node exclude each other.
+func (m *Machine) checkColocation(op string, spec *Spec) error {
+	check := func(follower, leader *Spec) error {
+		if !leader.Exclusive && !slices.Contains(leader.Apart, follower.Name) {
+			return nil
+		}
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: spec.Name, Next: "run clusteradm service show " + leader.Name,
+			Why: follower.Name + " must run with " + leader.Name + ", which would not share a node with it"}
+	}
+	if leader := m.s.Services[spec.With]; leader != nil {
+		if err := check(spec, &leader.Spec); err != nil {
+			return err
+		}
+	}
+	if m.s.Services[spec.Name] == nil {
+		return nil // no service can follow one that does not exist yet
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.s.Services)) {
+		if follower := m.s.Services[name]; follower.With == spec.Name {
+			if err := check(&follower.Spec, spec); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
