@@ -335,12 +335,14 @@ func (l *lab) serving() *labNode {
 	return is
 }
 
+// inSync waits until the record has n members in sync, and its primary has learned that.
 func (l *lab) inSync(n int) {
 	l.t.Helper()
 	wait(l.t, "members in sync", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.cfg.ISR) == n
+		primary := l.nodes[l.cfg.Primary]
+		return len(l.cfg.ISR) == n && (primary == nil || primary.v.State().Epoch >= l.cfg.Epoch)
 	})
 }
 
