@@ -100,6 +100,10 @@ var (
 	ErrFlushFailed = fmt.Errorf("%w: an earlier flush failed", ErrMedium)     // 03/0C/00, sticky
 	ErrClosed      = errors.New("device is closed")                           // 02/04/0C
 	ErrFenced      = errors.New("epoch of the writer is older than promised") // session reset
+	// ErrPartialWrite means that a write was refused because the store cannot read the rest of a
+	// 4 KiB unit that the write changes only in part. The store has not failed, and a write of the
+	// whole unit repairs it. The cause is in the same error chain.
+	ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
 	// ErrUnreachable: the backend does not answer now and may later. Nothing that
 	// was acknowledged is in doubt.
 	ErrUnreachable = errors.New("the backing store does not answer") // 02/04/0C

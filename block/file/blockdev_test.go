@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -209,5 +210,35 @@ func TestDiscardsOf(t *testing.T) {
 				t.Error("a device that is not there discards")
 			}
 		})
+	}
+}
+
+func TestMountChangesWithEachMount(t *testing.T) {
+	testproc.Need(t, "mkfs.ext4")
+	dev, _ := loop(t, 8<<20)
+	if out, err := exec.Command("mkfs.ext4", "-q", dev).CombinedOutput(); err != nil {
+		t.Fatalf("%v %s", err, out)
+	}
+	dir, seen := t.TempDir(), map[string]int{}
+	for i := range 4 {
+		if i%2 == 0 {
+			if err := unix.Mount(dev, dir, "ext4", 0, ""); err != nil {
+				t.Fatal(err)
+			}
+		}
+		f, err := Create(filepath.Join(dir, strconv.Itoa(i)), 4096, Options{})
+		if err == nil {
+			seen[f.Mount()]++
+			err = f.Close()
+		}
+		if i%2 == 1 {
+			err = errors.Join(err, unix.Unmount(dir, 0))
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	if len(seen) != 2 || seen[""] > 0 {
+		t.Errorf("two files on each of two mounts name these mounts: %v", seen)
 	}
 }

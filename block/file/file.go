@@ -13,7 +13,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -57,26 +56,31 @@ type Options struct {
 	Least int64
 	// Room keeps a part of the file system free, if the store is a file there; nil = none.
 	Room *Room
+	// Marker records that a sync is in progress or has failed; nil = nothing records it.
+	Marker *SyncMarker
 }
 
 // File is an open store. It implements block.Device.
 type File struct {
-	f        *os.File
-	fd       int
-	path     string
-	cache    Cache
-	direct   bool
-	memAlign int
-	blockDev bool
-	given    bool // Options.Least
-	log      *zap.Logger
-	info     atomic.Pointer[block.Info]
-	flushErr atomic.Pointer[error]
-	room     *Room // nil: all of the file system is the store's
-	started  *started
-	syncs    *syncs
-	writers  chan struct{} // through the page cache
-	engine   engine
+	f         *os.File
+	fd        int
+	path      string
+	cache     Cache
+	direct    bool
+	whyCached error      // why direct I/O was wanted and is not possible
+	fs        filesystem // zero for a block device
+	marker    *SyncMarker
+	memAlign  int
+	blockDev  bool
+	given     bool // Options.Least
+	log       *zap.Logger
+	info      atomic.Pointer[block.Info]
+	flushErr  atomic.Pointer[error]
+	room      *Room // nil: all of the file system is the store's
+	started   *started
+	syncs     *syncs
+	writers   chan struct{} // through the page cache
+	engine    engine
 
 	// life is read-locked by every call and locked by Close and Resize.
 	life   sync.RWMutex
@@ -197,7 +201,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	info.Caps = block.Caps{WriteCache: o.Cache != Sync, ReadOnly: o.ReadOnly}
 	switch {
 	case st.Mode().IsRegular():
-		info.Size = st.Size()
+		info.Size, s.fs = st.Size(), filesystemOf(fd)
 		if o.Room.holds(fd) {
 			s.room = o.Room
 		}
@@ -221,9 +225,12 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	}
 	s.info.Store(&info)
 	if o.Cache != Buffered {
-		if why := s.goDirect(o.BlockSize); why != nil {
-			s.log.Warn("direct I/O is not possible, the page cache is used", zap.Error(why))
+		if s.whyCached = s.goDirect(o.BlockSize); s.whyCached != nil {
+			s.log.Warn("direct I/O is not possible, the page cache is used", zap.Error(s.whyCached))
 		}
+	}
+	if o.Cache != Sync { // or a failed sync has nothing acknowledged to lose
+		s.marker = o.Marker
 	}
 	if !s.direct {
 		// Else reads ahead give the cache large folios, too. It is advice: without it all goes on.
@@ -324,6 +331,9 @@ func (s *File) goDirect(bs int) error {
 // Direct tells whether the store bypasses the page cache.
 func (s *File) Direct() bool { return s.direct }
 
+// WhyCached returns why the store uses the page cache although direct I/O was requested, or nil.
+func (s *File) WhyCached() error { return s.whyCached }
+
 // Path is the file's name as it was opened.
 func (s *File) Path() string { return s.path }
 
@@ -343,8 +353,13 @@ func wrap(err error) error {
 	return err
 }
 
+// fail describes a failed operation. Every error of a read is a medium error, because the block
+// layer has many codes for a block that the disk does not deliver.
 func (s *File) fail(op string, off, n int64, err error) error {
-	return fmt.Errorf("%s %s [%d,+%d): %w", op, s.path, off, n, wrap(err))
+	if err = wrap(err); op == opRead && !errors.Is(err, block.ErrMedium) {
+		err = fmt.Errorf("%w: %w", block.ErrMedium, err)
+	}
+	return fmt.Errorf("%s %s [%d,+%d): %w", op, s.path, off, n, err)
 }
 
 // enter begins a call; after nil the caller runs s.life.RUnlock.
@@ -397,7 +412,7 @@ func (s *File) ReadAt(ctx context.Context, p []byte, off int64) error {
 		return err
 	}
 	if err := s.read(p, off); err != nil {
-		return s.fail("read", off, int64(len(p)), err)
+		return s.fail(opRead, off, int64(len(p)), err)
 	}
 	return nil
 }
@@ -441,74 +456,6 @@ func (s *File) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags)
 	return nil
 }
 
-// write writes p, with dsync durably.
-func (s *File) write(p []byte, off int64, dsync bool) error {
-	if !dsync {
-		return s.put(p, off, 0)
-	}
-	if !s.direct {
-		// The sync of a page also tells, once, whoever asks first, that the kernel lost other
-		// pages, and that may be ENOSPC. So the write finds out about its own room before.
-		if err := s.put(p, off, 0); err != nil {
-			return err
-		}
-	}
-	return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
-}
-
-// synced is what a write with RWF_DSYNC means that ended with err.
-func (s *File) synced(err error, p []byte, off int64) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EOPNOTSUPP): // an old kernel
-		if err := s.put(p, off, 0); err != nil {
-			return err
-		}
-		return s.datasync()
-	case s.direct && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
-		return err
-	}
-	// The write may have reached the cache and the sync failed: the same doubt as a failed
-	// flush.
-	return s.flushFailed(err)
-}
-
-// Through the page cache only a few write at once, for one inode has one lock, and no more than
-// cachedMost at a time: the kernel gives long writes large folios, and a short write into one of
-// them takes up to ten times as long for ever. With 64 KiB it takes twice as long, with 8 KiB the
-// same (BenchmarkHistory); long writes cost half as much again.
-const (
-	cachedWriters = 2
-	cachedMost    = 8 << 10
-)
-
-func (s *File) put(p []byte, off int64, flags int) error {
-	most := len(p)
-	if !s.direct {
-		most = cachedMost
-		if flags == 0 { // else they wait for the disk, and share that
-			s.writers <- struct{}{}
-			defer func() { <-s.writers }()
-		}
-	}
-	return s.each(p, off, true, func(b []byte, off int64) error {
-		for len(b) > 0 {
-			n, err := pwritev2(s.fd, [][]byte{b[:min(len(b), most)]}, off, flags)
-			switch {
-			case errors.Is(err, unix.EINTR):
-				continue
-			case err != nil:
-				return err
-			case n == 0:
-				return fmt.Errorf("%w: nothing was written at %d", block.ErrMedium, off)
-			}
-			b, off = b[n:], off+int64(n)
-		}
-		return nil
-	})
-}
-
 func (s *File) writable(off, n int64) error {
 	i := s.Info()
 	if i.Caps.ReadOnly {
@@ -518,95 +465,6 @@ func (s *File) writable(off, n int64) error {
 		return err
 	}
 	return s.failed()
-}
-
-// Failed is the sticky error of a failed flush (block.Failer).
-func (s *File) Failed() error { return s.failed() }
-
-// failed returns the sticky error. A store whose flush failed takes no more
-// writes either: they could not be made durable.
-func (s *File) failed() error {
-	if e := s.flushErr.Load(); e != nil {
-		return *e
-	}
-	return nil
-}
-
-func (s *File) flushFailed(err error) error {
-	e := fmt.Errorf("%s: %w: %w", s.path, block.ErrFlushFailed, err)
-	if s.flushErr.CompareAndSwap(nil, &e) {
-		s.log.Error("flush failed: the store accepts no more writes", zap.Error(err))
-	}
-	return *s.flushErr.Load()
-}
-
-// syncs are those of a store in the page cache that are under way. Each is closed at its end.
-type syncs struct {
-	sync.Mutex
-	under []chan struct{}
-}
-
-// together runs a sync. The kernel tells of a lost page once, and of several syncs at the same time any
-// may be the one: that it has said nothing to this one counts when the others are back.
-func (s *File) together(do func() error) error {
-	if s.direct {
-		return do()
-	}
-	all, own := s.syncs, make(chan struct{})
-	all.Lock()
-	all.under = append(all.under, own)
-	all.Unlock()
-
-	err := do()
-	close(own)
-
-	all.Lock()
-	all.under = slices.DeleteFunc(all.under, func(c chan struct{}) bool { return c == own })
-	others := slices.Clone(all.under)
-	all.Unlock()
-	if err != nil {
-		return err
-	}
-	for _, c := range others {
-		<-c
-	}
-	return s.failed()
-}
-
-func (s *File) flush() error { return s.together(s.datasync) }
-
-func (s *File) datasync() error {
-	if err := s.failed(); err != nil {
-		return err
-	}
-	for {
-		err := fdatasync(s.fd)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		if err != nil {
-			return s.flushFailed(err)
-		}
-		return nil
-	}
-}
-
-// Tests replace them.
-var (
-	fdatasync = unix.Fdatasync
-	pwritev2  = unix.Pwritev2
-)
-
-// Flush makes every write that returned before durable.
-func (s *File) Flush(ctx context.Context) error {
-	if err := s.enter(ctx); err != nil {
-		return err
-	}
-	defer s.life.RUnlock()
-	if s.Info().Caps.ReadOnly {
-		return nil
-	}
-	return s.flush()
 }
 
 // Unmap punches a hole, or writes zeroes where the file system cannot. What is read of a block
@@ -620,7 +478,7 @@ func (s *File) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) er
 	return s.zero(ctx, "write zeroes", off, n, fl)
 }
 
-const opUnmap = "unmap"
+const opRead, opUnmap = "read", "unmap"
 
 var zeroes = block.Alloc(1 << 20)
 
@@ -643,7 +501,7 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 			err = nil
 		}
 	case may && (s.blockDev || i.Caps.Thin):
-		err = fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+		err = s.fallocate(unix.FALLOC_FL_PUNCH_HOLE, off, n)
 		if !s.blockDev || !unsupported(err) {
 			break
 		}
@@ -652,7 +510,7 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 		if err := s.spare(off, n); err != nil {
 			return s.fail(op, off, n, err)
 		}
-		err = fallocate(s.fd, unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+		err = s.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
 	}
 	for done := int64(0); unsupported(err) && done < n; {
 		c := min(n-done, int64(len(zeroes)))
@@ -679,63 +537,13 @@ func unsupported(err error) bool {
 	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EINVAL)
 }
 
-func fallocate(fd int, mode uint32, off, n int64) error {
-	for {
-		if err := unix.Fallocate(fd, mode, off, n); !errors.Is(err, unix.EINTR) {
+func (s *File) fallocate(mode uint32, off, n int64) error {
+	for try := 0; ; {
+		err := unix.Fallocate(s.fd, mode|unix.FALLOC_FL_KEEP_SIZE, off, n)
+		if !errors.Is(err, unix.EINTR) && !s.retries(err, n, &try) {
 			return err
 		}
 	}
-}
-
-// Extents asks SEEK_HOLE and SEEK_DATA.
-func (s *File) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
-	if err := s.enter(ctx); err != nil {
-		return nil, err
-	}
-	defer s.life.RUnlock()
-	i := s.Info()
-	if err := i.Check(off, n); err != nil {
-		return nil, err
-	}
-	if n == 0 {
-		return nil, nil
-	}
-	bs := int64(i.BlockSize)
-	var out []block.Extent
-	add := func(to int64, mapped bool) {
-		if to > off {
-			if k := len(out) - 1; k >= 0 && out[k].Mapped == mapped {
-				out[k].Len += to - off
-			} else {
-				out = append(out, block.Extent{Off: off, Len: to - off, Mapped: mapped})
-			}
-			off = to
-		}
-	}
-	end := off + n
-	if s.blockDev {
-		add(end, true)
-		return out, nil
-	}
-	for off < end {
-		data, err := unix.Seek(s.fd, off, unix.SEEK_DATA)
-		if errors.Is(err, unix.ENXIO) {
-			data = end // a hole to the end
-		} else if err != nil {
-			return nil, s.fail("find data", off, n, err)
-		}
-		// A block that is partly a hole counts as mapped.
-		add(min(data/bs*bs, end), false)
-		if off >= end {
-			break
-		}
-		hole, err := unix.Seek(s.fd, max(data, off), unix.SEEK_HOLE)
-		if err != nil {
-			return nil, s.fail("find hole", off, n, err)
-		}
-		add(min((hole+bs-1)/bs*bs, end), true)
-	}
-	return out, nil
 }
 
 // Resize grows the store to size bytes durably. Shrinking is refused: what lies
@@ -768,6 +576,22 @@ func (s *File) Resize(size int64) error {
 		if err := s.f.Sync(); err != nil {
 			return fmt.Errorf("resize: %w", s.flushFailed(err))
 		}
+	}
+	i.Size = size
+	s.info.Store(&i)
+	return nil
+}
+
+// Shrink cuts the file to size bytes. It undoes a Resize whose space was never used.
+func (s *File) Shrink(size int64) error {
+	s.life.Lock()
+	defer s.life.Unlock()
+	i := s.Info()
+	if s.closed || s.given || s.blockDev || size > i.Size {
+		return fmt.Errorf("shrink %s to %d bytes: %w", s.path, size, errors.ErrUnsupported)
+	}
+	if err := s.f.Truncate(size); err != nil {
+		return fmt.Errorf("shrink: %w", wrap(err))
 	}
 	i.Size = size
 	s.info.Store(&i)

@@ -75,11 +75,7 @@ func Space(dir string) (free, size int64, err error) {
 
 // spare refuses a write that would take from the room that is kept.
 func (s *File) spare(off, n int64) error {
-	if s.room == nil || s.room.take(n) {
-		return nil
-	}
-	// What has its blocks needs none.
-	if hole, err := unix.Seek(s.fd, off, unix.SEEK_HOLE); err == nil && hole >= off+n {
+	if s.room == nil || s.room.take(n) || s.hasSpace(off, n) {
 		return nil
 	}
 	return fmt.Errorf("%w: what is left of %s is kept for the cluster", block.ErrNoSpace, s.room.dir)

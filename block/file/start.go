@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
@@ -31,7 +32,7 @@ type engine struct {
 	over  bool
 }
 
-func (g *engine) get() *aio.Engine {
+func (g *engine) get(log *zap.Logger) *aio.Engine {
 	if g.asked.Load() {
 		return g.e.Load()
 	}
@@ -41,7 +42,10 @@ func (g *engine) get() *aio.Engine {
 		return g.e.Load()
 	}
 	if kernel.e == nil {
-		kernel.e, _ = aio.New(underWay) // else threads do it
+		var err error
+		if kernel.e, err = aio.New(underWay); err != nil {
+			log.Warn("asynchronous I/O is not available, so threads do the I/O", zap.Error(err))
+		}
 	}
 	if kernel.e != nil {
 		kernel.users++
@@ -75,15 +79,16 @@ type started struct {
 // flight is a read or a write that was started.
 type flight struct {
 	aio.Request
-	s    *File
-	b    *block.Batch
-	end  block.Ender
-	late bool // it goes on elsewhere
+	s      *File
+	b      *block.Batch
+	end    block.Ender
+	late   bool // it goes on elsewhere
+	marked bool // the store's SyncMarker counts it
 }
 
 // StartsReads tells whether the kernel does the I/O of this store without a thread for each
 // (block.ReadStarter). Through the page cache it would wait all the same.
-func (s *File) StartsReads() bool { return s.direct && s.engine.get() != nil }
+func (s *File) StartsReads() bool { return s.uncached() && s.engine.get(s.log) != nil }
 
 // Starts is StartsReads.
 func (s *File) Starts() bool { return s.StartsReads() }
@@ -136,11 +141,14 @@ func (s *File) Push() {
 		case !s.StartsReads() || !block.Aligned(f.P, s.memAlign):
 			f.elsewhere(f.do)
 		default:
+			if f.marked = f.Sync; f.marked {
+				s.marker.begin()
+			}
 			rs = append(rs, &f.Request)
 		}
 	}
 	if len(rs) > 0 {
-		for _, r := range rs[s.engine.get().Submit(rs):] {
+		for _, r := range rs[s.engine.get(s.log).Submit(rs):] {
 			f := r.End.(*flight)
 			f.elsewhere(f.do)
 		}
@@ -173,9 +181,16 @@ func (f *flight) elsewhere(do func() error) {
 	f.late = true
 	go func() {
 		err := f.named(do())
-		f.b.Leave()
+		f.leave()
 		f.tell(err)
 	}()
+}
+
+func (f *flight) leave() {
+	if f.marked {
+		f.s.marker.end()
+	}
+	f.b.Leave()
 }
 
 func (f *flight) tell(err error) {
@@ -188,7 +203,7 @@ func (f *flight) named(err error) error {
 	if err == nil {
 		return nil
 	}
-	op := "read"
+	op := opRead
 	if f.Write {
 		op = "write"
 	}
@@ -201,9 +216,9 @@ func (f *flight) named(err error) error {
 func (f *flight) Done(n int, err error, now env.Boot) {
 	switch {
 	case err == nil && n == len(f.P):
-		f.b.Leave()
+		f.leave()
 		f.end.Ended(nil, now)
-	case err == nil, !f.Sync, errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):
+	case err == nil, !f.Sync, errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR), errors.Is(err, unix.ENOSPC):
 		f.elsewhere(f.do)
 	default:
 		f.elsewhere(func() error { return f.s.synced(err, f.P, f.Off) })

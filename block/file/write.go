@@ -1,0 +1,108 @@
+package file
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/block"
+)
+
+// write writes p, with dsync durably.
+func (s *File) write(p []byte, off int64, dsync bool) error {
+	if !dsync {
+		return s.put(p, off, 0)
+	}
+	if s.uncached() {
+		return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
+	}
+	// The sync of a page also tells, once, whoever asks first, that the kernel lost other
+	// pages, and that may be ENOSPC. So the write finds out about its own room before.
+	if err := s.put(p, off, 0); err != nil {
+		return err
+	}
+	if s.direct { // the data may have reached the disk, so a second write would double the I/O
+		return s.flush()
+	}
+	return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
+}
+
+// synced is what a write with RWF_DSYNC means that ended with err.
+func (s *File) synced(err error, p []byte, off int64) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EOPNOTSUPP): // an old kernel
+		if err := s.put(p, off, 0); err != nil {
+			return err
+		}
+		return s.datasync()
+	case s.uncached() && (s.cache == Sync || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
+		return err // nothing else was unflushed, or the write has not reached its sync
+	}
+	// The write may have reached the cache and the sync failed: the same doubt as a failed
+	// flush.
+	return s.flushFailed(err)
+}
+
+// Through the page cache only a few write at once, for one inode has one lock, and no more than
+// cachedMost at a time: the kernel gives long writes large folios, and a short write into one of
+// them takes up to ten times as long for ever. With 64 KiB it takes twice as long, with 8 KiB the
+// same (BenchmarkHistory); long writes cost half as much again.
+const (
+	cachedWriters = 2
+	cachedMost    = 8 << 10
+)
+
+func (s *File) put(p []byte, off int64, flags int) error {
+	most := len(p)
+	// A write with RWF_DSYNC finds its pages in the cache already, and each piece would cost a flush.
+	if !s.direct && flags == 0 {
+		most = cachedMost
+		s.writers <- struct{}{}
+		defer func() { <-s.writers }()
+	}
+	try := 0
+	return s.each(p, off, true, func(b []byte, off int64) error {
+		for len(b) > 0 {
+			n, err := pwritev2(s.fd, [][]byte{b[:min(len(b), most)]}, off, flags)
+			switch {
+			case errors.Is(err, unix.EINTR):
+				continue
+			case (flags == 0 || s.uncached()) && s.retries(err, int64(len(b)), &try):
+				continue
+			case err != nil:
+				return err
+			case n == 0:
+				return fmt.Errorf("%w: nothing was written at %d", block.ErrMedium, off)
+			}
+			b, off = b[n:], off+int64(n)
+		}
+		return nil
+	})
+}
+
+// A filesystem may report ENOSPC although it has free space: ext4 sometimes does for a direct write
+// into a sparse file. All pauses together stay well below the time after which a replica is dropped.
+const (
+	spaceRetries = 8
+	spacePause   = 2 * time.Millisecond // doubles with each retry
+	spaceMargin  = 16 << 20             // the filesystem needs space for its own blocks too
+)
+
+// retries reports whether an operation that needs n bytes and failed with err is to be repeated,
+// and pauses before it is. try counts the retries.
+func (s *File) retries(err error, n int64, try *int) bool {
+	if !errors.Is(err, unix.ENOSPC) || s.blockDev || *try == spaceRetries {
+		return false
+	}
+	var st unix.Statfs_t
+	if unix.Fstatfs(s.fd, &st) != nil || int64(st.Bavail)*st.Bsize < n+spaceMargin {
+		return false
+	}
+	time.Sleep(spacePause << *try)
+	*try++
+	return true
+}
