@@ -12,12 +12,22 @@ import (
 // The file of checksums (docs/formats/integrity.md), little endian:
 //
 //	0      header, 512 bytes, and its copy at 512
-//	       "BHCRC32C" | u32 version | u32 unit | u32 region | u64 size | uuid | 0 … | crc of the 508 bytes before
+//	       "BHCRC32C" | u32 version | u32 unit | u32 region | u64 size | uuid | u32 pages | 0 … | crc of the 508 bytes before
+//	1024   list of damaged units, 1536 bytes, and its copy at 2560 (damaged.go)
 //	4096   intents: sectors of 512 bytes, 3872 regions each
 //	       "BHIN" | u32 sector | u64 sequence | 484 bytes of bits, r%8 of byte r/8 | 8 bytes 0 | crc of the 508 bytes before
 //	…      entries, on the next multiple of 4096: u32 a unit
+//
+// The intents fill whole pages. When a volume outgrows those pages, segments follow the entries, each
+// with one page of intents and the entries of its regions. Only such a file has version 2, and
+// records how many pages of intents come first.
 const (
 	version    = 1
+	segmented  = 2 // the version of a file with segments
+	page       = 4096
+	perPage    = page / sector // sectors of intents
+	pageUnits  = perPage * perSector * (region / unit)
+	segmentLen = page + 4*pageUnits
 	unit       = 4096    // bytes under one checksum
 	region     = 4 << 20 // bytes under one intent bit
 	sector     = 512
@@ -42,48 +52,100 @@ type geometry struct {
 	total   int64 // of the file
 }
 
+// geometryOf returns the geometry of a new file, which has no segments.
 func geometryOf(size int64) geometry {
-	g := geometry{size: size, regions: (size + region - 1) / region}
+	return geometryWith(size, (size+pageUnits*unit-1)/(pageUnits*unit))
+}
+
+// geometryWith returns the geometry of a file that begins with the given pages of intents.
+func geometryWith(size, pages int64) geometry {
+	g := geometry{size: size, regions: (size + region - 1) / region, entries: intentsAt + pages*page}
 	g.sectors = (g.regions + perSector - 1) / perSector
-	up := func(n int64) int64 { return (n + 4095) / 4096 * 4096 }
-	g.entries = up(intentsAt + g.sectors*sector)
-	g.total = g.entries + up((size+unit-1)/unit*4)
+	g.total = (g.entryAt((size-1)/unit) + 4 + page - 1) / page * page
 	return g
+}
+
+// pages returns how many pages of intents come before the first entry.
+func (g *geometry) pages() int64 { return (g.entries - intentsAt) / page }
+
+// segmentAt returns the offset of the segment that has page n of the intents.
+func (g *geometry) segmentAt(n int64) int64 {
+	return g.entries + 4*g.pages()*pageUnits + (n-g.pages())*segmentLen
+}
+
+// intentAt returns the offset of sector n of the intents.
+func (g *geometry) intentAt(n int64) int64 {
+	if n/perPage < g.pages() {
+		return intentsAt + n*sector
+	}
+	return g.segmentAt(n/perPage) + n%perPage*sector
+}
+
+// entryAt returns the offset of the entry of unit u.
+func (g *geometry) entryAt(u int64) int64 {
+	if u/pageUnits < g.pages() {
+		return g.entries + 4*u
+	}
+	return g.segmentAt(u/pageUnits) + page + 4*(u%pageUnits)
+}
+
+// eachEntryRun calls do for each contiguous part of p, which holds the entries from unit u on.
+func (g *geometry) eachEntryRun(p []byte, u int64, do func(p []byte, off int64) error) error {
+	for len(p) > 0 {
+		n := min(int64(len(p)), 4*(pageUnits-u%pageUnits))
+		if err := do(p[:n], g.entryAt(u)); err != nil {
+			return err
+		}
+		p, u = p[n:], u+n/4
+	}
+	return nil
 }
 
 // SideSize is how large the file of checksums of a volume of size bytes is.
 func SideSize(size int64) int64 { return geometryOf(size).total }
 
-func header(size int64, id uuid.UUID) []byte {
+// AddsSegment reports whether growing a volume between two sizes gives its checksum file version 2,
+// which older releases cannot open.
+func AddsSegment(from, to int64) bool { return geometryOf(to).entries > geometryOf(from).entries }
+
+func header(g *geometry, id uuid.UUID) []byte {
 	b := make([]byte, sector)
 	copy(b, magic[:])
 	binary.LittleEndian.PutUint32(b[8:], version)
 	binary.LittleEndian.PutUint32(b[12:], unit)
 	binary.LittleEndian.PutUint32(b[16:], region)
-	binary.LittleEndian.PutUint64(b[20:], uint64(size))
+	binary.LittleEndian.PutUint64(b[20:], uint64(g.size))
 	copy(b[28:], id[:])
+	if *g != geometryOf(g.size) {
+		binary.LittleEndian.PutUint32(b[8:], segmented)
+		binary.LittleEndian.PutUint32(b[44:], uint32(g.pages()))
+	}
 	binary.LittleEndian.PutUint32(b[508:], crc32.Checksum(b[:508], castagnoli))
 	return b
 }
 
-// parseHeader tells whether b is the header of this volume's checksums.
-func parseHeader(b []byte, size int64, id uuid.UUID) error {
+// parseHeader returns the geometry in b, if b is the header of this volume's checksums. The store
+// has size bytes, which is more than the header says if its growth was interrupted.
+func parseHeader(b []byte, size int64, id uuid.UUID) (g geometry, err error) {
 	le := binary.LittleEndian
+	v, had := le.Uint32(b[8:]), le.Uint64(b[20:])
 	switch {
 	case [8]byte(b) != magic:
-		return errors.New("no file of checksums")
+		return g, errors.New("no file of checksums")
 	case le.Uint32(b[508:]) != crc32.Checksum(b[:508], castagnoli):
-		return errors.New("the header is damaged")
-	case le.Uint32(b[8:]) != version:
-		return fmt.Errorf("version %d, this program knows %d", le.Uint32(b[8:]), version)
+		return g, errors.New("the header is damaged")
+	case v != version && v != segmented:
+		return g, fmt.Errorf("version %d, this program knows %d and %d", v, version, segmented)
 	case le.Uint32(b[12:]) != unit || le.Uint32(b[16:]) != region:
-		return fmt.Errorf("units of %d and regions of %d bytes", le.Uint32(b[12:]), le.Uint32(b[16:]))
-	case le.Uint64(b[20:]) != uint64(size):
-		return fmt.Errorf("it is for %d bytes, the store has %d", le.Uint64(b[20:]), size)
+		return g, fmt.Errorf("units of %d and regions of %d bytes", le.Uint32(b[12:]), le.Uint32(b[16:]))
+	case had == 0 || had > uint64(size):
+		return g, fmt.Errorf("it is for %d bytes, the store has %d", had, size)
 	case uuid.UUID(b[28:44]) != id:
-		return fmt.Errorf("it is of volume %s", uuid.UUID(b[28:44]))
+		return g, fmt.Errorf("it is of volume %s", uuid.UUID(b[28:44]))
+	case v == segmented:
+		return geometryWith(int64(had), int64(le.Uint32(b[44:]))), nil
 	}
-	return nil
+	return geometryOf(int64(had)), nil
 }
 
 // intents is one sector of bits.

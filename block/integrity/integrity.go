@@ -10,10 +10,11 @@
 // are taken as they are, their checksum is made anew, and that is counted and
 // said; who has the data elsewhere asks for an error instead (block.Vouched).
 // Everywhere else a mismatch is damage. So a cut never makes good data
-// unreadable, and never hides damage outside of what was being written. See
-// docs/formats/integrity.md.
+// unreadable, and never hides damage outside of what was being written. A unit
+// that is known to be damaged is never taken as it is (damaged.go), and a failed
+// write makes only its own units uncertain (failed.go). See docs/formats/integrity.md.
 //
-// Lock order: units (ascending) → io → st; side sectors are leaves.
+// Lock order: units (ascending) → judging → io → st; side sectors are leaves.
 //
 // Storage row: it imports block only.
 package integrity
@@ -73,8 +74,9 @@ type Device struct {
 	units [1024]sync.RWMutex // by unit number modulo; a unit's data and entry change together
 	secs  [64]sync.Mutex     // by sector of entries modulo; its read-modify-write
 
-	io sync.Mutex // who writes intents
-	st struct {
+	judging sync.Mutex // held while a mismatch is judged
+	io      sync.Mutex // held while intents or the list of damaged units are written
+	st      struct {
 		sync.Mutex
 		bits    []*intents
 		hot     map[int64]*hot
@@ -84,8 +86,11 @@ type Device struct {
 		gen     uint64 // rises with each flush
 		flushed uint64 // writes up to this generation are durable, with their entries
 		tick    uint64
-		flushes uint64 // how many, to see that somebody flushes
-		bad     map[int64]bool
+		flushes uint64         // how many, to see that somebody flushes
+		bad     map[int64]bool // offsets of damaged units, for Stats
+		damaged damagedList
+		unsaved bool                         // damaged differs from the list in the file
+		failed  map[int64]map[int64]*outcome // by region and unit: what failed writes may have left
 	}
 	failed  atomic.Pointer[error]
 	damaged bool           // intents that could not be read at open
@@ -96,11 +101,12 @@ type Device struct {
 
 	scrub scrubber
 
-	life   sync.RWMutex
-	closed bool // guarded by life
-	stop   context.CancelFunc
-	kick   chan struct{}
-	wg     sync.WaitGroup
+	life     sync.RWMutex
+	closed   bool // guarded by life
+	stop     context.CancelFunc
+	kick     chan struct{}
+	repaired chan struct{} // wakes watchMerged
+	wg       sync.WaitGroup
 }
 
 // Format makes an empty file of checksums on side, which must read as zeroes and
@@ -125,7 +131,7 @@ func Format(ctx context.Context, side block.Device, size int64, id uuid.UUID, ad
 		return fmt.Errorf("format checksums: %w", err)
 	}
 	// The marker comes last.
-	h := header(size, id)
+	h := header(&g, id)
 	if err := errors.Join(side.WriteAt(ctx, h, 0, block.FUA), side.WriteAt(ctx, h, sector, block.FUA)); err != nil {
 		return fmt.Errorf("format checksums: %w", err)
 	}
@@ -141,13 +147,13 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	if o.Tick == 0 {
 		o.Tick = 5 * time.Second
 	}
-	d := &Device{data: data, side: side, o: o, kick: make(chan struct{}, 1)}
+	d := &Device{data: data, side: side, o: o, kick: make(chan struct{}, 1), repaired: make(chan struct{}, 1)}
 	d.starter, _ = data.(block.ReadStarter)
 	g, info := geometryOf(data.Info().Size), data.Info()
 	d.g.Store(&g)
 	d.info.Store(&info)
 	d.st.hot, d.st.pending, d.st.doubt, d.st.bad = map[int64]*hot{}, map[int64]bool{}, map[int64]uint64{}, map[int64]bool{}
-	d.st.gen, d.st.doubts = 1, 1
+	d.st.gen, d.st.doubts, d.st.failed = 1, 1, map[int64]map[int64]*outcome{}
 	if err := d.load(ctx); err != nil {
 		return nil, fmt.Errorf("open checksums: %w", err)
 	}
@@ -155,26 +161,32 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	d.stop = stop
 	if o.Tick > 0 {
 		d.wg.Go(func() { d.keep(run) })
+		d.wg.Go(func() { d.watchMerged(run) })
 	}
 	return d, nil
 }
 
 func (d *Device) load(ctx context.Context) error {
-	b := make([]byte, 2*sector)
+	b := make([]byte, intentsAt)
 	if err := d.side.ReadAt(ctx, b, 0); err != nil {
 		return err
 	}
 	size := d.g.Load().size
-	grown := d.before(b)
-	if got := d.side.Info().Size; got != d.g.Load().total && !grown {
-		return fmt.Errorf("%d bytes, want %d", got, d.g.Load().total)
+	g, err := parseHeader(b[:sector], size, d.o.UUID)
+	if err != nil {
+		var second error
+		if g, second = parseHeader(b[sector:], size, d.o.UUID); second != nil {
+			return err
+		}
 	}
-	if err := parseHeader(b[:sector], d.g.Load().size, d.o.UUID); err != nil && parseHeader(b[sector:], d.g.Load().size, d.o.UUID) != nil {
-		return err
+	if got := d.side.Info().Size; got < g.total { // a growth that failed leaves it longer
+		return fmt.Errorf("%d bytes, want %d", got, g.total)
 	}
-	for n := range d.g.Load().sectors {
+	d.g.Store(&g)
+	d.loadDamaged(b[damagedAt:])
+	for n := range g.sectors {
 		s := &intents{}
-		err := d.side.ReadAt(ctx, s[:], intentsAt+n*sector)
+		err := d.side.ReadAt(ctx, s[:], g.intentAt(n))
 		if err == nil && !s.valid(n) {
 			err = fmt.Errorf("%w: intents", block.ErrChecksum)
 		}
@@ -187,21 +199,24 @@ func (d *Device) load(ctx context.Context) error {
 				s.set(k, true)
 			}
 			s.seal()
-			if err := d.side.WriteAt(ctx, s[:], intentsAt+n*sector, block.FUA); err != nil {
+			if err := d.side.WriteAt(ctx, s[:], g.intentAt(n), block.FUA); err != nil {
 				return err
 			}
 		}
-		for k := int64(0); k < perSector && n*perSector+k < d.g.Load().regions; k++ {
+		for k := int64(0); k < perSector && n*perSector+k < g.regions; k++ {
 			if s.get(k) {
 				d.st.doubt[n*perSector+k] = 0
 			}
 		}
 		d.st.bits = append(d.st.bits, s)
 	}
-	if grown {
-		if err := d.extend(ctx, size); err != nil {
+	if g.size < size {
+		if err := d.grow(ctx, size, func() error { return nil }); err != nil {
 			return err
 		}
+	}
+	if err := d.trim(); err != nil {
+		return err
 	}
 	if n := len(d.st.doubt); n > 0 {
 		d.o.Logger.Warn("the store was not closed: what was being written is in doubt", zap.Int("regions", n))
@@ -339,12 +354,12 @@ func (d *Device) entries(ctx context.Context, u, n int64, store bool, f func(e [
 			defer d.secs[k].Unlock()
 		}
 	}
-	at := d.g.Load().entries + s0*sector
-	if err := d.side.ReadAt(ctx, buf.B, at); err != nil {
+	g := d.g.Load()
+	if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error { return d.side.ReadAt(ctx, p, off) }); err != nil {
 		return fmt.Errorf("read checksums: %w", err)
 	}
 	if f(buf.B[(u-s0*perEntries)*4:][:n*4]) && store {
-		if err := d.side.WriteAt(ctx, buf.B, at, 0); err != nil {
+		if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error { return d.side.WriteAt(ctx, p, off, 0) }); err != nil {
 			return fmt.Errorf("write checksums: %w", err)
 		}
 	}
@@ -376,65 +391,6 @@ func (d *Device) put(u int64, p []byte) error {
 // background: what has begun is not left half done because a caller lost
 // interest.
 var background = context.Background()
-
-// check compares whole units with their entries. A mismatch in doubt is adopted, or with
-// block.Vouched errDoubt; a unit that was given back becomes zeroes in p; any other mismatch is
-// returned, with the first of them as the error.
-func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err error) {
-	n := (int64(len(p)) + unit - 1) / unit
-	type miss struct {
-		k    int64
-		back bool // it was given back
-	}
-	var wrong []miss
-	err = d.entries(ctx, u, n, false, func(e []byte) bool {
-		for k := range n {
-			if v := binary.LittleEndian.Uint32(e[4*k:]); v != sum(p[k*unit:min((k+1)*unit, int64(len(p)))]) {
-				wrong = append(wrong, miss{k, v == givenBack})
-			}
-		}
-		return false
-	})
-	d.verified.Add(uint64(n))
-	if err != nil {
-		return 0, err
-	}
-	vouched := !d.vague && block.WantsVouched(ctx)
-	var unsure error
-	for _, m := range wrong {
-		k := m.k
-		q := p[k*unit : min((k+1)*unit, int64(len(p)))]
-		r := (u + k) * unit / region
-		d.st.Lock()
-		_, doubt := d.st.doubt[r]
-		d.st.Unlock()
-		if doubt && vouched {
-			unsure = fmt.Errorf("%w: 4096 bytes at %d", errDoubt, (u+k)*unit)
-			continue
-		}
-		if doubt {
-			if e := d.put(u+k, q); e != nil {
-				return bad, e
-			}
-			d.adopted.Add(1)
-			continue
-		}
-		if m.back {
-			clear(q)
-			continue
-		}
-		bad++
-		d.mismatches.Add(1)
-		d.found((u + k) * unit)
-		if err == nil {
-			err = fmt.Errorf("%w: 4096 bytes at %d", block.ErrChecksum, (u+k)*unit)
-		}
-	}
-	if unsure != nil {
-		err = unsure
-	}
-	return bad, err
-}
 
 // ReadAt fills p from off with what matches its checksums.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
@@ -532,24 +488,16 @@ func (d *Device) wrote(err error, u int64, whole []byte, off, n int64) error {
 		err = d.put(u, whole)
 	}
 	if err != nil {
-		d.unsure(off, n)
+		d.writeFailed(off, n, func(k int64) uint32 { return sum(unitOf(whole, k-u)) })
 		return err
 	}
-	d.healed(u, (int64(len(whole))+unit-1)/unit)
-	return nil
+	return d.healed(u, (int64(len(whole))+unit-1)/unit)
 }
 
 // around reads and verifies the first and the last unit of b, which begins at
 // from, as far as [off, off+n) does not cover them whole.
 func (d *Device) around(ctx context.Context, b []byte, u, from, off, n int64) error {
-	one := func(at int64) error {
-		q := b[at:min(at+unit, int64(len(b)))]
-		if err := d.data.ReadAt(ctx, q, from+at); err != nil {
-			return err
-		}
-		_, err := d.check(ctx, u+at/unit, q)
-		return err
-	}
+	one := func(at int64) error { return d.readRest(ctx, unitOf(b, at/unit), u+at/unit) }
 	last := (int64(len(b)) - 1) / unit * unit
 	if off != from {
 		if err := one(0); err != nil {
@@ -560,6 +508,18 @@ func (d *Device) around(ctx context.Context, b []byte, u, from, off, n int64) er
 		return one(last)
 	}
 	return nil
+}
+
+// readRest reads and verifies unit u, of which a write changes only a part.
+func (d *Device) readRest(ctx context.Context, p []byte, u int64) error {
+	err := d.data.ReadAt(ctx, p, u*unit)
+	if err == nil {
+		_, err = d.check(ctx, u, p)
+	}
+	if err != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w: %w", block.ErrPartialWrite, err)
+	}
+	return err
 }
 
 // Unmap deallocates. Where the store does not promise zeroes then, whole units are given back.
@@ -606,11 +566,10 @@ func (d *Device) giveBack(off, n int64) error {
 		})
 	}
 	if err != nil {
-		d.unsure(off, n)
+		d.writeFailed(off, n, nil)
 		return err
 	}
-	d.healed(u, k)
-	return nil
+	return d.healed(u, k)
 }
 
 // WriteZeroes makes the range read as zeroes.
@@ -645,10 +604,7 @@ func (d *Device) zeroOne(ctx context.Context, off, n int64, fl block.Flags, do f
 	var parts []part
 	add := func(at int64) error {
 		q := make([]byte, min(unit, d.g.Load().size-at))
-		if err := d.data.ReadAt(ctx, q, at); err != nil {
-			return err
-		}
-		if _, err := d.check(ctx, at/unit, q); err != nil {
+		if err := d.readRest(ctx, q, at/unit); err != nil {
 			return err
 		}
 		clear(q[max(off-at, 0):min(off+n-at, int64(len(q)))])
@@ -685,11 +641,14 @@ func (d *Device) zeroOne(ctx context.Context, off, n int64, fl block.Flags, do f
 		})
 	}
 	if err != nil {
-		d.unsure(off, n)
+		zeroes := func(int64) uint32 { return 0 }
+		if !d.data.Info().Caps.UnmapZeroes {
+			zeroes = nil
+		}
+		d.writeFailed(off, n, zeroes)
 		return err
 	}
-	d.healed(u, k)
-	return nil
+	return d.healed(u, k)
 }
 
 // Flush makes data and checksums durable.
@@ -722,15 +681,6 @@ func (d *Device) flush() error {
 	return nil
 }
 
-// Extents are the data's.
-func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
-	if err := d.enter(ctx, off, n, false); err != nil {
-		return nil, err
-	}
-	defer d.life.RUnlock()
-	return d.data.Extents(ctx, off, n)
-}
-
 // Stats of a device.
 type Stats struct {
 	Verified   uint64  `json:"verified"`          // units compared since the open
@@ -749,6 +699,11 @@ func (d *Device) Stats() Stats {
 	d.st.Lock()
 	defer d.st.Unlock()
 	s.Doubt, s.BadUnits = len(d.st.doubt), len(d.st.bad)
+	for r := range d.st.failed {
+		if _, counted := d.st.doubt[r]; !counted {
+			s.Doubt++
+		}
+	}
 	for off := range d.st.bad {
 		s.Bad = append(s.Bad, off)
 	}
@@ -765,6 +720,10 @@ func (d *Device) Close() error {
 	d.stop()
 	d.scrub.end()
 	d.wg.Wait()
+	for range 2 { // or their regions would be in doubt at the next open; a bad sector takes two scans
+		d.settleFailed(block.Vouched(background))
+	}
+	d.saveDamagedOrWarn()
 	d.life.Lock()
 	defer d.life.Unlock()
 	if d.closed {

@@ -112,7 +112,7 @@ func (d *Device) persist(r0, r1 int64) error {
 	out := sealed(secs)
 	d.st.Unlock()
 	for n, s := range out {
-		if err := d.side.WriteAt(background, s[:], intentsAt+n*sector, block.FUA); err != nil {
+		if err := d.side.WriteAt(background, s[:], d.g.Load().intentAt(n), block.FUA); err != nil {
 			return err // they stay pending
 		}
 	}
@@ -142,7 +142,7 @@ func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 	d.st.Lock()
 	secs := map[int64]*intents{}
 	for r, h := range d.st.hot {
-		if _, doubt := d.st.doubt[r]; doubt || h.inflight > 0 || h.gen > d.st.flushed || d.st.pending[r] || !idle(h) {
+		if _, doubt := d.st.doubt[r]; doubt || d.st.failed[r] != nil || h.inflight > 0 || h.gen > d.st.flushed || d.st.pending[r] || !idle(h) {
 			continue
 		}
 		delete(d.st.hot, r)
@@ -153,7 +153,7 @@ func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 	out := sealed(secs)
 	d.st.Unlock()
 	for n, s := range out {
-		if err := d.side.WriteAt(background, s[:], intentsAt+n*sector, fl); err != nil {
+		if err := d.side.WriteAt(background, s[:], d.g.Load().intentAt(n), fl); err != nil {
 			return fmt.Errorf("write intents: %w", err)
 		}
 	}
@@ -175,6 +175,7 @@ func (d *Device) keep(ctx context.Context) {
 		if again {
 			d.settle(ctx)
 		}
+		d.saveDamagedOrWarn()
 		select {
 		case <-ctx.Done():
 			return

@@ -5,12 +5,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
 // Resize grows the store and its checksums to size bytes, durably; calls wait for it.
-// The data grow first: Open ends what was cut off behind that.
+// No entry moves, and a growth that finds no space leaves the volume as it was.
 func (d *Device) Resize(size int64) error {
 	data, ok := d.data.(block.Resizer)
 	d.life.Lock()
@@ -26,113 +27,102 @@ func (d *Device) Resize(size int64) error {
 	case size == now.Size:
 		return nil
 	}
-	if err := data.Resize(size); err != nil {
-		return err
-	}
-	if err := d.extend(background, size); err != nil {
-		return d.fail(fmt.Errorf("resize: %w", err))
-	}
-	return nil
+	return d.grow(background, size, func() error { return data.Resize(size) })
 }
 
-// before tells whether the headers in b are of a smaller store, whose growth was cut
-// off, and takes its geometry.
-func (d *Device) before(b []byte) bool {
-	for _, h := range [][]byte{b[:sector], b[sector:]} {
-		size := int64(binary.LittleEndian.Uint64(h[20:]))
-		if size > 0 && size < d.g.Load().size && parseHeader(h, size, d.o.UUID) == nil {
-			g := geometryOf(size)
-			d.g.Store(&g)
-			return true
-		}
-		if parseHeader(h, d.g.Load().size, d.o.UUID) == nil {
-			return false
-		}
-	}
-	return false
-}
-
-// extend makes the checksums those of a store of size bytes, which the data have
-// already. Nobody else is inside. Done twice it does the same.
-func (d *Device) extend(ctx context.Context, size int64) error {
+// grow gives the checksums room for size bytes, calls growData, and then commits the new size in the
+// header. Open repeats it if the data have grown and the header has not. No other call is running.
+func (d *Device) grow(ctx context.Context, size int64, growData func() error) error {
 	d.io.Lock()
 	defer d.io.Unlock()
-	old, g := *d.g.Load(), geometryOf(size)
-	if have := d.side.Info().Size; have < g.total {
-		side, ok := d.side.(block.Resizer)
-		if !ok {
-			return errors.New("the file of checksums cannot grow")
-		}
-		if err := side.Resize(g.total); err != nil {
-			return err
+	old := d.g.Load()
+	g := geometryWith(size, old.pages())
+	if short := old.size % unit; short > 0 { // lastUnit will need it
+		if err := d.data.ReadAt(ctx, make([]byte, short), old.size-short); err != nil {
+			return fmt.Errorf("resize: the last block is unreadable; write it again first: %w", err)
 		}
 	}
-	if err := d.lastUnit(ctx, old, size); err != nil {
-		return err
+	bits, err := d.prepare(ctx, old, &g)
+	if err != nil {
+		return errors.Join(fmt.Errorf("resize checksums: %w", err), d.trim())
 	}
-	moves := g.entries != old.entries
-	if moves {
-		// While the entries move, everything is in doubt.
-		for n := range old.sectors {
-			s := newIntents(n)
-			for k := int64(0); k < perSector && n*perSector+k < old.regions; k++ {
-				s.set(k, true)
-			}
-			s.seal()
-			if err := d.side.WriteAt(ctx, s[:], intentsAt+n*sector, block.FUA); err != nil {
-				return err
-			}
-		}
-		if err := d.move(ctx, old, g); err != nil {
-			return err
-		}
+	if err := growData(); err != nil {
+		return errors.Join(err, d.trim())
 	}
+	// From here on only blocks that the file already has are written.
+	if err = d.lastUnit(ctx, *old, size); err == nil {
+		err = d.side.Flush(ctx)
+	}
+	if h := header(&g, d.o.UUID); err == nil {
+		err = errors.Join(d.side.WriteAt(ctx, h, 0, block.FUA), d.side.WriteAt(ctx, h, sector, block.FUA))
+	}
+	if err != nil {
+		return d.fail(fmt.Errorf("resize: %w", err))
+	}
+
 	d.st.Lock()
-	for n := int64(len(d.st.bits)); n < g.sectors; n++ {
-		d.st.bits = append(d.st.bits, newIntents(n))
-	}
-	from := old.sectors // the first sector of intents that is new or has news
+	d.st.bits = bits
 	if d.o.Holds {
 		d.st.doubts++
-		first := old.size / region
-		for r := first; r < g.regions; r++ {
-			d.st.bits[r/perSector].set(r%perSector, true)
+		for r := old.size / region; r < g.regions; r++ {
 			d.st.doubt[r] = d.st.doubts
 		}
-		if !moves {
-			from = min(from, first/perSector)
-		}
-	}
-	for _, s := range d.st.bits {
-		s.seal()
-	}
-	bits := make([]intents, len(d.st.bits))
-	for n, s := range d.st.bits {
-		bits[n] = *s
 	}
 	d.st.Unlock()
-	for n := from; n < g.sectors; n++ {
-		if err := d.side.WriteAt(ctx, bits[n][:], intentsAt+n*sector, 0); err != nil {
-			return err
-		}
-	}
-	if err := d.side.Flush(ctx); err != nil {
-		return err
-	}
-	h := header(size, d.o.UUID)
-	if err := errors.Join(d.side.WriteAt(ctx, h, 0, block.FUA), d.side.WriteAt(ctx, h, sector, block.FUA)); err != nil {
-		return err
-	}
-	for n := int64(0); moves && n < old.sectors; n++ {
-		if err := d.side.WriteAt(ctx, bits[n][:], intentsAt+n*sector, 0); err != nil {
-			return err
-		}
-	}
 	info := *d.info.Load()
 	info.Size = size
 	d.g.Store(&g)
 	d.info.Store(&info)
 	return nil
+}
+
+// trim returns the file to the size of its geometry after a failed growth. Earlier releases refuse a longer one.
+func (d *Device) trim() error {
+	side, ok := d.side.(interface{ Shrink(size int64) error })
+	if g := d.g.Load(); ok && d.side.Info().Size > g.total && d.data.Info().Size == g.size {
+		return side.Shrink(g.total)
+	}
+	return nil
+}
+
+// prepare makes the file fit g without changing what it means under the old header, and returns
+// the intents for g.
+func (d *Device) prepare(ctx context.Context, old, g *geometry) ([]*intents, error) {
+	have := d.side.Info().Size
+	if have > old.total { // an earlier release moved the entries, and may have been interrupted
+		if err := d.side.WriteZeroes(ctx, old.total, have-old.total, block.MayUnmap); err != nil {
+			return nil, err
+		}
+	}
+	if have < g.total {
+		side, ok := d.side.(block.Resizer)
+		if !ok {
+			return nil, errors.New("the file cannot grow")
+		}
+		if err := side.Resize(g.total); err != nil {
+			return nil, err
+		}
+	}
+
+	d.st.Lock()
+	bits := slices.Clone(d.st.bits)
+	d.st.Unlock()
+	first := old.size / region
+	for n := first / perSector; n < g.sectors; n++ {
+		s := newIntents(n)
+		if n < old.sectors {
+			*s = *bits[n]
+		}
+		for r := max(first, n*perSector); d.o.Holds && r < min(g.regions, (n+1)*perSector); r++ {
+			s.set(r%perSector, true)
+		}
+		s.seal()
+		if err := d.side.WriteAt(ctx, s[:], g.intentAt(n), 0); err != nil {
+			return nil, err
+		}
+		bits = append(bits[:n], s)
+	}
+	return bits, d.side.Flush(ctx)
 }
 
 // lastUnit makes the entry of the old last unit that of a longer one, if it was short.
@@ -160,30 +150,4 @@ func (d *Device) lastUnit(ctx context.Context, old geometry, size int64) error {
 		binary.LittleEndian.PutUint32(e, now)
 		return true
 	})
-}
-
-// move brings the entries behind the intents that have become more, the last ones
-// first. Holes stay holes.
-func (d *Device) move(ctx context.Context, old, g geometry) error {
-	const step = 1 << 20
-	buf := block.Get(step)
-	defer buf.Free()
-	for end := old.total - old.entries; end > 0; {
-		n := min(step, end)
-		end -= n
-		es, err := d.side.Extents(ctx, old.entries+end, n)
-		switch {
-		case err != nil:
-		case len(es) == 1 && !es[0].Mapped && d.side.Info().Caps.UnmapZeroes:
-			err = d.side.WriteZeroes(ctx, g.entries+end, n, block.MayUnmap)
-		default:
-			if err = d.side.ReadAt(ctx, buf.B[:n], old.entries+end); err == nil {
-				err = d.side.WriteAt(ctx, buf.B[:n], g.entries+end, 0)
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return d.side.WriteZeroes(ctx, old.entries, g.entries-old.entries, block.MayUnmap)
 }

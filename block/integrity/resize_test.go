@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/blocktest"
 	"github.com/blockhouse-san/blockhouse/block/fault"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
@@ -21,17 +22,14 @@ func (g grows) Resize(n int64) error  { return g.m.Resize(n) }
 func (g grows) faulty() *fault.Device { return g.Device.(*fault.Device) }
 
 // TestResize: a store grows with its data and what is known of them, also over the
-// size at which the entries have to move, and wherever it is cut off.
+// size at which its intents need another segment, and wherever it is cut off.
 func TestResize(t *testing.T) {
 	t.Parallel()
-	const far = 8 * perSector * region // intents fill their page: entries move behind it
+	const far = 8 * perSector * region // intents fill their page: a segment follows
 	for _, x := range []struct{ from, to int64 }{
 		{1<<20 + 512, 3 << 20}, {1 << 20, 1<<20 + 512}, {5*region + 1024, 5*region + 2048}, {far - region, far + 3*region}, {far + 512, 2*far + 4096},
 	} {
-		for _, cut := range []int{-1, 0, 1, 2, 3, 4, 5, 6, 8, 9, 10, 60, 130, 136, 140, 145, 150} {
-			if cut > 10 && x.from < far-region {
-				break
-			}
+		for _, cut := range []int{-1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14} {
 			data, side := newMem(t, x.from), newMem(t, SideSize(x.from))
 			if err := Format(bg, side, x.from, id, false); err != nil {
 				t.Fatal(err)
@@ -66,15 +64,14 @@ func TestResize(t *testing.T) {
 				v.wg.Wait()
 			}
 			v = open(t, d, s, -1)
-			if got := v.Info().Size; got != x.to {
-				t.Fatalf("%+v, cut at %d: size %d", x, cut, got)
+			if err := v.Resize(x.to); err != nil || v.Info().Size != x.to {
+				t.Fatalf("%+v, cut at %d: size %d: %v", x, cut, v.Info().Size, err)
 			}
 			got := make([]byte, len(last)+512)
 			if err := v.ReadAt(bg, got, at); err != nil || !bytes.Equal(got[:len(last)], last) || got[len(last)] != 0 {
 				t.Fatalf("%+v, cut at %d: %v", x, cut, err)
 			}
-			// Damage is still damage, unless everything was in doubt on the way.
-			if err := v.ReadAt(bg, got[:4096], rot); !errors.Is(err, block.ErrChecksum) && (whole || geometryOf(x.from).entries == geometryOf(x.to).entries) {
+			if err := v.ReadAt(bg, got[:4096], rot); !errors.Is(err, block.ErrChecksum) {
 				t.Fatalf("%+v, cut at %d: damage is not seen: %v", x, cut, err)
 			}
 			if err := errors.Join(v.WriteAt(bg, last[:512], x.to-512, 0), v.Close()); err != nil {
@@ -84,5 +81,55 @@ func TestResize(t *testing.T) {
 				break
 			}
 		}
+	}
+}
+
+const segmentBytes = pageUnits * unit
+
+// Writes on both sides of a segment's start keep their checksums and intents over a restart.
+func TestSegments(t *testing.T) {
+	t.Parallel()
+	p := newPair(t, 1<<20)
+	d := open(t, grows{p.data, p.data}, grows{p.side, p.side}, -1)
+	if err := d.Resize(2*segmentBytes + 1<<20); err != nil {
+		t.Fatal(err)
+	}
+	want := bytes.Repeat([]byte{5}, 2*unit)
+	w := blocktest.Started(d)
+	for _, off := range []int64{segmentBytes - unit, 2*segmentBytes - unit} {
+		if err := w.WriteAt(bg, want, off, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.stop() // the process dies
+	d = p.open(t)
+	defer d.Close()
+	for _, off := range []int64{segmentBytes - unit, 2*segmentBytes - unit} {
+		got := make([]byte, len(want))
+		if err := d.ReadAt(block.Vouched(bg), got, off); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("read at %d: %v", off, err)
+		}
+	}
+	if s := d.Stats(); s.Doubt != 4 || s.Damaged {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestGrowthWithoutSpaceChangesNothing(t *testing.T) {
+	t.Parallel()
+	p := newPair(t, 1<<20)
+	side := grows{fault.New(p.side), p.side}
+	d := open(t, grows{p.data, p.data}, side, -1)
+	side.faulty().Set(fault.Rule{Ops: fault.Write, Off: SideSize(1 << 20), Len: 1 << 40, Err: block.ErrNoSpace})
+	if err := d.Resize(segmentBytes + 1<<20); !errors.Is(err, block.ErrNoSpace) {
+		t.Fatal(err)
+	}
+	if err := errors.Join(d.WriteAt(bg, make([]byte, unit), 0, 0), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	d = p.open(t)
+	defer d.Close()
+	if got := d.Info().Size; got != 1<<20 {
+		t.Errorf("the store has %d bytes", got)
 	}
 }
