@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
@@ -69,6 +70,11 @@ type Options struct {
 	ConfirmReads bool
 	// Shown: nodes without a copy have ports for the volume, too, and may ask about it (Mesh.Ask).
 	Shown bool
+	// ClusterFormat returns the cluster format in force, and must not wait. nil = the newest.
+	ClusterFormat func() uint32
+	// Marker is the sync marker of the store, or nil. If the previous process has left it set, the
+	// replica counts as having failed a flush. Volume closes it after the store.
+	Marker *file.SyncMarker
 
 	forget  func() error // of tests: why nothing can be remembered
 	extents int          // of tests: core.Options.Extents

@@ -70,6 +70,8 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 		r.Err = d.Flush(ctx)
 	case core.Sum:
 		r.Sums, r.Bad, r.Err = sums(ctx, d, a.Off, a.Len)
+	case core.Holes:
+		r.Holes, r.Err = holes(ctx, d, a.Off, a.Len)
 	case core.Grow:
 		r.Err = grow(d, a.Len)
 	default:
@@ -83,6 +85,9 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 func known(err error) error {
 	if errors.Is(err, block.ErrFlushFailed) {
 		err = alias{err, core.ErrUnflushed} // besides what made it fail
+	}
+	if errors.Is(err, block.ErrPartialWrite) {
+		err = alias{err, core.ErrPartialWrite}
 	}
 	switch {
 	case errors.Is(err, block.ErrNoSpace):
@@ -145,6 +150,25 @@ func damage(ctx context.Context, d block.Device, b []byte, off int64, bad []core
 		b, off = b[k:], off+int64(k)
 	}
 	return bad
+}
+
+// holes returns the holes in a range (core.Result.Holes).
+func holes(ctx context.Context, d block.Device, off, n int64) (out []core.Range, err error) {
+	info := d.Info()
+	if !info.Caps.UnmapZeroes {
+		return nil, nil
+	}
+	es, err := d.Extents(block.ByAllocation(ctx), off, n)
+	for _, e := range es {
+		from, to := (e.Off+core.SumSize-1)/core.SumSize*core.SumSize, e.Off+e.Len
+		if to < info.Size {
+			to = to / core.SumSize * core.SumSize
+		}
+		if !e.Mapped && from < to {
+			out = append(out, core.Range{Off: from, Len: to - from})
+		}
+	}
+	return out, err
 }
 
 func grow(d block.Device, size int64) error {

@@ -120,6 +120,9 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	if o.Log == nil {
 		o.Log = zap.NewNop()
 	}
+	if o.ClusterFormat == nil {
+		o.ClusterFormat = func() uint32 { return core.FormatWithHoles }
+	}
 	if o.OnState == nil {
 		o.OnState = func() {}
 	}
@@ -128,8 +131,9 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.dev = newDevice(v, o.Store)
 	known, fresh, err := v.remember()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open volume %s: %w", o.Config.UUID, err), o.Store.Close())
+		return nil, errors.Join(fmt.Errorf("open volume %s: %w", o.Config.UUID, err), o.Store.Close(), o.Marker.Close())
 	}
+	o.Marker.Acknowledge()
 	v.run, v.stop = context.WithCancel(context.WithoutCancel(ctx))
 	v.mu.streams, v.mu.leaving, v.mu.bufs, v.mu.peers = map[string]*stream{}, map[*stream]bool{}, map[*byte]buffer{}, map[string]*progress{}
 	v.mu.quiet = sync.NewCond(&v.mu.Mutex)
@@ -139,6 +143,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.mu.m = core.New(core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
 		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents}, known, now)
 	v.mu.since = now
+	// The only replica has no activity log, so core does not know whether it has lost writes.
+	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
 	v.mu.past = !known.Clean && len(known.Config.Members()) == 1 // by a process that did not end in order
 	v.wg.Go(v.persister)
 	v.wg.Go(v.control)
@@ -169,7 +175,14 @@ func (v *Volume) remember() (known core.Durable, fresh bool, err error) {
 		if n := v.meta.Unreadable; n > 0 {
 			v.log.Warn("parts of the maps of absent members cannot be read and count as dirty", zap.Int("sectors", n))
 		}
-		return v.unsure(v.meta.Durable()), false, nil
+		if known = v.meta.Durable(); v.o.Marker.Found() {
+			v.log.Warn("the previous process ended during a flush, so the replica may lack unflushed writes")
+			if err := v.meta.Apply(core.SyncInterrupted(&known)); err != nil {
+				return known, false, errors.Join(err, v.meta.Close(false))
+			}
+			known = v.meta.Durable()
+		}
+		return v.unsure(known), false, nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return known, false, err
@@ -264,6 +277,7 @@ func (v *Volume) event(f func(now env.Boot)) {
 	if v.mu.closing {
 		return
 	}
+	v.mu.m.UseFormat(v.o.ClusterFormat())
 	f(now)
 	v.pump(nil)
 	v.look()
@@ -746,7 +760,7 @@ func (v *Volume) Close() error {
 		v.mu.m.Unflushed(err, v.o.Clock.Now())
 	}
 	_ = v.meta.Apply(v.mu.m.Last()) // Close tells its error
-	err = errors.Join(err, v.meta.Close(err == nil), v.o.Store.Close())
+	err = errors.Join(err, v.meta.Close(err == nil), v.o.Store.Close(), v.o.Marker.Close())
 	if err != nil {
 		return fmt.Errorf("close volume %s: %w", v.o.Config.UUID, err)
 	}

@@ -213,6 +213,16 @@ const (
 	ReplicaCountsLateFlush Rule = "replica-counts-late-flush"
 	// ReplicaCountsSyncs: a write whose sync fails is a flush that failed (SAFETY §1.33).
 	ReplicaCountsSyncs Rule = "replica-counts-syncs"
+	// ReplicaRepairsReads: every read error is repaired from another replica, whatever its code (SAFETY §1.36).
+	ReplicaRepairsReads Rule = "replica-repairs-reads"
+	// ReplicaRepairsPartial: a partial write into a damaged block repairs the block, and is repeated (SAFETY §1.37).
+	ReplicaRepairsPartial Rule = "replica-repairs-partial"
+	// ReplicaSendsHoles: a hole is copied as a hole (SAFETY §1.38).
+	ReplicaSendsHoles Rule = "replica-sends-holes"
+	// ReplicaStopsWhenLossy: after a failed flush, a primary stops if another replica may be in sync by now (SAFETY §1.39).
+	ReplicaStopsWhenLossy Rule = "replica-stops-when-lossy"
+	// ReplicaMarksSyncs: a process that died during a sync counts as having failed a flush (SAFETY §1.40).
+	ReplicaMarksSyncs Rule = "replica-marks-syncs"
 	// ReplicaKeepsLiving: an operator's word that others are dead takes no copy out of the in-sync set that runs (SAFETY §1.29).
 	ReplicaKeepsLiving Rule = "replica-keeps-living"
 )

@@ -49,6 +49,7 @@ const (
 	Sum    // of every 4 KiB of the range, for comparing copies: see Result.Sums
 	Grow   // of the store to Len bytes, durably; as an Action only
 	Verify // of a range on every in-sync member, as an Op only: see Compare
+	Holes  // of the range, as an Action only: see Result.Holes
 )
 
 // SumSize is what one sum of a Sum covers, in bytes; the last one may cover less.
@@ -89,6 +90,10 @@ var ErrNoSpace = errors.New("no space left on the store")
 // block (a bad checksum, EIO): the range is then fetched from another member.
 var ErrMedium = errors.New("medium error")
 
+// ErrPartialWrite is to be in the chain of a Result's error when the store refused a write because
+// it cannot read the rest of the first or the last SumSize, which the write changes only in part.
+var ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
+
 // ErrUnflushed is to be in the chain of a Result's error when a flush of the store has failed:
 // the sync of this write, or an earlier one. More than this Action may be lost.
 var ErrUnflushed = errors.New("a flush of the store failed")
@@ -115,10 +120,11 @@ const AsItIs uint8 = 1 << 7
 
 // Result is how an Action ended.
 type Result struct {
-	Err  error
-	Data []byte   // of a Read without Data; core may hold it until the next Done of a write or its Send is out, see Send.Data
-	Sums []uint32 // of a Sum: a crc32c for each SumSize, then the two halves of a hash for each, which is not 0
-	Bad  []Range  // of a Sum that ended with ErrMedium: what cannot be read; none: perhaps all of it
+	Err   error
+	Data  []byte   // of a Read without Data; core may hold it until the next Done of a write or its Send is out, see Send.Data
+	Sums  []uint32 // of a Sum: a crc32c for each SumSize, then the two halves of a hash for each, which is not 0
+	Bad   []Range  // of a Sum that ended with ErrMedium: what cannot be read; none: perhaps all of it
+	Holes []Range  // of Holes: whole SumSizes that take no space and read as zeroes, in order
 }
 
 // Message is what members tell each other; which fields count depends on Type. A
@@ -165,7 +171,7 @@ const (
 	// MsgWrite → MsgAck: LSN, Kind, Off, Len, Flags, Data. Err is what the store said.
 	MsgWrite
 	MsgAck
-	// MsgAsk → MsgTell: Seq; Kind is Flush, Sum, Read or Grow.
+	// MsgAsk → MsgTell: Seq; Kind is Flush, Sum, Read, Grow or Holes (in Ranges).
 	MsgAsk
 	MsgTell
 	// MsgMap → MsgTell: Seq; Ranges are what Peer lacks since epoch LSN.Epoch.

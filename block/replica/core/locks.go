@@ -9,20 +9,24 @@ type task struct {
 	span
 	run func(*Member, *task) // when the range is its own
 
-	kind  Kind
-	flags uint8
-	data  []byte
-	op    uint64 // Op.ID; 0: nobody waits for an Answer
-	seq   uint64 // of the question, or of the beacon that confirms a read
-	from  *peer  // who sent it, on a replica
-	lsn   LSN
-	at    env.Boot // when it was sent to the members
-	cold  int32    // extents that are not in the activity log yet
-	tries uint8    // of a read
+	kind    Kind
+	flags   uint8
+	data    []byte
+	op      uint64 // Op.ID; 0: nobody waits for an Answer
+	seq     uint64 // of the question, or of the beacon that confirms a read
+	from    *peer  // who sent it, on a replica
+	lsn     LSN
+	at      env.Boot // when it was sent to the members
+	cold    int32    // extents that are not in the activity log yet
+	tries   uint8    // repairs of a read or a write so far
+	stale   bool     // another task has restored a part of its range, so what it has compared may have changed
+	nowhere bool     // a repair has found no member that can read a part of the range
 
 	sent, acks uint64 // members, a bit each
-	full       uint64 // members that have no space for it
-	err        error  // of the own store, which is full
+	full       uint64 // members that have refused it, and have not failed
+	partial    uint64 // those of them that reported ErrPartialWrite; the others have no space
+	repeated   bool   // another task repeats it, and ends it
+	err        error  // of the own store, which has refused it
 	inStore    bool   // an Action of it is under way: its data are in use
 	answered   bool   // the client has its status, the range is free
 	over       bool   // everybody who got it has it
@@ -40,6 +44,7 @@ type span struct {
 	left, right *task
 	prio        uint32
 	excl        bool
+	ahead       bool // it has overtaken those that waited (addAhead)
 	waits       int32
 	after       []*task // who waits for this one
 }
@@ -60,6 +65,8 @@ func (t *task) fix() {
 		t.max = max(t.max, t.right.max)
 	}
 }
+
+func (s *span) whole() Range { return Range{s.off, s.end - s.off} }
 
 // split cuts a tree into what begins before off, and the rest.
 func split(t *task, off int64) (l, r *task) {
@@ -147,6 +154,27 @@ func overlaps(n, t *task) {
 // add queues t for its range and tells whether it has it at once.
 func (l *locks) add(t *task) bool {
 	overlaps(l.root, t)
+	return l.insert(t)
+}
+
+// addAhead queues t, a writer, behind those that hold a part of its range or were added in the same
+// way, and ahead of all others. It reports whether t has the range at once.
+func (l *locks) addAhead(t *task) bool {
+	t.ahead = true
+	each(l.root, func(n *task) {
+		first, second := n, t
+		if n.waits > 0 && !n.ahead {
+			first, second = t, n
+		}
+		if n.off < t.end && t.off < n.end {
+			first.after = append(first.after, second)
+			second.waits++
+		}
+	})
+	return l.insert(t)
+}
+
+func (l *locks) insert(t *task) bool {
 	// A xorshift balances the tree as well as chance would.
 	if l.rnd == 0 {
 		l.rnd = 2463534242

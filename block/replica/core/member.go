@@ -27,8 +27,9 @@ type Member struct {
 	inst     Config // the one that this member obeys; its epoch is promised
 	promised uint64
 	lineage  string
-	named    bool // Attest named this process
-	current  bool // the last Configure was as new as rec
+	named    bool   // Attest named this process
+	current  bool   // the last Configure was as new as rec
+	format   uint32 // see UseFormat
 
 	// What the store holds.
 	broken   string // the store or the durable part failed: nothing but a new process helps
@@ -172,7 +173,7 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	}
 	// The machine lost its power, or may have, or a flush failed: what was never flushed may be
 	// gone, here only. An empty log says that nothing was (SAFETY §1.20).
-	m.suspect = d.Boot != "" && d.Boot != o.Boot && (!d.Clean || d.Boot == unflushed) && !o.Sync && len(d.Active) > 0 && !fault.Off(fault.ReplicaSuspects)
+	m.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !fault.Off(fault.ReplicaSuspects)
 	if !m.suspect && !m.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
@@ -197,6 +198,13 @@ func (m *Member) Attest(alive map[string]string, now env.Boot) {
 	m.ctl = true
 	m.settle()
 }
+
+// FormatWithHoles is the cluster format since which members ask each other for their holes, and
+// report ErrPartialWrite as such. A member that does not know it answers as before.
+const FormatWithHoles = 3
+
+// UseFormat sets the cluster format in force. The member sends nothing that a later one has added.
+func (m *Member) UseFormat(format uint32) { m.format = format }
 
 // Connected tells that a stream to the worker process of a peer is open. An older one
 // to the same node has ended before: whatever was accepted from it is in the store or
@@ -538,6 +546,12 @@ func (m *Member) abandon() {
 	}
 }
 
+// standAside gives the volume to another replica. The own one is good again once the others have
+// continued without it.
+func (m *Member) standAside(why string) {
+	m.broken, m.full, m.fullAt, m.ctl = why, true, m.now, true
+}
+
 // fail gives the own copy up: a store that failed a write or a flush once proves
 // nothing with what it says later.
 func (m *Member) fail(what string, err error) {
@@ -550,26 +564,6 @@ func (m *Member) fail(what string, err error) {
 		}
 	}
 	m.ctl = true
-}
-
-// Unflushed tells that a flush of the store failed of which core knows nothing.
-func (m *Member) Unflushed(err error, now env.Boot) {
-	m.at(now)
-	m.failFlush(err)
-	m.settle()
-}
-
-// unflushed stands for the boot in the durable part of a copy whose store failed a flush. The
-// next process finds a store that knows nothing of it, and takes it as after a loss of power.
-const unflushed = "a flush failed"
-
-// failFlush is fail for a flush: of all that was not flushed before anything may be missing.
-func (m *Member) failFlush(err error) {
-	if m.lossy == nil {
-		m.persist(&Persist{Boot: unflushed, Sync: true}, nil)
-	}
-	m.lossy = err
-	m.fail("its store failed a flush", err)
 }
 
 func (m *Member) peer(node string) *peer {

@@ -52,7 +52,7 @@ type term struct {
 	first uint64
 	n     uint64 // of the last one
 
-	crowded bool // some member has no space for a write
+	crowded bool // some member has refused a write
 
 	flushes []*task
 	reads   []*task // read, to be confirmed
@@ -323,7 +323,7 @@ func (m *Member) serve() {
 	m.persist(p, nil)
 	m.lease++
 	r := m.ready()
-	r.Reset, r.PowerLost = true, tm.resumed
+	r.Reset, r.PowerLost = true, tm.resumed || m.lossy != nil
 	m.sendBeacon()
 	m.ctl = true
 }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/blockhouse-san/blockhouse/internal/fault"
@@ -20,14 +21,8 @@ func (m *Member) didRead(t *task, r Result) {
 		return
 	}
 	m.unlock(t)
-	if errors.Is(r.Err, ErrMedium) && t.tries == 0 {
-		t.tries++
-		m.repair(t)
-		return
-	}
 	if r.Err != nil {
-		m.answer(t, r.Err)
-		m.free(t)
+		m.readFailed(t, r.Err)
 		return
 	}
 	tm := m.term
@@ -47,6 +42,26 @@ func (m *Member) didRead(t *task, r Result) {
 	if tm.least == tm.beacon {
 		m.sendBeacon()
 	}
+}
+
+// readRepairs is how often a read is repeated after a repair.
+const readRepairs = 2
+
+// readFailed repairs the range, whatever the error is (SAFETY §1.36). If the own store still cannot
+// read what another member can, that member takes over, and the host repeats the read there.
+func (m *Member) readFailed(t *task, err error) {
+	switch {
+	case t.nowhere, fault.Off(fault.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
+	case t.tries < readRepairs:
+		t.tries++
+		m.repair(t)
+		return
+	case !m.last() && m.broken == "":
+		m.standAside("its store keeps failing reads: " + err.Error())
+		err = ErrNotServing
+	}
+	m.answer(t, err)
+	m.free(t)
 }
 
 // confirm answers the reads that everybody has confirmed.
@@ -81,7 +96,7 @@ func (m *Member) repair(t *task) {
 	off, end := t.off, t.end
 	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.rec.Size), true
 	t.run = func(m *Member, t *task) {
-		m.sums(t, func([]digest, bool) {
+		m.sums(t, t.whole(), func([]digest, bool) {
 			m.unlock(t)
 			t.off, t.end, t.excl, t.run = off, end, false, (*Member).read
 			m.lock(t)
@@ -109,6 +124,7 @@ func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 			return
 		}
 	}
+	t.nowhere = true
 	then(false)
 }
 
@@ -147,7 +163,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func(ok bool), ended func()) {
 	m.doTask(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
 		ended()
-		if r.Err != nil && !noSpace(r.Err) {
+		if r.Err != nil && !refused(r.Err) {
 			m.fail("its store failed a write", r.Err)
 		}
 		if t.dead {
@@ -157,6 +173,22 @@ func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func
 		if r.Err == nil {
 			m.repaired += x.Len
 		}
+		m.restored(t, x)
 		then(r.Err == nil)
 	})
+}
+
+// restored has a range compared again that t has fetched during the reconciliation. The members may
+// still differ then, so a member that was equal to the own replica may no longer be.
+func (m *Member) restored(t *task, x Range) {
+	if m.term.phase >= serving {
+		return
+	}
+	for _, p := range m.peers {
+		if p.sync != nil || p.mode == inSync && m.term.phase == reconciling {
+			p.sync = cmp.Or(p.sync, &resync{work: &dirty{}})
+			p.sync.work.mark(x.Off, x.end())
+		}
+	}
+	each(m.locks.root, func(o *task) { o.stale = o.stale || o != t && o.off < x.end() && x.Off < o.end })
 }

@@ -138,6 +138,7 @@ func (m *Member) admit(p *peer) {
 // it and ends with it: the next one begins with what the dirty map says then.
 type resync struct {
 	work   *dirty // chunks to compare and copy
+	freed  bool   // the first pass, which sends the holes, is over
 	cursor int64
 	units  int      // being compared
 	copied []Range  // their bits are clear here and still set in the durable map
@@ -152,7 +153,10 @@ func (s *resync) over() bool { return s.work.n == 0 && s.units == 0 }
 // copyOn keeps up to window bytes of comparing under way.
 func (m *Member) copyOn(p *peer, window int64) {
 	tm, s := m.term, p.sync
-	for int64(s.units)*unit < window && m.now >= s.again {
+	if !s.freed {
+		m.sendHoles(p, window)
+	}
+	for s.freed && int64(s.units)*unit < window && m.now >= s.again {
 		first, n := s.work.next(s.cursor, unit/ChunkSize)
 		if n == 0 {
 			if s.cursor == 0 || s.units > 0 {
@@ -174,7 +178,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 			continue
 		}
 		t.run = func(m *Member, t *task) {
-			m.level(p, t, func(differ int64, ok bool) {
+			m.level(p, t, t.whole(), func(differ int64, ok bool) {
 				if t.dead || m.term != tm {
 					return
 				}
@@ -191,6 +195,9 @@ func (m *Member) copyOn(p *peer, window int64) {
 						s.lost = r
 					}
 					return
+				}
+				if t.stale {
+					return // its chunks stay dirty for the next round
 				}
 				p.done, p.sent = p.done+t.end-t.off, p.sent+differ
 				s.work.clear(t.off, t.end, m.rec.Size)

@@ -16,6 +16,7 @@ const (
 	flagBroken                     // the store fails; of a Release: another copy has to go on
 	flagFull                       // of an Ack: the store has no space for the write
 	flagWhole                      // of an Ask to flush: the copy has all that it lacked
+	flagPartial                    // of an Ack: ErrPartialWrite; since FormatWithHoles
 )
 
 // promise is an epoch that this member is about to promise.
@@ -205,7 +206,7 @@ func (m *Member) stored(t *task, r Result) {
 		m.wrote(t, r)
 		return
 	}
-	if r.Err != nil && !noSpace(r.Err) {
+	if r.Err != nil && !refused(r.Err) {
 		m.fail("its store failed a write", r.Err)
 	}
 	if t.dead {
@@ -215,8 +216,11 @@ func (m *Member) stored(t *task, r Result) {
 	a := Message{Type: MsgAck, Epoch: m.inst.Epoch, LSN: t.lsn, Seq: m.ages.own}
 	if r.Err != nil {
 		a.Err = r.Err.Error()
-		if noSpace(r.Err) {
+		switch {
+		case noSpace(r.Err):
 			a.Flags = flagFull
+		case partial(r.Err) && m.format >= FormatWithHoles:
+			a.Flags = flagPartial
 		}
 	}
 	m.send(t.from, a)
@@ -266,7 +270,7 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 		if r.Err != nil {
 			a.Err = r.Err.Error()
 		}
-		a.Sums, a.Data = r.Sums, r.Data
+		a.Sums, a.Data, a.Ranges = r.Sums, r.Data, r.Holes
 		if m.prim == p {
 			m.send(p, a)
 		}

@@ -2,6 +2,9 @@ package core
 
 import "fmt"
 
+// Stalled begins the State.Why of a member whose store hangs.
+const Stalled = "its store has not answered"
+
 // watchStore gives the volume to another copy when the own store, or the durable part, stands
 // still: a dead disk says so after minutes, if ever, and until then everybody would wait for
 // it. What hangs in it is waited for before this copy promises anything again (SAFETY §1.9).
@@ -18,9 +21,7 @@ func (m *Member) watchStore() {
 		return
 	}
 	if m.stalls() {
-		// As with a full store the copy is good again once the others went on without it.
-		m.broken, m.full, m.fullAt = fmt.Sprintf("its store has not answered for %v", m.o.FlushTimeout), true, m.now
-		m.ctl = true
+		m.standAside(fmt.Sprintf("%s for %v", Stalled, m.o.FlushTimeout))
 	}
 }
 

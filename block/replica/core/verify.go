@@ -178,7 +178,7 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 		return
 	case !readable:
 		// Or nobody is sure of it after a crash.
-		m.sums(t, func(sums []digest, ok bool) {
+		m.sums(t, t.whole(), func(sums []digest, ok bool) {
 			if !ok {
 				m.verified(t, 0, ErrMedium)
 				return
@@ -326,9 +326,42 @@ func (m *Member) giveAll(t *task, copies []opinion, p *plan, then func(ok bool))
 	done(true)
 }
 
-// level makes a range of p equal to the own copy. The caller holds the range, so no
+// level makes the range x of p equal to the own copy. t holds the range, so no
 // write changes it meanwhile; what was written before reaches p before the question.
-func (m *Member) level(p *peer, t *task, then func(differ int64, ok bool)) {
+func (m *Member) level(p *peer, t *task, x Range, then func(differ int64, ok bool)) {
+	m.levelBy(p, t, x, func(then func([]digest, bool)) { m.sums(t, x, then) }, then)
+}
+
+// levelAll makes the range x of every member that counts equal to the own replica. It reads that only
+// once, because reading may repair it. then gets the members that could not be made equal, and whether
+// the own replica was readable; it is not called if the term has ended.
+func (m *Member) levelAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
+	m.sums(t, x, func(mine []digest, readable bool) {
+		var unequal []*peer
+		left := 1
+		done := func() {
+			if left--; left == 0 && !t.dead {
+				then(unequal, readable)
+			}
+		}
+		for _, p := range m.peers {
+			if p.mode != inSync && p.mode != counted {
+				continue
+			}
+			left++
+			m.levelBy(p, t, x, func(then func([]digest, bool)) { then(mine, readable) }, func(_ int64, ok bool) {
+				if !ok {
+					unequal = append(unequal, p)
+				}
+				done()
+			})
+		}
+		done()
+	})
+}
+
+// levelBy is level with the own sums from a function.
+func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest, bool)), then func(differ int64, ok bool)) {
 	var mine, its []digest
 	left, failed := 2, false
 	compare := func() {
@@ -339,50 +372,50 @@ func (m *Member) level(p *peer, t *task, then func(differ int64, ok bool)) {
 			then(0, false)
 			return
 		}
-		m.transfer(p, t, differing(t.off, t.end, mine, its), then)
+		m.transfer(p, t, differing(x.Off, x.Off+x.Len, mine, its), then)
 	}
-	m.question(p, Message{Type: MsgAsk, Kind: Sum, Off: t.off, Len: t.end - t.off}, func(a *Message) {
+	m.question(p, Message{Type: MsgAsk, Kind: Sum, Off: x.Off, Len: x.Len}, func(a *Message) {
 		if a == nil {
 			failed = true
 		} else {
-			its = digests(a.Sums, t.end-t.off) // none if it cannot read them: all is copied
+			its = digests(a.Sums, x.Len) // none if it cannot read them: all is copied
 		}
 		compare()
 	})
-	m.sums(t, func(sums []digest, ok bool) {
+	own(func(sums []digest, ok bool) {
 		mine, failed = sums, failed || !ok
 		compare()
 	})
 }
 
-// sums are those of the own copy for the range of t, which it holds. What is damaged is
+// sums are those of the own copy for the range x, which t holds. What is damaged is
 // fetched from another member first, perhaps the very one that is to be made equal. What
 // the store is not sure of after a crash counts as damaged too, and is taken as it is only
 // if no other member has it. It ends like fetch.
-func (m *Member) sums(t *task, then func(sums []digest, ok bool)) {
-	a := Action{Kind: Sum, Off: t.off, Len: t.end - t.off}
+func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
+	a := Action{Kind: Sum, Off: x.Off, Len: x.Len}
 	m.do(a, func(r Result) {
 		if t.dead {
 			return
 		}
 		if r.Err == nil {
-			then(digests(r.Sums, t.end-t.off), true)
+			then(digests(r.Sums, x.Len), true)
 			return
 		}
 		bad := r.Bad
 		if len(bad) == 0 {
-			bad = []Range{{t.off, t.end - t.off}}
+			bad = []Range{x}
 		}
 		left := len(bad)
-		for _, x := range bad {
-			m.fetch(t, x, 0, func(bool) {
+		for _, part := range bad {
+			m.fetch(t, part, 0, func(bool) {
 				if left--; left > 0 || t.dead {
 					return
 				}
 				a.Flags = AsItIs
 				m.do(a, func(r Result) {
 					if !t.dead {
-						then(digests(r.Sums, t.end-t.off), r.Err == nil)
+						then(digests(r.Sums, x.Len), r.Err == nil)
 					}
 				})
 			})
@@ -412,35 +445,4 @@ func differing(off, end int64, a, b []digest) []Range {
 		out = extend(out, Range{o, min(SumSize, end-o)}, gap)
 	}
 	return out
-}
-
-// transfer copies ranges to p. Each is a write with its own LSN, so that p holds it in
-// doubt until the commit has passed it: a primary that dies halfway leaves a copy that
-// the next one has to look at.
-func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) {
-	left, all, n := len(rs)+1, true, int64(0)
-	done := func(ok bool) {
-		all = all && ok
-		if left--; left == 0 {
-			then(n, all)
-		}
-	}
-	for _, r := range rs {
-		n += r.Len
-		m.do(Action{Kind: Read, Off: r.Off, Len: r.Len}, func(res Result) {
-			if t.dead {
-				return
-			}
-			if res.Err != nil || p.mode < following {
-				done(false)
-				return
-			}
-			c := m.task()
-			c.kind, c.data, c.off, c.end = Write, res.Data, r.Off, r.Off+r.Len
-			c.answered, c.sent, c.then = true, p.bit, done
-			m.number(c)
-			m.sendWrite(p, c)
-		})
-	}
-	done(true)
 }

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"errors"
 	"slices"
 	"time"
 
@@ -23,8 +22,6 @@ type question struct {
 
 // pause is how long a member that failed to do what it was asked for is left alone.
 const pause = 10 * time.Second
-
-func noSpace(err error) bool { return errors.Is(err, ErrNoSpace) }
 
 // alone tells whether no other copy is in sync. What is committed says so: a member that
 // is being counted in may be lost yet, and with it all that only it has.
@@ -74,16 +71,16 @@ func (m *Member) sendWrite(p *peer, t *task) {
 // wrote: the own copy has a write, or does not.
 func (m *Member) wrote(t *task, r Result) {
 	if t.dead {
-		if r.Err != nil && !noSpace(r.Err) {
+		if r.Err != nil && !refused(r.Err) {
 			m.fail("its store failed a write", r.Err)
 		}
 		m.answer(t, ErrNotServing)
 		return
 	}
 	if r.Err != nil {
-		if noSpace(r.Err) && !t.answered {
-			t.full, t.err = t.full|self, r.Err
-			m.progress(t)
+		if !t.answered && (noSpace(r.Err) || partial(r.Err) && !m.last()) {
+			t.err = r.Err
+			m.refusedBy(self, t, !noSpace(r.Err))
 			return
 		}
 		if !m.last() {
@@ -136,12 +133,14 @@ func (m *Member) acked(p *peer, msg *Message) {
 	}
 	t := tm.win[i]
 	if msg.Err != "" {
-		if msg.Flags&flagFull != 0 && tm.eff&p.bit != 0 && !t.answered {
-			t.full |= p.bit
-			m.progress(t)
-			return
+		switch {
+		case msg.Flags&(flagFull|flagPartial) != 0 && tm.eff&p.bit != 0 && !t.answered:
+			m.refusedBy(p.bit, t, msg.Flags&flagPartial != 0)
+		case t.sent&self != 0 && p.mode == following && (msg.Flags&flagPartial != 0 || msg.Flags&flagFull != 0 && !p.sync.freed):
+			m.leaveToResync(p, t)
+		default:
+			m.lose(p, msg.Err, pause)
 		}
-		m.lose(p, msg.Err, pause)
 		return
 	}
 	t.acks |= p.bit
@@ -153,7 +152,7 @@ func (m *Member) acked(p *peer, msg *Message) {
 // all have promised: only then every map knows who lacks it (SAFETY §1.5).
 func (m *Member) progress(t *task) {
 	tm := m.term
-	if tm == nil || t.dead {
+	if tm == nil || t.dead || t.repeated {
 		return
 	}
 	if t.full != 0 {
@@ -177,71 +176,6 @@ func (m *Member) progress(t *task) {
 			t.then = nil
 		}
 	}
-}
-
-// crowded decides about writes for which some member has no space. If others have, it is
-// the member's copy that is no longer good. If nobody has, the write fails: no copy is
-// worse than the others, and to go on without one would help nobody.
-func (m *Member) crowded() {
-	tm := m.term
-	tm.crowded = false
-	for i := tm.head; i < len(tm.win); i++ {
-		t := tm.win[i]
-		if t.full == 0 || (t.acks|t.full)&tm.eff != tm.eff {
-			continue
-		}
-		full := t.full
-		t.full = 0
-		tm.crowded, m.ctl = true, true // the window changes: it is looked at anew
-		if t.acks&m.bits(m.rec.ISR) == 0 {
-			m.tooFull(t) // who is only being counted in could not take over
-			return
-		}
-		if full&self != 0 {
-			m.fail("its store failed a write", t.err)
-			tm.yields = true
-			return // another one has it: stepDown
-		}
-		for _, p := range m.peers {
-			if full&p.bit != 0 {
-				m.lose(p, "there is no space left on its store", pause)
-			}
-		}
-		return
-	}
-}
-
-// tooFull ends a write that no copy has space for. Each may have a part of it, and a range
-// that is not written must be the same on all of them.
-func (m *Member) tooFull(t *task) {
-	t.at = m.now
-	for _, d := range m.maps {
-		d.mark(t.off, t.end) // also of who is being brought up to date
-	}
-	left := 1
-	done := func(int64, bool) { // who cannot be made equal was lost, or is by now
-		if left--; left > 0 || t.dead {
-			return
-		}
-		t.answered, t.acks = true, t.sent
-		m.unlock(t)
-		m.answer(t, t.err)
-		m.progress(t)
-		m.advance()
-	}
-	for _, p := range m.peers {
-		if p.mode == inSync || p.mode == counted {
-			left++
-			t.acks |= p.bit
-			m.level(p, t, func(_ int64, ok bool) {
-				if !ok && !t.dead {
-					m.lose(p, "it could not be made equal", pause)
-				}
-				done(0, ok)
-			})
-		}
-	}
-	done(0, true)
 }
 
 // advance moves the commit over what everybody has.
@@ -389,7 +323,7 @@ func (m *Member) told(p *peer, msg *Message) {
 			continue
 		}
 		tm.asks = append(tm.asks[:i], tm.asks[i+1:]...)
-		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum {
+		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes {
 			q.then(nil)
 			m.lose(p, msg.Err, pause)
 			return

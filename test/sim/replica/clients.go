@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,7 +18,9 @@ type op struct {
 	id     uint64
 	kind   core.Kind
 	fua    bool
-	off    int64 // in blocks
+	part   bool    // it writes one sector of its block, so the store has to read the rest
+	others []*node // of a read: the other replicas that were in sync when the primary took it
+	off    int64   // in blocks
 	n      int64
 	val    uint64
 	data   []byte
@@ -105,6 +108,7 @@ type wish struct {
 	kind     core.Kind
 	off, end int64 // bytes in which it lies
 	fua      bool
+	part     bool
 }
 
 // issue sends an operation to p, or to any member that takes itself for the primary.
@@ -155,11 +159,14 @@ func (c *cluster) issue(i int, p *proc, w wish) {
 	switch {
 	case x < 9:
 		o.kind, o.val, o.fua = core.Write, o.id, x == 0 || w.fua
+		if o.part = w.part || c.chance(0.1); o.part {
+			o.n = 1
+		}
 		for range o.n {
 			o.data = append(o.data, encode(o.val)...)
 		}
 	case x == 9:
-		o.kind, o.val = core.Zero, 0
+		o.kind, o.val = []core.Kind{core.Zero, core.Unmap}[c.r.IntN(2)], 0
 	case x < 18:
 		o.kind, o.data = core.Read, make([]byte, 8*o.n)
 	default:
@@ -178,7 +185,7 @@ func (c *cluster) submit(o *op, p *proc) {
 			}
 			return
 		}
-		if o.kind == core.Write || o.kind == core.Zero {
+		if o.writes() {
 			h.writes = append(h.writes, o)
 		}
 		h.busy[i]++
@@ -197,7 +204,14 @@ func (c *cluster) submit(o *op, p *proc) {
 			if o.fua {
 				fl = uint8(dev.FUA)
 			}
-			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: o.off * block, Len: min(o.n*block, c.log.rec.Size-o.off*block), Flags: fl, Data: o.data}, p.now())
+			n := min(o.n*block, c.log.rec.Size-o.off*block)
+			if o.part {
+				n = sector
+			}
+			if o.kind == core.Read {
+				o.others = c.inSyncWith(p)
+			}
+			p.m.Submit(core.Op{ID: o.id, Kind: o.kind, Off: o.off * block, Len: n, Flags: fl, Data: o.data}, p.now())
 		})
 	})
 }
@@ -215,6 +229,9 @@ func (p *proc) status(a core.Answer) {
 		c.hist.busy[o.client]--
 		o.then(a.Err)
 		return
+	}
+	if o.kind == core.Read && a.Err != nil && !errors.Is(a.Err, core.ErrNotServing) {
+		c.readFailed(p, o, a.Err)
 	}
 	if a.Err != nil || !p.m.Valid(o.lease, p.now()) {
 		c.hist.unknown(o)
@@ -235,7 +252,7 @@ func (h *history) unknown(o *op) {
 		return
 	}
 	h.lost++
-	if o.kind == core.Write || o.kind == core.Zero {
+	if o.writes() {
 		h.add(o, never, nil)
 	}
 }
@@ -355,7 +372,14 @@ func (h *history) powerLost(p *proc) {
 		c.hold("flushed outlives power", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
 	}
 	h.era++
-	h.writes, h.flushed = nil, 0
+	// After a failed flush the process goes on, and the writes that it has begun may still land.
+	h.writes, h.flushed = slices.DeleteFunc(h.writes, func(w *op) bool { return p.ops[w.id] == nil }), 0
+	for i, w := range h.writes {
+		late := *w
+		late.era, late.call, late.done = h.era, c.now, true
+		h.add(&late, never, nil)
+		h.writes[i] = &late
+	}
 	clear(h.ends)
 	for _, b := range h.blocks {
 		w := &op{kind: core.Write, off: b, n: 1, val: c.logical(b), call: c.now, era: h.era, done: true}
@@ -363,6 +387,10 @@ func (h *history) powerLost(p *proc) {
 		h.writes = append(h.writes, w)
 		h.ends[w] = c.now
 	}
+}
+
+func (o *op) writes() bool {
+	return o.kind == core.Write || o.kind == core.Zero || o.kind == core.Unmap
 }
 
 func (o *op) has(b int64) bool { return b >= o.off && b < o.off+o.n }

@@ -46,6 +46,8 @@ type node struct {
 	erased bool   // its copy was removed, and it has not got a new one
 
 	lostPower time.Duration
+	unread    time.Duration           // when its disk last failed a read
+	marked    bool                    // its process died during a sync, or after one had failed
 	forgot    map[int64]time.Duration // when a flush that failed took the content of a block
 	image     *image                  // of an earlier moment
 	back      bool                    // it was put back to one, and has not been in sync since
@@ -59,6 +61,7 @@ type io struct {
 	land func() // makes all of it happen
 	tear func() // makes any part of it happen
 	gone bool
+	sync bool // it is a flush, or a write with FUA
 }
 
 // proc is a worker process.
@@ -97,7 +100,12 @@ func (n *node) start() {
 	p := &proc{n: n, inc: fmt.Sprintf("%s.%d", n.name, n.procs), conns: map[int]*conn{}, ops: map[uint64]*op{}}
 	n.proc, n.failed = p, n.disk.dying != nil
 	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots), New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied, AgeEvery: time.Second}
+	if d := n.part.read(); n.marked {
+		n.part.write(core.SyncInterrupted(&d))
+		n.marked = false
+	}
 	p.m = core.New(o, n.part.read(), n.clock.now())
+	p.m.UseFormat(c.o.Format)
 	c.say("%s starts", p.inc)
 	n.seen = 0
 	p.pump()
@@ -122,13 +130,17 @@ func (n *node) kill() {
 	c := n.c
 	c.say("%s dies", p.inc)
 	p.dead, n.proc = true, nil
+	syncing := false
 	for _, f := range n.flight {
 		if !f.gone {
-			f.gone = true
+			f.gone, syncing = true, syncing || f.sync
 			f.tear()
 		}
 	}
-	n.flight = nil
+	n.flight, n.marked = nil, syncing || p.lossy != nil
+	if n.disk.late != nil && (p.lossy != nil || syncing && c.chance(0.5)) {
+		c.forgets(n) // the kernel has reported the failure, to a process that is gone
+	}
 	n.disk.adopt()
 	if len(p.persists) > 0 {
 		n.part.torn(p.persists[0].Persist, c.r)
@@ -149,7 +161,7 @@ func (n *node) kill() {
 func (n *node) powerOff() {
 	n.c.say("%s loses power", n.name)
 	n.kill()
-	n.on, n.lostPower, n.disk.late = false, n.c.now, nil
+	n.on, n.lostPower, n.disk.late, n.marked = false, n.c.now, nil, false
 	n.disk.powerLost(n.c.r)
 	n.part.powerLost(n.c.r)
 }
@@ -266,6 +278,7 @@ func (p *proc) pump() {
 var (
 	errDisk   = errors.New("input/output error")
 	errMedium = fmt.Errorf("%w: damaged", core.ErrMedium)
+	errLink   = errors.New("link has been severed") // core has no name for it
 )
 
 // act gives an Action to the kernel.
@@ -289,6 +302,10 @@ func (p *proc) act(a core.Action) {
 		if a.Kind == core.Write {
 			v = decode(a.Data, i)
 		}
+		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby && c.log.rec.Primary != n.name && !n.joins {
+			_, lost := c.find(c.log.rec.Primary).forgot[b] // the block may have become a hole while it was read
+			c.hold("holes travel as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
+		}
 		c.spreads(p, b, v)
 		c.mends(n, b, v)
 		if b == c.o.Watch {
@@ -297,13 +314,19 @@ func (p *proc) act(a core.Action) {
 		n.disk.write(b, v, c.now)
 	}
 	var res core.Result
-	f := &io{tear: func() {}}
+	f := &io{tear: func() {}, sync: a.Kind == core.Flush || a.Flags&core.FUA != 0}
 	switch a.Kind {
 	case core.Write, core.Zero, core.Unmap:
 		f.land = func() {
 			if n.disk.fails(core.Write, a.Off, a.Len) {
 				res.Err = errDisk
 				return
+			}
+			if a.Len < block && n.disk.sums {
+				if err := n.readError(a.Off, block); err != nil {
+					res.Err = fmt.Errorf("%w: %w", core.ErrPartialWrite, err)
+					return
+				}
 			}
 			blocks(func(i, b int64) {
 				if n.disk.full && a.Kind == core.Write && n.disk.now[b] == 0 {
@@ -329,16 +352,14 @@ func (p *proc) act(a core.Action) {
 				a.Data = make([]byte, 8*((a.Len+block-1)/block))
 				res.Data = a.Data
 			}
-			if n.disk.fails(core.Read, a.Off, a.Len) {
-				res.Err = errMedium
+			if res.Err = n.readError(a.Off, a.Len); res.Err != nil {
 				return
 			}
 			blocks(func(i, b int64) { copy(a.Data[8*i:], encode(n.disk.now[b])) })
 		}
 	case core.Sum:
 		f.land = func() {
-			if n.disk.fails(core.Read, a.Off, a.Len) {
-				res.Err = errMedium
+			if res.Err = n.readError(a.Off, a.Len); res.Err != nil {
 				return
 			}
 			blocks(func(_, b int64) { res.Sums = append(res.Sums, uint32(n.disk.now[b])) })
@@ -352,6 +373,8 @@ func (p *proc) act(a core.Action) {
 			}
 			n.disk.flushed(m)
 		}
+	case core.Holes:
+		f.land = func() { res.Holes = n.disk.holes(a.Off, a.Len) }
 	case core.Grow:
 		f.land = func() { n.disk.size = max(n.disk.size, a.Len) }
 	default:

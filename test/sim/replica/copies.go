@@ -53,7 +53,7 @@ func (c *cluster) compare() {
 		var first *node
 		for _, n := range all {
 			switch {
-			case busy[b] || n.disk.damaged(b) || c.rot(n.disk.now[b]) && !c.o.Sums:
+			case busy[b] || n.disk.damaged(b) || !c.o.Sums && (c.rot(n.disk.now[b]) || c.taken[n.disk.now[b]]):
 			case n != p.n && n.owns(b, max(p.served, c.log.since[n.name])):
 			case first == nil:
 				first = n

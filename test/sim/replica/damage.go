@@ -42,6 +42,47 @@ func (d *disk) fails(k core.Kind, off, n int64) bool {
 	return bad
 }
 
+// readError returns the error of a read, or nil.
+func (n *node) readError(off, length int64) (err error) {
+	switch d := n.disk; {
+	case d.flaky > 0:
+		d.flaky--
+		err = errLink
+	case d.fails(core.Read, off, length):
+		err = errMedium
+	default:
+		return nil
+	}
+	n.unread = n.c.now
+	return err
+}
+
+// flakes lets the next few reads of a disk fail with an error that core has no name for.
+func (c *cluster) flakes(n *node) {
+	n.disk.flaky, n.joins = 1+c.r.IntN(6), true
+	c.say("the next %d reads of %s fail", n.disk.flaky, n.name)
+	if p := c.find(c.log.rec.Primary).proc; p != nil && p.m.State().Role == core.Serving {
+		c.issue(extra, p, wish{kind: core.Read})
+		c.issue(extra+1, p, wish{kind: core.Write, part: true})
+	}
+}
+
+// inSyncWith returns the other replicas that a primary can fetch from.
+func (c *cluster) inSyncWith(p *proc) []*node {
+	peers := p.m.State().Peers
+	return slices.DeleteFunc(c.standing(p)[1:], func(n *node) bool {
+		return !slices.ContainsFunc(peers, func(q core.PeerState) bool { return q.Node == n.name && q.InSync && q.Connected })
+	})
+}
+
+// readFailed checks that a read failed only because no other replica could have served it.
+func (c *cluster) readFailed(p *proc, o *op, err error) {
+	for _, n := range c.inSyncWith(p) {
+		able := slices.Contains(o.others, n) && p.conns[n.i].born < o.call && n.unread < o.call
+		c.hold("a read error is repaired", !able, "%s answers a read of block %d with %q, although %s is in sync", p.inc, o.off, err, n.name)
+	}
+}
+
 // recover lets a disk read after all what was damaged.
 func (d *disk) recover() {
 	for b, v := range d.was {
@@ -87,6 +128,10 @@ next:
 		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // also its sum is another
 		if p := n.proc; p != nil && p.m.State().Role == core.Serving && c.o.Sums && c.chance(0.5) {
 			c.issue(extra, p, wish{kind: core.Read, off: b * block, end: (b + 1) * block})
+		} else if p := c.find(r.Primary).proc; p != nil && p.m.State().Role == core.Serving && c.chance(0.5) {
+			for i, kind := range []core.Kind{core.Write, core.Read, core.Write} {
+				c.issue(extra+i, p, wish{kind: kind, off: b * block, end: (b + 1) * block, part: true})
+			}
 		}
 	}
 }
@@ -153,6 +198,11 @@ func (c *cluster) goesBack(n *node, for_ time.Duration) {
 		return slices.ContainsFunc(r.ISR, func(m string) bool { return m != n.name && !c.find(m).back })
 	}
 	if n.image == nil || n.erased || !n.on || !other(&c.log.rec) || !c.log.coming(other) {
+		return
+	}
+	// If all members ended before the record got the age of a replica that had just rejoined, nothing
+	// can recognize an older state of it. DESIGN.md states this limit.
+	if p := c.find(c.log.rec.Primary).proc; c.log.rec.InSync(n.name) && c.log.ages[n.name] == 0 && (p == nil || p.m.State().Role != core.Serving) {
 		return
 	}
 	n.powerOff()

@@ -14,6 +14,9 @@ import (
 // at them.
 const block = core.SumSize
 
+// sector is the length of a partial write. It replaces the number of its block.
+const sector = 512
+
 func encode(vals ...uint64) []byte {
 	b := make([]byte, 0, 8*len(vals))
 	for _, v := range vals {
@@ -35,6 +38,7 @@ type disk struct {
 	takes bool // see adopt
 	full  bool // what was never written has no place
 	dying *dying
+	flaky int // so many more reads fail, each with an arbitrary error
 	late  *lateFlush
 }
 
@@ -62,6 +66,24 @@ func (d *disk) write(b int64, v uint64, at time.Duration) {
 	d.since[b] = append(d.since[b], past{d.now[b], bad, at})
 	d.now[b] = v
 	delete(d.was, b)
+}
+
+// holes returns the blocks of a range that hold zeroes. Damage is never a hole.
+func (d *disk) holes(off, n int64) (out []core.Range) {
+	var data []int64
+	for b, v := range d.now {
+		if (v != 0 || d.damaged(b)) && b*block >= off && b*block < off+n {
+			data = append(data, b*block)
+		}
+	}
+	slices.Sort(data)
+	for _, end := range append(data, (off+n)/block*block) {
+		if end > off {
+			out = append(out, core.Range{Off: off, Len: end - off})
+		}
+		off = end + block
+	}
+	return out
 }
 
 // mark is what a flush that begins now will make durable.

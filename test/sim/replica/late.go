@@ -18,7 +18,6 @@ type lateFlush struct {
 	err   error
 	until time.Duration // flushes hang so long
 	fua   bool          // so do writes with FUA; else they go past the cache
-	told  *proc         // has got the error; nil: nobody yet
 	then  func()        // is called when the first flush fails; nil: nobody wants to know
 }
 
@@ -170,45 +169,26 @@ func (p *proc) refuses(a *core.Action) error {
 			})
 		}
 	}
-	if a.Kind == core.Read || a.Kind == core.Sum || a.Kind == core.Grow {
+	if a.Kind == core.Read || a.Kind == core.Sum || a.Kind == core.Grow || a.Kind == core.Holes {
 		return nil
 	}
 	return p.lossy
 }
 
-// told lets the cache go when a member has got the error, and has written down what it wanted to.
-// Of a loss before that no member could know. If its process dies first, the next one gets the error.
+// told lets the cache go when a member has got the error. Of a loss before that no member could know.
 func (p *proc) told(err error) {
-	n, c, l := p.n, p.n.c, p.n.disk.late
-	if l == nil || l.told == p || !errors.Is(err, core.ErrUnflushed) {
-		return
+	if p.n.disk.late != nil && errors.Is(err, core.ErrUnflushed) {
+		p.n.c.forgets(p.n)
 	}
-	l.told = p
-	var wait func()
-	wait = func() {
-		switch {
-		case p.dead || n.disk.late != l:
-		case len(p.persists) > 0:
-			c.after(200*time.Microsecond, wait)
-		default:
-			n.disk.late = nil
-			c.forgets(n)
-		}
-	}
-	c.after(0, wait)
 }
 
-// forgets takes from a disk what was not flushed, while another copy is in sync and stays so. What
-// the last one loses nobody has, and its user is told by the error. A primary that has not heard of
-// the return of another copy goes on as the last one, too.
+// forgets takes from a disk what was not flushed. If no other replica is in sync or may come into
+// sync, the failed flush is all that the user learns, and a new era begins.
 func (c *cluster) forgets(n *node) {
-	other := func(r *core.Config) bool {
-		return slices.ContainsFunc(r.ISR, func(m string) bool { return m != n.name })
-	}
-	s := n.proc.m.State()
-	last := s.Role == core.Serving && !slices.ContainsFunc(s.Peers, func(p core.PeerState) bool { return p.InSync })
-	if last || !other(&c.log.rec) || !c.log.coming(other) {
-		return
+	n.disk.late = nil
+	only := func(r *core.Config) bool { return slices.Equal(r.ISR, []string{n.name}) }
+	if p := n.proc; p != nil && p.m.State().Role == core.Serving && only(&c.log.rec) && c.log.coming(only) {
+		defer c.hist.powerLost(p)
 	}
 	had := maps.Clone(n.disk.now)
 	n.disk.powerLost(c.r)

@@ -207,6 +207,9 @@ func (l *register) apply(p *proc, k core.CAS) bool {
 	for _, m := range n.ISR {
 		if !o.InSync(m) {
 			l.since[m] = l.asked[k.Request]
+			if c.o.Rejoin && c.find(m).back && l.since[m] > c.find(m).lostPower { // or it was put back after its resync
+				c.rejoined(c.find(m), c.find(n.Primary))
+			}
 			c.find(m).back, c.find(m).lacks = false, false
 		}
 	}

@@ -47,9 +47,15 @@ func TestLateFlush(t *testing.T) {
 	})
 }
 
-// TestOldDiskAfterARejoin puts a copy's disk back a second after the copy was out of the in-sync set for a
-// moment, while the primary stands still. Only the record can say that the disk is old.
-func TestOldDiskAfterARejoin(t *testing.T) { runs(t, 2162, 1, Shape) }
+// TestOldDiskAfterARejoin puts the primary's disk back when an empty replica has just come into the in-sync set.
+func TestOldDiskAfterARejoin(t *testing.T) {
+	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
+	runs(t, from, n/6, func(seed uint64) Options {
+		o := Shape(seed)
+		o.rejoin()
+		return o
+	})
+}
 
 func runs(t *testing.T, from, n int, shape func(uint64) Options) {
 	t.Helper()

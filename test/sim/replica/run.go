@@ -38,7 +38,9 @@ type Options struct {
 	Forced      bool          // all machines lose power, one stays away, and an operator gives it up
 	Together    bool          // a disk fails, and at once the power of the other machines
 	Late        bool          // flushes hang and fail, and what they were to make durable is gone
+	Rejoin      bool          // a disk is put back right after another replica has rejoined
 	Breaks      float64       // how often a resync is broken off, for each range that it compares
+	Format      uint32        // the cluster format in force
 	Loud        bool
 	Watch       int64 // a block, each write to which is told
 }
@@ -81,12 +83,16 @@ func Shape(seed uint64) Options {
 		o.Copied, o.Breaks = 1+r.IntN(8), 0.02
 	}
 	o.Old = r.IntN(4) == 0
+	o.Format = core.FormatWithHoles - uint32(r.IntN(4)/3)
 	o.Adopt = os.Getenv("SIM_WITH") == "adopt"
 	if os.Getenv("SIM_WITH") == "forced" {
 		o.force()
 	}
 	if os.Getenv("SIM_WITH") == "together" {
 		o.pair()
+	}
+	if os.Getenv("SIM_WITH") == "rejoin" {
+		o.rejoin()
 	}
 	if os.Getenv("SIM_WITH") == "late" {
 		o.delay()
@@ -130,6 +136,9 @@ func Run(o Options) Result {
 	}
 	c.look()
 	c.faults()
+	if o.Rejoin {
+		c.oldDisks()
+	}
 	if o.Old {
 		c.oldDisk()
 	}
@@ -204,9 +213,10 @@ func (c *cluster) fault() {
 		all := c.chance(0.4)
 		for _, m := range c.nodes {
 			if d := m.disk; (m == n || all) && !d.full {
-				c.say("the disk of %s is full for %v", m.name, for_)
+				lasts := []time.Duration{5 * time.Millisecond, for_, c.o.Faults}[c.r.IntN(3)]
+				c.say("the disk of %s is full for %v", m.name, lasts)
 				d.full = true
-				c.after(for_, func() { d.full = false })
+				c.after(lasts, func() { d.full = false })
 			}
 		}
 	case 14:
@@ -286,7 +296,9 @@ func (c *cluster) fault() {
 
 // damage is a fault of a disk, if this run has them.
 func (c *cluster) damage(n *node, for_ time.Duration) bool {
-	switch k := c.r.IntN(6); {
+	switch k := c.r.IntN(7); {
+	case k == 6:
+		c.flakes(n)
 	case k < 2 && c.o.Rot:
 		c.rots(n)
 	case k == 2 && c.o.Rot:
@@ -440,7 +452,7 @@ func (c *cluster) heal() {
 	clear(c.cut)
 	c.slow = 0
 	for _, n := range c.nodes {
-		n.slow, n.disk.dying, n.disk.late, n.disk.full = 0, nil, nil, false
+		n.slow, n.disk.dying, n.disk.late, n.disk.full, n.disk.flaky = 0, nil, nil, false, 0
 		c.joinRaft(n)
 		if n.clock.held {
 			n.clock.hold(false)

@@ -1,0 +1,176 @@
+package core
+
+import (
+	"github.com/blockhouse-san/blockhouse/internal/fault"
+)
+
+// Allocation is part of a replica. A hole travels as an Unmap (SAFETY §1.38), and a resync sends the
+// large holes before any data, so that a replica whose disk is full gets its space back.
+
+// holes calls then with the holes of the own store in x, which t holds. It finds none if the store
+// cannot tell, and does not call then if the term has ended.
+func (m *Member) holes(t *task, x Range, then func([]Range)) {
+	m.do(Action{Kind: Holes, Off: x.Off, Len: x.Len}, func(r Result) {
+		if r.Err != nil || fault.Off(fault.ReplicaSendsHoles) {
+			r.Holes = nil
+		}
+		if !t.dead {
+			then(r.Holes)
+		}
+	})
+}
+
+// transfer copies sorted ranges, which t holds, to p. then gets their total length.
+func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) {
+	if len(rs) == 0 {
+		then(0, true)
+		return
+	}
+	var n int64
+	for _, r := range rs {
+		n += r.Len
+	}
+	m.holes(t, Range{rs[0].Off, rs[len(rs)-1].end() - rs[0].Off}, func(holes []Range) {
+		data := subtract(rs, holes)
+		m.ship(p, t, subtract(rs, data), data, func(ok bool) { then(n, ok) })
+	})
+}
+
+// ship sends holes and data to p. Each range is a write with its own LSN, so that p holds it in doubt
+// until the commit has passed it: the next primary compares what an interrupted one has left.
+func (m *Member) ship(p *peer, t *task, holes, data []Range, then func(ok bool)) {
+	left, all := len(holes)+len(data)+1, true
+	done := func(ok bool) {
+		all = all && ok
+		if left--; left == 0 {
+			then(all)
+		}
+	}
+	send := func(kind Kind, r Range, from Result) {
+		if from.Err != nil || p.mode < following {
+			done(false)
+			return
+		}
+		c := m.task()
+		c.kind, c.data, c.off, c.end = kind, from.Data, r.Off, r.end()
+		c.answered, c.sent, c.then = true, p.bit, done
+		m.number(c)
+		m.sendWrite(p, c)
+	}
+	for _, r := range holes {
+		send(Unmap, r, Result{})
+	}
+	for _, r := range data {
+		m.do(Action{Kind: Read, Off: r.Off, Len: r.Len}, func(res Result) {
+			if !t.dead {
+				send(Write, r, res)
+			}
+		})
+	}
+	done(true)
+}
+
+// sendHoles runs the first pass of a resync, with as many ranges at a time as window allows. Dirty
+// chunks that are holes here become holes on p, and are not read on either side.
+func (m *Member) sendHoles(p *peer, window int64) {
+	s := p.sync
+	for int64(s.units)*unit < window {
+		first, n := s.work.next(s.cursor, MaxLen/ChunkSize)
+		if n == 0 || first*ChunkSize >= m.rec.Size {
+			if s.units == 0 {
+				s.freed, s.cursor = true, 0
+			}
+			return
+		}
+		s.cursor = first + n
+		s.units++
+		t := m.task()
+		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.rec.Size)
+		t.run = func(m *Member, t *task) {
+			m.punch(p, t, func(equal []Range) {
+				if m.unlock(t); p.sync != s {
+					return // p was lost meanwhile
+				}
+				s.units--
+				m.ctl = true
+				if t.stale {
+					return
+				}
+				for _, r := range equal {
+					p.done += r.Len
+					s.work.clear(r.Off, r.end(), m.rec.Size)
+					m.copied(p, r)
+				}
+			})
+		}
+		m.lock(t)
+	}
+}
+
+// punch deallocates on p the chunks in the range of t that are holes here, and calls then with those
+// that are now holes on both sides. It does not call then if the term has ended.
+func (m *Member) punch(p *peer, t *task, then func(equal []Range)) {
+	m.holes(t, t.whole(), func(holes []Range) {
+		holes = wholeChunks(holes, m.rec.Size)
+		send := func(theirs []Range) {
+			m.ship(p, t, subtract(holes, theirs), nil, func(ok bool) {
+				switch {
+				case t.dead:
+				case ok:
+					then(holes)
+				default:
+					then(nil)
+				}
+			})
+		}
+		if len(holes) == 0 || m.format < FormatWithHoles {
+			send(nil)
+			return
+		}
+		m.question(p, Message{Type: MsgAsk, Kind: Holes, Off: t.off, Len: t.end - t.off}, func(a *Message) {
+			switch {
+			case t.dead:
+			case a == nil:
+				then(nil)
+			default:
+				send(a.Ranges) // an older member reports none
+			}
+		})
+	})
+}
+
+func (r Range) end() int64 { return r.Off + r.Len }
+
+// wholeChunks returns the chunks that lie completely in the ranges of a volume of size bytes.
+func wholeChunks(rs []Range, size int64) (out []Range) {
+	for _, r := range rs {
+		off, end := (r.Off+ChunkSize-1)/ChunkSize*ChunkSize, r.end()
+		if end < size {
+			end = end / ChunkSize * ChunkSize
+		}
+		if off < end {
+			out = append(out, Range{off, end - off})
+		}
+	}
+	return out
+}
+
+// subtract returns the parts of a that are not in b. Both are sorted.
+func subtract(a, b []Range) (out []Range) {
+	for _, r := range a {
+		for len(b) > 0 && b[0].end() <= r.Off {
+			b = b[1:]
+		}
+		off := r.Off
+		for i := 0; i < len(b) && b[i].Off < r.end(); i++ {
+			if b[i].Off > off {
+				out = append(out, Range{off, b[i].Off - off})
+			}
+			off = b[i].end()
+		}
+		if off < r.end() {
+			out = append(out, Range{off, r.end() - off})
+		}
+	}
+	return out
+}

@@ -1,0 +1,33 @@
+package replica
+
+import (
+	"time"
+)
+
+// rejoin makes a run one in which a disk is put back right after an empty replica has come into the in-sync set.
+func (o *Options) rejoin() {
+	o.Rejoin, o.Nodes, o.Old, o.Dying, o.Rot, o.Power = true, 2, false, false, false, false
+}
+
+// oldDisks takes an image of every machine, and puts one back, so that it has to rejoin.
+func (c *cluster) oldDisks() {
+	for _, n := range c.nodes {
+		c.after(c.between(0, 500*time.Millisecond), n.keep)
+	}
+	c.after(c.between(3*time.Second, 5*time.Second), func() {
+		// An image from just before the record's last report of ages cannot be recognized (DESIGN.md).
+		if n := c.nodes[c.r.IntN(len(c.nodes))]; n.image != nil && c.log.ages[n.name] > n.image.part.durable.Age {
+			c.goesBack(n, 0)
+		}
+	})
+}
+
+// rejoined puts the primary back to its image before a replica learns that it is in sync again.
+func (c *cluster) rejoined(n, primary *node) {
+	c.after(0, func() {
+		if c.now < c.o.Faults-time.Second {
+			c.restart(n)
+			c.goesBack(primary, c.between(0, time.Second))
+		}
+	})
+}
