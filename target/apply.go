@@ -26,6 +26,7 @@ type change struct {
 	removals               []removal
 	gone                   []*logicalUnit // nothing points to them any more
 	closing                []*listener
+	recached               []*logicalUnit // whose write cache was turned off
 }
 
 // removal is a logical unit that a session sees no longer: its commands end.
@@ -42,21 +43,32 @@ var errReconfigured = errors.New("the target's configuration changed")
 // When it returns, entries that are gone, or point elsewhere, have no command in
 // the backend any more: their devices may be closed.
 func (s *Server) Apply(c Config) error {
+	drained, err := s.Reconfigure(c)
+	if err == nil {
+		<-drained
+	}
+	return err
+}
+
+// Reconfigure is Apply without the wait for a backend. The server serves c when it returns, and
+// closes drained when the commands that c has ended have left their backends. Until then Draining
+// names their volumes, and later configurations can be applied.
+func (s *Server) Reconfigure(c Config) (drained <-chan struct{}, err error) {
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()
 	s.mu.Lock()
 	closed, kept := s.closed, s.unchanged(&c)
 	s.mu.Unlock()
 	if err := c.validate(kept); err != nil {
-		return err
+		return nil, err
 	}
 	if closed {
-		return ErrClosed
+		return nil, ErrClosed
 	}
 
 	opened, unopened, err := s.listen(&c)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	s.mu.Lock()
@@ -74,8 +86,7 @@ func (s *Server) Apply(c Config) error {
 	ch.setPortals(s.wanted(&c), opened)
 	s.mu.Unlock()
 
-	ch.carryOut()
-	return nil
+	return ch.carryOut(), nil
 }
 
 // unchanged are the targets of c that are served as c has them; nil for the others. Server.mu is
@@ -135,14 +146,14 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 		ch.entries += len(n.list)
 	}
 
-	seen := map[string]bool{}
+	seen, uncached := map[string]bool{}, ch.uncached()
 	for _, t := range ch.want {
-		for i := range t.LUNs {
-			l := &t.LUNs[i]
-			if seen[l.Volume] {
+		for _, lun := range t.LUNs {
+			if seen[lun.Volume] {
 				continue
 			}
-			seen[l.Volume] = true
+			seen[lun.Volume], lun.NoCache = true, uncached[lun.Volume]
+			l := &lun
 			u := ch.units[l.Volume] // also of a target that stays as it is
 			if u == nil {
 				u = s.lus[l.Volume]
@@ -151,6 +162,9 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 				if code := u.access(l); code != 0 {
 					told[u] = code
 				}
+				if l.NoCache && u.mode.forbidCache() {
+					ch.recached = append(ch.recached, u)
+				}
 				ch.units[l.Volume] = u
 				continue
 			}
@@ -158,6 +172,25 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 		}
 	}
 	return told
+}
+
+// uncached returns the volumes that have NoCache in any of their LUNs, which share one logical unit.
+func (ch *change) uncached() map[string]bool {
+	volumes := map[string]bool{}
+	add := func(t *Target) {
+		for i := range t.LUNs {
+			if t.LUNs[i].NoCache {
+				volumes[t.LUNs[i].Volume] = true
+			}
+		}
+	}
+	for n := range ch.kept {
+		add(n.conf.Load())
+	}
+	for _, t := range ch.want {
+		add(t)
+	}
+	return volumes
 }
 
 // newUnit makes a logical unit. Without reservations of its own it has those that the volume had
@@ -169,7 +202,14 @@ func (s *Server) newUnit(l LUN) *logicalUnit {
 		}
 		l.Reservations = s.local[l.Volume]
 	}
-	return newLogicalUnit(&l, &s.wg)
+	u := newLogicalUnit(&l, &s.wg)
+	// A write that hangs in the disk must not land after a newer one of the next unit (SAFETY §4.4).
+	if old := s.lus[l.Volume]; old != nil {
+		u.ranges = old.ranges
+	} else if d := s.draining[l.Volume]; d != nil {
+		u.ranges = d.ranges
+	}
+	return u
 }
 
 // recheck ends the sessions of other targets whose initiators may not log in any more: that does
@@ -344,8 +384,10 @@ func (ch *change) setPortals(want []netip.AddrPort, opened map[netip.AddrPort]*l
 	}
 }
 
-// carryOut does what follows, and returns when no command that ends is in a backend.
-func (ch *change) carryOut() {
+// carryOut does what follows, and returns a channel that is closed when no command that ends is in
+// a backend.
+func (ch *change) carryOut() <-chan struct{} {
+	s := ch.s
 	for _, l := range ch.closing {
 		_ = l.l.Close()
 		<-l.done
@@ -353,18 +395,24 @@ func (ch *change) carryOut() {
 	for _, sess := range ch.announce { // also where no unit is left to carry an attention
 		sess.announce(scsi.Check(scsi.UnitAttention, scsi.ASCReportedLunsChanged))
 	}
-	for _, u := range ch.gone {
-		_ = u.stopSanitize(context.Background(), func(string) bool { return true })
-	}
 
-	var drain sync.WaitGroup
+	var all sync.WaitGroup
+	for _, u := range ch.gone {
+		done := s.beginDrain(u, &all)
+		go func() {
+			defer done()
+			_ = u.stopSanitize(context.Background(), func(string) bool { return true })
+		}()
+	}
+	for _, u := range ch.recached {
+		all.Go(func() { s.announceCache(u) })
+	}
 	for _, r := range ch.removals {
-		drain.Add(1)
 		unanswered := false
 		r.sess.abort(func(t *task) bool {
 			unanswered = unanswered || t.lu == r.u && t.state != stateDone
 			return t.lu == r.u
-		}, drain.Done)
+		}, s.beginDrain(r.u, &all))
 		// An aborted command gets no response. Only the loss of the session makes the initiator
 		// send it on another path before its timeout.
 		if unanswered && len(*r.sess.tgt.luns.Load()) == 0 {
@@ -373,8 +421,10 @@ func (ch *change) carryOut() {
 	}
 	for _, sess := range ch.drop {
 		sess.end(errReconfigured)
-		drain.Add(1)
-		go func() { defer drain.Done(); <-sess.drained }()
+		for _, u := range sess.busyUnits() {
+			sess.abort(func(t *task) bool { return t.lu == u }, s.beginDrain(u, &all))
+		}
+		all.Go(func() { <-sess.drained })
 	}
 
 	// Whoever was fenced is not waited for: what a stuck disk holds is CutInitiator's
@@ -382,5 +432,10 @@ func (ch *change) carryOut() {
 	for _, sess := range ch.fenced {
 		sess.end(errCut)
 	}
-	drain.Wait()
+	drained := make(chan struct{})
+	s.wg.Go(func() {
+		all.Wait()
+		close(drained)
+	})
+	return drained
 }

@@ -111,7 +111,7 @@ func runVerify(x *exec) error {
 			copy(all.B[i:], one)
 		}
 		done := int64(0)
-		return pieces(x.offset(), n, func(off, n int64) error {
+		return x.pacedPieces(x.offset(), n, func(off, n int64) error {
 			err := x.compare(all.B[:n], off, int(done))
 			done += n
 			return err
@@ -119,7 +119,7 @@ func runVerify(x *exec) error {
 	}
 	b := block.Get(1 << 20)
 	defer b.Free()
-	return pieces(x.offset(), n, func(off, n int64) error {
+	return x.pacedPieces(x.offset(), n, func(off, n int64) error {
 		if err := x.lu.dev.ReadAt(x.ctx, b.B[:n], off); err != nil {
 			return x.fail("verify", err)
 		}
@@ -195,7 +195,7 @@ func runWriteSame(x *exec) error {
 	for i := int64(0); i < int64(len(b.B)); i += bs {
 		copy(b.B[i:], one)
 	}
-	return pieces(off, n, func(off, n int64) error {
+	return x.pacedPieces(off, n, func(off, n int64) error {
 		if err := x.lu.dev.WriteAt(x.ctx, b.B[:n], off, x.flags()); err != nil {
 			return x.fail("write same", err)
 		}

@@ -35,7 +35,7 @@ type Options struct {
 	StallLimit  time.Duration
 	QueueDepth  int        // command window of a session; 0 = 128
 	MaxLogins   int        // connections that are not logged in yet; 0 = 256
-	MaxBuffered int64      // bytes of data phases in memory; above it large commands get TASK SET FULL; 0 = 1 GiB
+	MaxBuffered int64      // bytes of data phases in memory; above it, or above its volume's share, a large command gets TASK SET FULL; 0 = 1 GiB
 	Want        iscsi.Want // limits of negotiation; zero = DefaultWant
 }
 
@@ -261,6 +261,9 @@ type Serving struct {
 	Lease uint64 // 0: never
 	// PowerLost: writes that were not flushed may be gone: 29/00 instead of 2A/06.
 	PowerLost bool
+	// Intact is set if no acknowledged write is known to be lost. A first login is then told 29/07
+	// instead of 29/00, so that an initiator can take 29/00 for the loss of its unflushed writes.
+	Intact bool
 }
 
 // Identity is frozen at the volume's creation and the same on every node.

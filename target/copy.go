@@ -216,6 +216,7 @@ func (x *exec) move(src, dst *logicalUnit, from, to, n int64) error {
 	if !dst.mode.writeCache() {
 		fl = block.FUA
 	}
+	defer x.waitFor(nil) // the next segment may wait for its range
 	backwards := src == dst && to > from && to < from+n
 	for done := int64(0); done < n; {
 		c := min(n-done, piece)
@@ -223,11 +224,14 @@ func (x *exec) move(src, dst *logicalUnit, from, to, n int64) error {
 		if backwards {
 			o = n - done - c
 		}
-		if x.gone() {
-			return errAborted
+		if err := x.piece(src, c); err != nil {
+			return err
 		}
 		if err := src.dev.ReadAt(x.ctx, b.B[:c], from+o); err != nil {
 			return x.thirdParty("copy: read", err)
+		}
+		if err := x.piece(dst, c); err != nil {
+			return err
 		}
 		if err := dst.dev.WriteAt(x.ctx, b.B[:c], to+o, fl); err != nil {
 			return x.thirdParty("copy: write", err)

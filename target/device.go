@@ -114,11 +114,10 @@ func (x *exec) room() bool {
 	if !x.read || n == 0 {
 		return false
 	}
-	if !x.s.srv.reserve(int64(n)) {
+	if !x.task.reserve(int64(n)) {
 		x.status, x.moved = scsi.StatusTaskSetFull, 0
 		return false
 	}
-	x.held = int64(n)
 	x.dbuf = block.Get(int(n))
 	x.data = x.dbuf.B
 	return true

@@ -36,6 +36,7 @@ type limiter struct {
 type waiter struct {
 	t        *task
 	n, since int64
+	turn     chan struct{} // of a command that is running: it is closed instead of submitting t
 }
 
 // set changes the limits, also for the commands that wait.
@@ -73,23 +74,25 @@ func (r *limiter) book(l *Limits, n, since int64) {
 }
 
 // hold tells whether a command of n bytes has to wait. Then it goes to the pool in its turn.
-func (r *limiter) hold(t *task, n int64) bool {
+func (r *limiter) hold(t *task, n int64) bool { return r.holdWaiter(waiter{t: t, n: n}) }
+
+func (r *limiter) holdWaiter(w waiter) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l := r.l.Load()
 	if l == nil {
 		return false
 	}
-	now := t.c.srv.now()
+	w.since = w.t.c.srv.now()
 	if len(r.waiting) == 0 {
-		wait := r.wait(now)
+		wait := r.wait(w.since)
 		if wait == 0 {
-			r.book(l, n, now)
+			r.book(l, w.n, w.since)
 			return false
 		}
 		r.wakeIn(wait)
 	}
-	r.waiting = append(r.waiting, waiter{t: t, n: n, since: now})
+	r.waiting = append(r.waiting, w)
 	return true
 }
 
@@ -117,7 +120,7 @@ func (r *limiter) cancel(t *task) {
 
 // dismiss hands a waiter to the pool. mu is held, which keeps their order.
 func (r *limiter) dismiss(i int) {
-	t := r.waiting[i].t
+	w := r.waiting[i]
 	if i == 0 { // as a rule: the others need not be moved
 		r.waiting[0] = waiter{}
 		r.waiting = r.waiting[1:]
@@ -127,7 +130,11 @@ func (r *limiter) dismiss(i int) {
 	if len(r.waiting) == 0 {
 		r.timer.Stop()
 	}
-	t.lu.pool.submit(t)
+	if w.turn != nil {
+		close(w.turn)
+	} else {
+		w.t.lu.pool.submit(w.t)
+	}
 }
 
 // wakeIn has those that wait looked at in a while. mu is held.
@@ -154,6 +161,39 @@ func share(n, rate int64) float64 {
 		return 0
 	}
 	return float64(n) / float64(rate) * float64(time.Second)
+}
+
+// piece is called before each call to the backend of u by a command that moves more bytes than it
+// carries. It waits until the limits of u allow n bytes, in turn with the commands that wait.
+func (x *exec) piece(u *logicalUnit, n int64) error {
+	x.waitFor(nil)
+	if turn := make(chan struct{}); u.limit.l.Load() != nil && u.limit.holdWaiter(waiter{t: x.task, n: n, turn: turn}) {
+		for waiting := true; waiting; {
+			select {
+			case <-turn:
+				waiting = false
+			case <-time.After(50 * time.Millisecond):
+				if x.gone() {
+					u.limit.cancel(x.task)
+				}
+			}
+		}
+	}
+	if x.gone() {
+		return errAborted
+	}
+	x.waitFor(u)
+	return nil
+}
+
+// pacedPieces is pieces within the limits of the command's volume.
+func (x *exec) pacedPieces(off, n int64, do func(off, n int64) error) error {
+	return pieces(off, n, func(off, n int64) error {
+		if err := x.piece(x.lu, n); err != nil {
+			return err
+		}
+		return do(off, n)
+	})
 }
 
 // delayed has a command wait as the limits of its volume say, and tells whether it does. It has its

@@ -195,8 +195,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	}
 
 	var olds []*session
-	var units []*logicalUnit
-	code := scsi.ASCPowerOn
+	attentions := map[*logicalUnit]scsi.ASC{}
 	if !id.Discovery {
 		n := s.targets[id.TargetName]
 		if n == nil {
@@ -219,12 +218,8 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 				olds = append(olds, o)
 			}
 		}
-		units = n.units()
-		for _, u := range units {
-			x.in[u] = u.gate.Incarnation()
-		}
-		if again || s.lost[x.nexus] {
-			code = scsi.ASCNexusLoss
+		for _, u := range n.units() {
+			x.in[u], attentions[u] = u.gate.Incarnation(), u.loginAttention(x.nexus, again || s.lost[x.nexus])
 		}
 		delete(s.lost, x.nexus)
 	}
@@ -258,7 +253,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	}
 
 	s.reinstate(x, olds)
-	for _, u := range units {
+	for u, code := range attentions {
 		x.attend(u, code)
 	}
 	if s.tell(x.event(EventLogin, nil)) {

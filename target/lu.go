@@ -21,12 +21,11 @@ type logicalUnit struct {
 	res       Reservations
 	id        Identity
 	removable bool
-	noCache   bool
 	block     int // bytes of a block, which never changes
 
 	size      atomic.Int64 // as last told to initiators
 	mode      modeState
-	ranges    rangeQueue
+	ranges    *rangeQueue // shared with an earlier unit of the volume that still has commands
 	order     taskOrder
 	limit     limiter
 	usage     usage
@@ -39,13 +38,18 @@ type logicalUnit struct {
 	// wait is that of backend calls, for the choice between running a command on the
 	// reader and handing it off.
 	wait latency.Wait
+	// knowsLoss has the nexuses that have received 29/00 in this serving incarnation.
+	knowsLoss sync.Map
+	powerLost atomic.Bool // serving.PowerLost, for who does not hold Server.mu
+	// buffered is how many bytes of Options.MaxBuffered its commands hold.
+	buffered atomic.Int64
 	// begun is how many commands are under way that the device starts, or could.
 	begun atomic.Int64
 }
 
 func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
 	u := &logicalUnit{volume: l.Volume, dev: l.Device, gate: l.Gate, res: l.Reservations, id: l.Identity,
-		removable: l.Removable, noCache: l.NoCache, block: l.Device.Info().BlockSize}
+		ranges: &rangeQueue{}, removable: l.Removable, block: l.Device.Info().BlockSize}
 	if u.gate == nil {
 		u.gate = Open{}
 	}
@@ -56,6 +60,7 @@ func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
 	u.order.init()
 	u.groups.Store(&l.Groups)
 	u.serving = l.Serving
+	u.powerLost.Store(l.Serving.PowerLost)
 	u.limit.set(l.Limits)
 	return u
 }
@@ -70,13 +75,22 @@ func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 	}
 	if l.Serving.Lease != u.serving.Lease && l.Serving.Lease != 0 {
 		code = scsi.ASCAsymmetricAccessChanged
-		if l.Serving.PowerLost {
+		if u.knowsLoss.Clear(); l.Serving.PowerLost {
 			code = scsi.ASCPowerOn
 		}
 	}
 	u.serving = l.Serving
+	u.powerLost.Store(l.Serving.PowerLost)
 	u.limit.set(l.Limits)
 	return code
+}
+
+// loginAttention returns what a new nexus is told first. Server.mu is held.
+func (u *logicalUnit) loginAttention(n pr.Nexus, knownNexus bool) scsi.ASC {
+	if _, told := u.knowsLoss.Load(n); told && u.serving.PowerLost || u.serving.Intact || knownNexus && !u.serving.PowerLost {
+		return scsi.ASCNexusLoss
+	}
+	return scsi.ASCPowerOn
 }
 
 func (u *logicalUnit) same(l *LUN) bool {
@@ -85,7 +99,8 @@ func (u *logicalUnit) same(l *LUN) bool {
 		g = Open{}
 	}
 	return u.dev == l.Device && u.gate == g && (l.Reservations == nil || u.res == l.Reservations) &&
-		u.id == l.Identity && u.removable == l.Removable && u.noCache == l.NoCache
+		u.id == l.Identity && u.removable == l.Removable &&
+		(l.NoCache || !u.mode.noCache) // a host that has read WCE=0 must log in again before the cache is turned on
 }
 
 func (u *logicalUnit) blockSize() int { return u.block }

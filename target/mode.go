@@ -2,11 +2,15 @@ package target
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
@@ -62,6 +66,27 @@ func (m *modeState) init(writeCache, noCache, thin bool, res Reservations) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.told = m.look().pages
+}
+
+// forbidCache turns the write cache off for good, and reports whether that is a change.
+func (m *modeState) forbidCache() (changed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if changed, m.noCache = !m.noCache, true; changed {
+		m.look()
+	}
+	return changed
+}
+
+// announceCache tells initiators that the write cache is off. They send no more flushes, so the earlier
+// writes are flushed here.
+func (s *Server) announceCache(u *logicalUnit) {
+	s.tellModes(u)
+	u.passWrites()
+	// A port that does not serve the volume cannot flush it, and has acknowledged nothing.
+	if err := u.dev.Flush(context.Background()); err != nil && !errors.Is(err, block.ErrFenced) {
+		s.log.Warn("cannot flush a volume whose write cache is turned off", zap.String("volume", u.volume), zap.Error(err))
+	}
 }
 
 // reset restores the defaults at a logical unit reset, or the saved values: those that are

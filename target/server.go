@@ -57,8 +57,9 @@ type Server struct {
 	unopened  map[netip.AddrPort]error // optional portals, why
 	sessions  map[uint16]*session
 	conns     map[*conn]struct{}
-	lus       map[string]*logicalUnit // by volume
-	local     map[string]*Local       // reservations kept over a removal, by volume
+	lus       map[string]*logicalUnit    // by volume
+	local     map[string]*Local          // reservations kept over a removal, by volume
+	draining  map[string]*drainingVolume // by volume
 	stats     map[lunKey]*lunStats
 	cut       map[string]uint64
 	own       map[string]Account // by normalized initiator name
@@ -114,24 +115,12 @@ func New(o Options) (*Server, error) {
 		targets: map[string]*servedTarget{}, listeners: map[netip.AddrPort]*listener{},
 		sessions: map[uint16]*session{}, conns: map[*conn]struct{}{},
 		lus: map[string]*logicalUnit{}, local: map[string]*Local{}, stats: map[lunKey]*lunStats{},
-		cut: map[string]uint64{}, lost: map[pr.Nexus]bool{}, guard: newGuard(),
+		draining: map[string]*drainingVolume{}, cut: map[string]uint64{}, lost: map[pr.Nexus]bool{}, guard: newGuard(),
 	}
 	s.wg.Add(1)
 	go s.watch()
 	return s, nil
 }
-
-// reserve takes n bytes of the budget for data in memory. A small command always
-// passes, so that a few large ones cannot lock everyone out.
-func (s *Server) reserve(n int64) bool {
-	if s.buffered.Add(n) > s.opt.MaxBuffered && n > 64<<10 {
-		s.buffered.Add(-n)
-		return false
-	}
-	return true
-}
-
-func (s *Server) unreserve(n int64) { s.buffered.Add(-n) }
 
 // now is a monotonic clock in ns.
 func (s *Server) now() int64 { return int64(time.Since(s.epoch)) }

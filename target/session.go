@@ -377,6 +377,9 @@ func (s *session) attention(u *logicalUnit) (scsi.ASC, bool) {
 	}
 	s.ua[u] = slices.Delete(slices.Clone(q), 0, 1)
 	s.attentions.Add(-1)
+	if q[0] == scsi.ASCPowerOn && u.powerLost.Load() {
+		u.knowsLoss.Store(s.nexus, true)
+	}
 	return q[0], true
 }
 

@@ -52,10 +52,11 @@ type task struct {
 	// rest up to edtl is received and dropped.
 	buf     *block.Buf
 	want    int
-	full    bool  // there was no room for its data: TASK SET FULL
-	held    int64 // bytes of the server's budget
-	arrived int   // bytes of [0, edtl) received in order, lost ones included
-	next    int   // where the next unsolicited data belong
+	full    bool         // there was no room for its data: TASK SET FULL
+	held    int64        // bytes of the server's budget
+	heldBy  *logicalUnit // whose share they count against
+	arrived int          // bytes of [0, edtl) received in order, lost ones included
+	next    int          // where the next unsolicited data belong
 	unsolSN uint32
 	r2ts    []r2t // outstanding
 	holes   []r2t // lost to a digest error and not asked for again yet
@@ -80,12 +81,15 @@ type task struct {
 
 	// Guarded by s.mu, and so are the data phase above from full to verdict: the turn
 	// of a command may come on the reader of another connection.
-	state   taskState
-	aborted bool
-	forgone bool // its initiator has aborted it, and does not send it again
-	reading bool // the connection's reader copies into buf
-	ends    []func()
-	onAbort func()
+	state    taskState
+	seen     int64        // when Server.Oldest first found it running, in ns since the start; 0: not yet
+	inPieces bool         // it reports its calls to a backend with waitFor
+	calling  *logicalUnit // whose backend it is in, if inPieces
+	aborted  bool
+	forgone  bool // its initiator has aborted it, and does not send it again
+	reading  bool // the connection's reader copies into buf
+	ends     []func()
+	onAbort  func()
 }
 
 // outcome is how a command ends.
@@ -143,7 +147,7 @@ func (c *conn) onCommand(b *iscsi.BHS) error {
 
 	t.prepare(&p)
 	if ok, tooMany := s.add(t); !ok {
-		c.srv.unreserve(t.held)
+		t.unreserve(t.held)
 		t.buf.Free()
 		if tooMany {
 			return &iscsi.ProtocolError{Reason: iscsi.RejectTooManyImmediate, Opcode: iscsi.OpScsiCommand,
@@ -222,11 +226,11 @@ func (t *task) prepare(p *iscsi.ScsiCommand) {
 	if n > maxTransfer {
 		return // refused by deliver
 	}
-	if t.full = !t.c.srv.reserve(int64(n)); t.full {
+	if t.full = !t.reserve(int64(n)); t.full {
 		return
 	}
 
-	t.want, t.held = int(n), int64(n)
+	t.want = int(n)
 	if n > 0 {
 		t.buf = block.Get(t.want)
 	}
@@ -581,7 +585,7 @@ func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func(
 	}
 
 	s.running--
-	s.srv.unreserve(t.held)
+	t.unreserve(t.held)
 	answer = o != nil && !t.aborted && !s.ended
 	// Before the session can end: what it counted is added up then.
 	if answer {

@@ -142,6 +142,9 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 			}
 		}
 	}
+	for _, u := range us {
+		s.holdUntilDrained(g, u.volume)
+	}
 	if reset {
 		for _, u := range us {
 			u.medium.reset()
