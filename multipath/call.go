@@ -13,11 +13,12 @@ import (
 
 // request is what a caller asked for. do may run several times.
 type request struct {
-	op     string
-	off, n int64
-	writes bool // changes [off, off+n)
-	last   bool // of Close itself
-	do     func(context.Context, *initiator.Device) error
+	op      string
+	off, n  int64
+	writes  bool // changes [off, off+n)
+	durable bool // a write with FUA
+	last    bool // of Close itself
+	do      func(context.Context, *initiator.Device) error
 }
 
 var errClosed = fmt.Errorf("multipath: %w", block.ErrClosed)
@@ -252,7 +253,9 @@ func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
 	p.inFlight--
 	p.bytes -= r.n + overhead
 	if err == nil {
-		p.tookLocked(load, time.Since(began))
+		now := time.Now()
+		p.tookLocked(load, now.Sub(began))
+		d.mu.served(l, began, now, r.writes && !r.durable && i.Caps.WriteCache)
 	}
 	d.sizeLocked(l, i)
 	return err

@@ -29,10 +29,16 @@
 //
 // Until then, and until the write is answered, no other write to its blocks starts.
 //
+// # Writes that the target has lost
+//
+// A target that lost power reports 29/00. If it had acknowledged writes that no flush has
+// covered, the next flush fails, and so does every later one.
+//
 //	multipath.go  Options, Device
 //	call.go       one call over as many paths as it takes
 //	path.go       a path: login, checks, loss, fence
 //	choose.go     groups, selectors, failback
+//	unflushed.go  writes that a power loss of the target may take
 //	ranges.go     order of writes
 //	url.go        iscsi:// URLs with several portals
 //
@@ -169,6 +175,7 @@ type Device struct {
 		// deposed is when a target port group was last known not to serve the logical
 		// unit while another one did.
 		deposed map[uint16]time.Time
+		unflushed
 	}
 }
 
@@ -273,7 +280,7 @@ func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 
 // WriteAt implements block.Device.
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
-	return d.call(ctx, request{op: "write", off: off, n: int64(len(p)), writes: true, do: func(ctx context.Context, dev *initiator.Device) error {
+	return d.call(ctx, request{op: "write", off: off, n: int64(len(p)), writes: true, durable: fl&block.FUA != 0, do: func(ctx context.Context, dev *initiator.Device) error {
 		return dev.WriteAt(ctx, p, off, fl)
 	}})
 }
@@ -287,7 +294,7 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 
 // WriteZeroes implements block.Device.
 func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
-	return d.call(ctx, request{op: "write zeroes", off: off, n: n, writes: true, do: func(ctx context.Context, dev *initiator.Device) error {
+	return d.call(ctx, request{op: "write zeroes", off: off, n: n, writes: true, durable: fl&block.FUA != 0, do: func(ctx context.Context, dev *initiator.Device) error {
 		return dev.WriteZeroes(ctx, off, n, fl)
 	}})
 }
@@ -308,7 +315,11 @@ func (d *Device) Flush(ctx context.Context) error {
 		return fmt.Errorf("multipath: flush: %w: %w", block.ErrFlushFailed, *e)
 	}
 	d.dirty.Store(false)
+	began := time.Now()
 	err := d.call(ctx, request{op: "flush", do: func(ctx context.Context, dev *initiator.Device) error { return dev.Flush(ctx) }})
+	if err == nil {
+		err = d.flushed(ctx, began)
+	}
 	if err != nil {
 		d.dirty.Store(true)
 	}
@@ -342,7 +353,10 @@ func (d *Device) Close() error {
 	if d.dirty.Load() && !d.Info().Caps.ReadOnly {
 		ctx, cancel := context.WithTimeout(context.Background(), d.o.Session.LogoutTimeout)
 		r := request{op: "flush", last: true, do: func(ctx context.Context, dev *initiator.Device) error { return dev.Flush(ctx) }}
-		if err = d.attempts(ctx, &r, nil); err != nil {
+		if err = d.attempts(ctx, &r, nil); err == nil {
+			err = d.flushed(ctx, time.Now())
+		}
+		if err != nil {
 			err = fmt.Errorf("multipath: close: what was written last may not be durable: %w", err)
 		}
 		cancel()

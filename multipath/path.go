@@ -50,6 +50,8 @@ type path struct {
 	// shut is when the path's sessions with a portal group were last known to be over at
 	// the target, by group tag.
 	shut map[uint16]time.Time
+	// powerOn is when the target last reported 29/00 to any session of the path. Device.mu guards it.
+	powerOn time.Time
 }
 
 // leg is one session of a path.
@@ -64,6 +66,7 @@ type leg struct {
 	// guarded by Device.mu
 	size    int64
 	lostAt  time.Time
+	alive   time.Time // when the latest command was sent that the target has answered
 	deposed time.Time // since when another port serves the logical unit instead
 }
 
@@ -249,6 +252,11 @@ func (p *path) reinstate() {
 func (l *leg) identify(ctx context.Context) error {
 	d := l.p.d
 	attend := func(c scsi.ASC) {
+		if c == scsi.ASCPowerOn {
+			d.mu.Lock()
+			l.p.powerOn = time.Now()
+			d.mu.Unlock()
+		}
 		if c == scsi.ASCAsymmetricAccessChanged {
 			select {
 			case l.moved <- struct{}{}:
@@ -371,6 +379,9 @@ func (p *path) check(l *leg) {
 	ready := l.dev.Ready(ctx)
 	d.mu.Lock()
 	d.sizeLocked(l, l.dev.Info()) // of a disk that nobody reads it is learnt here alone
+	if ready == nil {
+		l.alive = sent
+	}
 	ask := !active(p.state) || ready != nil || p.err != nil || d.waiting.Load() > 0
 	d.mu.Unlock()
 	select {
