@@ -2,6 +2,7 @@ package testproc
 
 import (
 	"os"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 type Disk struct {
 	dead atomic.Bool
 	slow atomic.Int64 // what each call takes
+	hung sync.RWMutex // locked while the disk hangs
 }
 
 // FailingFS puts a file system at dir, for the time of the test, that has the files of the folder below.
@@ -31,7 +33,9 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 	d := &Disk{}
 	// Not mounted directly: the library lets the programs of the test inherit that descriptor, and then
 	// whoever looks at the disk hangs when the test was killed.
-	s, err := fuse.NewServer(&failing{fs.NewNodeFS(root, &fs.Options{}), d}, dir, &fuse.MountOptions{FsName: "failing"})
+	s, err := fuse.NewServer(&failing{fs.NewNodeFS(root, &fs.Options{}), d}, dir,
+		// The kernel must not drop cached pages when the mtime changes: it could read one again before a write to it has arrived.
+		&fuse.MountOptions{FsName: "failing", ExplicitDataCacheControl: true})
 	if err != nil {
 		t.Fatalf("a file system that fails cannot be mounted at %s: %v", dir, err)
 	}
@@ -60,6 +64,17 @@ func (d *Disk) Mend() { d.dead.Store(false) }
 // Slow has each call that reaches the disk take so long.
 func (d *Disk) Slow(each time.Duration) { d.slow.Store(int64(each)) }
 
+// Hang has every call that reaches the disk wait until resume is called.
+func (d *Disk) Hang() (resume func()) {
+	d.hung.Lock()
+	return sync.OnceFunc(d.hung.Unlock)
+}
+
+func (d *Disk) answers() {
+	d.hung.RLock()
+	defer d.hung.RUnlock()
+}
+
 // failing answers EIO to what reaches a dead disk.
 type failing struct {
 	fuse.RawFileSystem
@@ -71,6 +86,7 @@ func (d *failing) Init(*fuse.Server) {}
 
 func (d *failing) either(f func() fuse.Status) fuse.Status {
 	time.Sleep(time.Duration(d.disk.slow.Load()))
+	d.disk.answers()
 	if d.disk.dead.Load() {
 		return fuse.EIO
 	}

@@ -6,8 +6,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // What the disk holds is there before and after, and every call fails that must reach it.
@@ -48,4 +50,36 @@ func TestNobodyInheritsTheDisk(t *testing.T) {
 	if err != nil || strings.Contains(string(out), "/dev/fuse") {
 		t.Errorf("a program has %v:\n%s", err, out)
 	}
+}
+
+// A store reads and writes neighbouring sectors of its checksum file at the same time.
+func TestFailingFSIsCoherent(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "disk")
+	FailingFS(t, dir, t.TempDir()).Slow(time.Microsecond)
+	f, err := os.Create(filepath.Join(dir, "file"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := f.Truncate(4096); err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	for sector := range int64(8) {
+		wg.Go(func() {
+			b := make([]byte, 512)
+			for i := range 300 {
+				if _, err := f.ReadAt(b, sector*512); err != nil || b[0] != byte(i) {
+					t.Errorf("sector %d holds %d after write %d: %v", sector, b[0], byte(i), err)
+					return
+				}
+				b[0]++
+				if _, err := f.WriteAt(b, sector*512); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -91,9 +92,7 @@ var faults = []fault{
 		}
 	}},
 	{"F14_SuccessorKilledWhileItTakesOver", false, false, func(r *rig, _ *cluster.Node, _ int) {
-		r.mend() // torture may have left nobody who could take over
-		r.healthy(120 * time.Second)
-		r.whole(120 * time.Second)
+		r.recovered() // torture may have left nobody who could take over
 		p := r.primary()
 		r.port[p.Name].Down()
 		r.mends = append(r.mends, r.port[p.Name].Up)
@@ -370,7 +369,8 @@ func TestTorture(t *testing.T) {
 	}
 	t.Logf("TORTURE_SEED=%d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	r := newRig(t, 3, 3)
+	r := newRigOnBadDisks(t)
+	faults := slices.Concat(faults, diskFaults, diskFaults) // a quarter are disk faults
 	n := 0
 	for end := time.Now().Add(time.Duration(minutes * float64(time.Minute))); time.Now().Before(end) && !t.Failed(); n++ {
 		a, b := faults[rnd.IntN(len(faults))], faults[rnd.IntN(len(faults))]

@@ -48,13 +48,16 @@ type rig struct {
 	port   map[string]*testnet.Port
 	client *testnet.Port
 
-	iqn, vol string
-	lun      scsi.LUN
-	dev      *multipath.Device
-	led      *ledger.Ledger
-	copies   int
-	depth    int      // of the sessions that are opened; 0: the initiator's
-	mends    []func() // of faults that are not healed yet
+	iqn, vol  string
+	lun       scsi.LUN
+	dev       *multipath.Device
+	led       *ledger.Ledger
+	copies    int
+	size      int64 // of the volume
+	checksums bool
+	disks     *badDisks // nil if the nodes use the disk of the machine
+	depth     int       // of the sessions that are opened; 0: the initiator's
+	mends     []func()  // of faults that are not healed yet
 }
 
 const volumeSize = 8 << 20
@@ -71,7 +74,7 @@ func newRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 func layRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	t.Helper()
 	cluster.Bin(t)
-	r := &rig{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, copies: copies, vol: "data"}
+	r := &rig{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, copies: copies, vol: "data", size: volumeSize}
 	seg := r.net.Bridge("10.81.0.254/24")
 	var ports []*testnet.Port
 	for i := 1; i <= nodes; i++ {
@@ -119,7 +122,8 @@ func (r *rig) create() {
 	defer cancel()
 	lead := r.Leader()
 	r.iqn = lead.OpenTarget(ctx, "disks")
-	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: r.vol, Size: volumeSize, BlockSize: 4096, Replicas: r.copies, LUN: 1})
+	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: r.vol, Size: r.size, BlockSize: 4096,
+		Replicas: r.copies, LUN: 1, Integrity: r.checksums})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -292,6 +296,9 @@ func (r *rig) settle() {
 	v := r.whole(120 * time.Second)
 	if w := r.led.Copies(r.files(v)); len(w) > 0 {
 		r.t.Errorf("the copies:\n%s", strings.Join(w, "\n"))
+	}
+	if r.disks != nil {
+		r.scrub()
 	}
 }
 

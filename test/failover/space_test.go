@@ -18,9 +18,8 @@ import (
 // that was written is lost. With room again every copy comes back by itself.
 func TestCopyWithoutSpace(t *testing.T) {
 	r := layRig(t, 3, 3)
-	dir := func(node string) string { return filepath.Join(r.Node(node).Dir, "data", "volumes") }
 	for _, n := range r.Nodes {
-		testproc.SmallFS(t, dir(n.Name), "24m")
+		testproc.SmallFS(t, volumeDir(n), "24m")
 	}
 	r.begin()
 	for b := range r.led.Blocks() { // their places are taken from now on
@@ -43,7 +42,7 @@ func TestCopyWithoutSpace(t *testing.T) {
 	var filled []string
 	fill := func(node string) {
 		t.Helper()
-		f := filepath.Join(dir(node), "ballast")
+		f := filepath.Join(volumeDir(r.Node(node)), "ballast")
 		if err := testproc.Fill(f); err != nil {
 			t.Fatal(err)
 		}
