@@ -104,6 +104,7 @@ var Routes = []Route{
 	{"POST", PathVolumes + "/{name}/resize", ForOperators, VolumeResize{}, Volume{},
 		"answered when every in-sync copy has the size"},
 	{"POST", PathVolumes + "/{name}/limit", ForOperators, VolumeLimits{}, Volume{}, "what is 0 has no limit"},
+	{"POST", PathVolumes + "/{name}/cache", ForOperators, VolumeCache{}, Volume{}, "write-back is refused while a host is logged in"},
 	{"POST", PathVolumes + "/{name}/force", ForOperators, VolumeForce{}, Done{}, "a new lineage from one copy"},
 
 	{"GET", PathTargets, ForReaders, nil, List[Target]{}, ""},

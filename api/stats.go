@@ -41,6 +41,8 @@ type LUNStats struct {
 	Volume   string `json:"volume" yaml:"volume"` // name
 	UUID     string `json:"uuid" yaml:"uuid"`
 	Sessions int    `json:"sessions" yaml:"sessions"` // that exist and have used it
+	// Oldest is for how long the oldest command of the volume has been in its backend, to within a second.
+	Oldest time.Duration `json:"oldest_ns,omitempty" yaml:"oldest_ns,omitempty"`
 	IOStats
 }
 

@@ -108,6 +108,8 @@ type Node struct {
 	Mounts      []string          `json:"mounts,omitempty" yaml:"mounts,omitempty"`         // lock tables of the shared GFS2 filesystems that it has mounted
 	Space       *Space            `json:"space,omitempty" yaml:"space,omitempty"`           // where its copies of volumes lie
 	DataSpace   *Space            `json:"data_space,omitempty" yaml:"data_space,omitempty"` // data_dir, where the cluster's log lies
+	// OldWorkers still run the program from before the node's last upgrade. They are known since cluster format 3.
+	OldWorkers []string `json:"old_workers,omitempty" yaml:"old_workers,omitempty"`
 }
 
 // Space is what is left of a file system.
@@ -179,6 +181,10 @@ type Volume struct {
 	// Engine does the I/O where the volume is served, if its store is a file or a disk: "aio" is the
 	// kernel, without a thread for each command, else "threads".
 	Engine string `json:"engine,omitempty" yaml:"engine,omitempty"`
+	// WriteThrough is set if every write is durable before it is acknowledged.
+	WriteThrough bool `json:"write_through,omitempty" yaml:"write_through,omitempty"`
+	// PageCache is why the primary uses the page cache although direct I/O is configured.
+	PageCache string `json:"page_cache,omitempty" yaml:"page_cache,omitempty"`
 	// Integrity: a checksum of every 4 KiB is kept, and verified on read.
 	Integrity bool       `json:"integrity,omitempty" yaml:"integrity,omitempty"`
 	Checksums *Checksums `json:"checksums,omitempty" yaml:"checksums,omitempty"` // what they told, while the volume is open

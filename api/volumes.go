@@ -97,3 +97,8 @@ type VolumeForce struct {
 	// GiveUp are nodes that run and have a newer copy, with commas: what only they have is lost.
 	GiveUp string `json:"give_up,omitempty"`
 }
+
+// VolumeCache sets the cache mode of a volume.
+type VolumeCache struct {
+	WriteThrough bool `json:"write_through" yaml:"write_through"`
+}

@@ -159,6 +159,9 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	if f := st.Format; f.Possible > f.InForce && !st.Stale {
 		line("upgrade", fmt.Sprintf("every node knows cluster format %d, in force is %d: clusteradm upgrade run", f.Possible, f.InForce))
 	}
+	if old := oldWorkers(st.Nodes); len(old) > 0 {
+		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+"\n  clusteradm upgrade status")
+	}
 	problems := common(st.Problems)
 	for _, p := range problems {
 		fmt.Fprintln(w)

@@ -70,6 +70,16 @@ These processes run the old program until their machine is rebooted, or until yo
   systemctl stop clusterd && systemctl start clusterd
 `
 
+// oldWorkers describes the nodes on which an upgrade has left workers running.
+func oldWorkers(nodes []api.Node) (out []string) {
+	for _, n := range nodes {
+		if len(n.OldWorkers) > 0 {
+			out = append(out, join(n.OldWorkers)+" on "+n.Name)
+		}
+	}
+	return out
+}
+
 func upgradeText(u api.Upgrade) string {
 	s := fmt.Sprintf("cluster format %d is in force", u.Format.InForce)
 	switch {

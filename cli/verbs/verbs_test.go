@@ -317,6 +317,7 @@ func TestUsage(t *testing.T) {
 		"volume":                      "volume: missing command",
 		"volume lst":                  `unknown command "lst"`,
 		"volume creat v1 --size 1M":   "volume: unknown command \"creat\"\nnext: clusteradm volume create\n",
+		"volume cache v1":             "--mode must be",
 		"volume limit v1 --iops 0":    "above 0, or --none",
 		"frobnicate":                  `clusteradm: unknown command "frobnicate"`,
 		"volume list x":               `volume list: too many arguments: "x"`,

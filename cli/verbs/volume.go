@@ -36,6 +36,7 @@ func volumeView() view[api.Volume] {
 			{head: "CHECKSUMS", wide: true, cell: checksums},
 			{head: "LIMITS", wide: true, cell: limits},
 			{head: "ENGINE", wide: true, cell: func(v api.Volume) string { return dash(v.Engine) }},
+			{head: "CACHE", wide: true, cell: cacheMode},
 		},
 	}
 }
@@ -215,9 +216,10 @@ func (a *app) volumeCmd() *cobra.Command {
 	scrub.Example = "  clusteradm volume scrub v1 --rate 50M"
 	scrub.Flags().Var(&rate, "rate", "bytes a second at most (default: no limit): "+size.Help)
 	scrub.Flags().BoolVar(&stop, "stop", false, "end a scrub that runs")
-	limit := a.volumeLimitCmd()
+	limit, cache := a.volumeLimitCmd(), a.volumeCacheCmd()
+	cache.ValidArgsFunction = volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes, volumes, volumes
-	cmds := append([]*cobra.Command{create, alias(list, "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit},
+	cmds := append([]*cobra.Command{create, alias(list, "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "volumes: the bytes", Aliases: []string{"vol"}}, cmds...)
 }

@@ -13,6 +13,11 @@ func (m *Admin) volumeLimit(r *http.Request, v *storage.Volume, q api.VolumeLimi
 	if err := c.Validate(); err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm volume limit --help", "%v", err)
 	}
+	if q != (api.VolumeLimits{}) {
+		if err := m.refuseOldWorkers(r.Context(), v, "limit", storage.FormatWithLimits); err != nil {
+			return nil, err
+		}
+	}
 	if _, err := m.Apply(r.Context(), c); err != nil {
 		return nil, err
 	}

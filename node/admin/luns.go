@@ -69,7 +69,7 @@ func (m *Admin) lunCreate(r *http.Request) (any, error) {
 			return nil, err
 		}
 		made, _ := status.Volume(p, mp.Volume.Config.UUID)
-		l.Warning = warnings(m.thinWarning(&made, 0), voteWarning(VotersIn(p), q.Replicas))
+		l.Warning = warnings(m.thinWarning(&made, 0), cacheWarning(&made), voteWarning(VotersIn(p), q.Replicas))
 		return l, nil
 	}
 	id, err := m.volumeID(q.Volume)

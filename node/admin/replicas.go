@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -39,6 +40,7 @@ func (m *Admin) replicaRoutes(mux *web.Router) {
 		"DELETE " + api.PathVolumes + "/{name}/replicas/{node}": m.replicaRemove,
 		"POST " + api.PathVolumes + "/{name}/resize":            ofVolume(m, m.volumeResize),
 		"POST " + api.PathVolumes + "/{name}/limit":             ofVolume(m, m.volumeLimit),
+		"POST " + api.PathVolumes + "/{name}/cache":             ofVolume(m, m.volumeCache),
 		"POST " + api.PathVolumes + "/{name}/force":             ofVolume(m, m.volumeForce),
 		"POST " + api.PathVolumes + "/{name}/verify":            ofVolume(m, m.volumeVerify),
 		"POST " + api.PathVolumes + "/{name}/scrub":             ofVolume(m, m.volumeScrub),
@@ -215,7 +217,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if err := placement.TooLarge(spots, []string{q.Node}, v.Config.Size); err != nil {
 		return nil, err
 	}
-	if err := copyBar(v, q); err != nil {
+	if err := cmp.Or(copyBar(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
 		return nil, err
 	}
 	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})

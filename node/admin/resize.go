@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/nbd"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
@@ -64,6 +65,9 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		case *size == v.Config.Size:
 			return nil
 		}
+		if err := m.refuseSegments(r.Context(), v, *size); err != nil {
+			return err
+		}
 		spots, _ := m.Lead.Spots()
 		return placement.TooLarge(spots, v.Config.Members(), *size)
 	}
@@ -84,7 +88,19 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		return api.Errorf(api.CodeRefused, "make the store larger first, then repeat this",
 			"%s has %s (%d bytes), less than the %s that volume %s is to have", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name)
 	}
-	return nil
+	return m.refuseSegments(r.Context(), v, *size)
+}
+
+// refuseSegments refuses to extend a checksum file by segments while an older version may have to open it.
+func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int64) error {
+	if !v.Integrity || !integrity.AddsSegment(v.Config.Size, size) {
+		return nil
+	}
+	if active, _ := m.Cluster().Formats(nil); active < formatWithSegments {
+		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"volume %s has checksums, and needs cluster format %d to grow to %s", v.Name, formatWithSegments, status.Bytes(size))
+	}
+	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
 }
 
 // lookAt is the size of a store that may be in use: nothing is locked or written.

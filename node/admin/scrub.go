@@ -84,6 +84,11 @@ func (m *Admin) pass(ctx context.Context, v *storage.Volume, s link.Scrub, what,
 	case !s.Stop && was.State == "running":
 		return nil, api.Errorf(api.CodeConflict, show, "a %s of volume %s is running", what, v.Name)
 	}
+	if s.Compares() && !s.Stop {
+		if err := m.refuseOldWorkers(ctx, v, "compare the replicas of", formatWithSafeVerify); err != nil {
+			return nil, err
+		}
+	}
 	if err := m.tellWorker(ctx, node, s); err != nil {
 		return nil, err
 	}
@@ -127,6 +132,10 @@ func (m *Admin) scrub(q link.Scrub) error {
 	c := m.Workers.Conn(link.Storage)
 	if c == nil {
 		return api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s is down", m.Self().Node)
+	}
+	// Before cluster format 3, only this node knows the version of its worker.
+	if q.Compares() && !q.Stop && link.FormatOf(c.Hello.Protocol) < formatWithSafeVerify {
+		return errOldWorker("compare replicas", m.Self().Node)
 	}
 	return c.Scrub(q)
 }

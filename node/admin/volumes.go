@@ -63,7 +63,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 		return 0, api.Errorf(api.CodeNotFound, "", "no volume %s", b.UUID)
 	case !slices.Contains(v.Config.Members(), from):
 		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, of which it has no copy", from, v.Name)
-	case v.Config.Primary != from && (q.Kind == link.VolumeRemoved || q.Kind == link.VolumeGrown):
+	case v.Config.Primary != from && (q.Kind == link.VolumeRemoved || q.Kind == link.VolumeGrown || q.Kind == link.VolumeWriteThrough):
 		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, whose primary is %s", from, v.Name, v.Config.Primary)
 	}
 	var c fsm.Command
@@ -80,9 +80,14 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 	case link.VolumeGiven:
 		c = storage.VolumeMove{Request: fmt.Sprintf("given@%d", b.Epoch), UUID: b.UUID, Epoch: b.Epoch,
 			Node: v.Config.Preferred, By: from}
+	case link.VolumeWriteThrough:
+		c = storage.VolumeCache{UUID: b.UUID, WriteThrough: true}
 	case link.VolumeGrown:
 		if b.Size <= v.Config.Size {
 			return m.Cluster().Index(), nil // somebody has asked for it before
+		}
+		if err := m.refuseSegments(ctx, &v, b.Size); err != nil {
+			return 0, err
 		}
 		c = storage.VolumeResize{UUID: b.UUID, Size: b.Size}
 		m.Event("volume.resized", fmt.Sprintf("volume %s gets the %d bytes that %s has now, it had %d", v.Name, b.Size,
@@ -131,7 +136,7 @@ func (m *Admin) volumeCreate(r *http.Request) (any, error) {
 	}
 	p := m.Picture(r.Context())
 	a, err := status.Volume(p, v.Config.UUID)
-	a.Warning = warnings(m.thinWarning(&a, 0), voteWarning(VotersIn(p), q.Replicas))
+	a.Warning = warnings(m.thinWarning(&a, 0), cacheWarning(&a), voteWarning(VotersIn(p), q.Replicas))
 	return a, err
 }
 
@@ -302,7 +307,11 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 		select {
 		case <-next:
 		case <-r.Context().Done():
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+			next := "clusteradm volume show " + v.Name
+			if rec, _ := m.Record(v.Config.Primary); !rec.Active() {
+				next = storage.NextReset(v.Config.Primary)
+			}
+			return nil, api.Errorf(api.CodeTimeout, next,
 				"volume %s is marked for removal; %s has not drained it yet", v.Name, v.Config.Primary)
 		}
 	}
@@ -312,7 +321,7 @@ func init() {
 	noun(func(m *Admin) part.Part {
 		return part.Part{Routes: m.volumeRoutes, Answers: part.All(m.ApplyVolume, link.VolumeReady, link.VolumeCAS,
 			link.VolumeRead, link.VolumeRemoved, link.VolumeErased, link.VolumeAges, link.VolumeGiven,
-			link.VolumeGrown)}
+			link.VolumeGrown, link.VolumeWriteThrough)}
 	})
 }
 

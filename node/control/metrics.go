@@ -58,6 +58,7 @@ var (
 	descLUNAborted   = metricDesc("blockhouse_lun_aborted_total", "Commands that ended without a status: task management, a lost session.", lunLabels...)
 	descLUNErrors    = metricDesc("blockhouse_lun_errors_total", "Commands that ended with another status than GOOD, by sense key or status.", with(lunLabels, "kind")...)
 	descLUNLatency   = metricDesc("blockhouse_lun_latency_seconds", "Time from a command's arrival until its status was queued, by class (read, write, other).", with(lunLabels, "op")...)
+	descLUNOldest    = metricDesc("blockhouse_lun_oldest_command_seconds", "Time for which the oldest command of the volume has been waiting for its disks.", lunLabels...)
 	descLUNSessions  = metricDesc("blockhouse_lun_sessions", "Sessions that exist and have used the LUN.", lunLabels...)
 	descSessCommands = metricDesc("blockhouse_session_commands_total", "Commands received.", sessionLabels...)
 	descSessProgress = metricDesc("blockhouse_session_commands_in_progress", "Commands received and not ended.", sessionLabels...)
@@ -74,7 +75,7 @@ var (
 // Describe implements prometheus.Collector.
 func (c *storageMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descStorageUp, descLogins, descLoginFails, descEnded, descSessions, descUnlisted, descDigest, descRetransmit,
-		descRejects, descPending, descLUNCommands, descLUNProgress, descLUNRead, descLUNWritten, descLUNUnmaps, descLUNAborted, descLUNErrors,
+		descRejects, descPending, descLUNCommands, descLUNProgress, descLUNOldest, descLUNRead, descLUNWritten, descLUNUnmaps, descLUNAborted, descLUNErrors,
 		descLUNLatency, descLUNSessions, descSessCommands, descSessProgress, descSessRead, descSessWritten, descSessErrors, descSessAborted,
 		descSessConns, descSessDigest, descSessRetrans, descSessLatency} {
 		ch <- d
@@ -143,6 +144,7 @@ func (c *storageMetrics) Collect(ch chan<- prometheus.Metric) {
 		l := &s.LUNs[i]
 		id := []string{l.Target, strconv.Itoa(l.LUN), l.Volume}
 		count(descLUNCommands, l.Commands, id...)
+		gauge(descLUNOldest, l.Oldest.Seconds(), id...)
 		gauge(descLUNProgress, float64(l.InProgress), id...)
 		count(descLUNRead, l.ReadBytes, id...)
 		count(descLUNWritten, l.WriteBytes, id...)

@@ -1,6 +1,7 @@
 package fences
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
@@ -19,17 +21,21 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 		return err
 	}
 	var names []string
+	next := ""
 	fe.Cluster().Read(func(v machines.View) {
 		for _, p := range v.Fencing.PendingCuts() {
 			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
 				names = append(names, x.Name)
+				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
+					next = "start " + r.Name + ", or if it is gone for good too: clusteradm node remove " + r.Name
+				}
 			}
 		}
 	})
 	if len(names) == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume status "+names[0],
+	return api.Errorf(api.CodeRefused, cmp.Or(next, "clusteradm volume status "+names[0]),
 		"writes from %s may still reach the disk of volume %s: the volume stays suspended, and %s cannot be removed, until its primary reports that none are left",
 		node, strings.Join(names, ", "), node)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
 // What keeps a node from being removed is told with the command that ends it.
@@ -25,7 +26,7 @@ func TestRemovalBar(t *testing.T) {
 		{"n4", members.Fenced, ""},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{c.node: {Name: c.node, Status: c.status}}}
-		err := removalBar(ms, st, c.node)
+		err := removalBar(&status.Picture{Members: ms, Storage: st}, c.node)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s, %s: %v", c.node, c.status, err)
 		}

@@ -27,12 +27,14 @@ func (jo *Joins) getNode(r *http.Request) (any, error) {
 
 func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	name := r.PathValue("name")
-	if err := jo.Fences.RefuseUncut(r.Context(), name); err != nil {
+	if err := jo.Current(r.Context()); err != nil {
 		return nil, err
 	}
-	var err error
-	jo.Cluster().Read(func(v machines.View) { err = removalBar(v.Members.State(), v.Storage.Shared(), name) })
-	if err != nil {
+	p := jo.Picture(r.Context())
+	if err := removalBar(&p, name); err != nil {
+		return nil, err
+	}
+	if err := jo.Fences.RefuseUncut(r.Context(), name); err != nil {
 		return nil, err
 	}
 	rec, member := jo.Record(name)
@@ -61,24 +63,24 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 }
 
 // removalBar says why a node cannot be removed yet, with the command that leads there.
-func removalBar(ms *members.State, st *storage.State, node string) error {
-	r := ms.Members[node]
-	if r == nil {
+func removalBar(p *status.Picture, node string) error {
+	r := p.Members.Members[node]
+	if r == nil || r.Status == members.Evicted {
 		return nil // the record says so
 	}
 	if r.Status == members.Member {
 		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is a member of the cluster: it leaves by a command of its own", node)
 	}
 
-	var names []string
-	for _, v := range st.ListVolumes() {
-		if slices.Contains(v.Config.Members(), node) {
-			names = append(names, v.Name)
-		}
-	}
-	if r.Status == members.Evicted || len(names) == 0 {
+	volumes := slices.DeleteFunc(p.Storage.ListVolumes(), func(v storage.Volume) bool { return !slices.Contains(v.Config.Members(), node) })
+	if len(volumes) == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm volume replica remove "+names[0]+" "+node,
-		"%s still counts as having a copy of %s: take these copies off it first", node, strings.Join(names, ", "))
+	var names []string
+	for i := range volumes {
+		names = append(names, volumes[i].Name)
+	}
+	action, command := status.NextWithoutNode(p, volumes, node)
+	return api.Errorf(api.CodeRefused, command, "%s still counts as having a copy of %s. If %s is gone for good, %s, and then repeat this command",
+		node, strings.Join(names, ", "), node, action)
 }

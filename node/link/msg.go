@@ -28,7 +28,11 @@ const (
 //	0  the first release
 //	1  states are numbered, and targets travel by themselves; so do the changes of what a node
 //	   says of its volumes and sessions
-const Protocol = 1
+//	2  a storage worker knows cluster format 3
+const Protocol = 2
+
+// FormatOf returns the highest cluster format that a storage worker with a protocol is sure to know.
+func FormatOf(protocol int) uint32 { return uint32(min(protocol, Protocol)) + 1 }
 
 // ControlHello is control's first frame.
 type ControlHello struct {

@@ -20,6 +20,7 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: VolumeAges, Worker: Storage},
 	{Kind: VolumeGiven, Worker: Storage},
 	{Kind: VolumeGrown, Worker: Storage},
+	{Kind: VolumeWriteThrough, Worker: Storage},
 	{Kind: CutAck, Worker: Storage},
 	{Kind: ReserveChange, Worker: Storage},
 	{Kind: ReserveBarrier, Worker: Storage},

@@ -29,6 +29,7 @@ type StorageDetail struct {
 type VolumeReport struct {
 	UUID  string `json:"uuid"`
 	State string `json:"state"` // serving, standby, missing, error, opening, failed
+	// Error is why the replica cannot be used. With the state serving, it says that the disk hangs.
 	Error string `json:"error,omitempty"`
 	// Lost is that the node does not reach the disks of a volume that another one could serve.
 	Lost bool `json:"lost,omitempty"`
@@ -38,6 +39,9 @@ type VolumeReport struct {
 	// Engine does the I/O of a store that is a file or a disk: "aio" the kernel, without a thread for
 	// each command, or "threads".
 	Engine string `json:"engine,omitempty"`
+	// PageCache is why the store uses the page cache although direct I/O is configured. It is
+	// reported since cluster format 3.
+	PageCache string `json:"page_cache,omitempty"`
 	// Replica is there for volumes with several copies.
 	Replica *replica.State `json:"replica,omitempty"`
 	// LeaseLeft is what was left of the volume's lease when control heard of it. The worker does

@@ -11,14 +11,15 @@ import (
 // what was expected, and "refused" when the change is not allowed; both are final for
 // this request id, whose effect, if any, stands in the record's last_cas.
 const (
-	VolumeReady   = "volume.ready"   // {uuid, epoch}: this node has made its copy
-	VolumeCAS     = "volume.cas"     // {uuid, request, epoch, config}
-	VolumeRead    = "volume.read"    // {}: the last change of all records by now
-	VolumeRemoved = "volume.removed" // {uuid, epoch}: the primary of a volume in removal has drained
-	VolumeErased  = "volume.erased"  // {uuid, epoch}: this node has no copy of epoch or older any more
-	VolumeAges    = "volume.ages"    // an AgesRequest
-	VolumeGiven   = "volume.given"   // {uuid, epoch}: this node has closed a volume for the one that is to serve it
-	VolumeGrown   = "volume.grown"   // {uuid, epoch, size}: the store of a volume that this node serves was made larger
+	VolumeReady        = "volume.ready"         // {uuid, epoch}: this node has made its copy
+	VolumeCAS          = "volume.cas"           // {uuid, request, epoch, config}
+	VolumeRead         = "volume.read"          // {}: the last change of all records by now
+	VolumeRemoved      = "volume.removed"       // {uuid, epoch}: the primary of a volume in removal has drained
+	VolumeErased       = "volume.erased"        // {uuid, epoch}: this node has no copy of epoch or older any more
+	VolumeAges         = "volume.ages"          // an AgesRequest
+	VolumeGiven        = "volume.given"         // {uuid, epoch}: this node has closed a volume for the one that is to serve it
+	VolumeGrown        = "volume.grown"         // {uuid, epoch, size}: the store of a volume that this node serves was made larger
+	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"; since cluster format 3
 )
 
 // AgesRequest is the body of VolumeAges: how old the in-sync copies are of volumes that this

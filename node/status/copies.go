@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
@@ -239,6 +240,9 @@ func redundancyAdvice(p Picture, v *api.Volume) (act, cmd string) {
 		if p.troubleWith(r.Node, v.UUID) != "" {
 			return "mend the disk of " + r.Node + "; if the copy there is lost, have it made anew",
 				"clusteradm volume replica replace " + v.Name + " " + r.Node
+		}
+		if said := p.reportOf(r.Node, v.UUID); said != nil && said.Replica != nil && strings.Contains(said.Replica.Why, core.Stalled) {
+			return "check the disk and the kernel log on " + r.Node + "; the replica returns when the disk answers", cmd
 		}
 		if l := p.Leases[r.Node]; l.Left > 0 && len(roomProblems(l.Room, r.Node)) > 0 {
 			return "make room on " + r.Node + ", then its copy comes up to date by itself; or move it to another node",

@@ -62,7 +62,7 @@ func Nodes(p Picture) []api.Node {
 					n.State, n.Control = api.NodeSuspect, "down"
 				}
 				n.LeaseLeft = l.Left
-				n.Workers, n.Mounts = l.Workers, l.Mounts
+				n.Workers, n.Mounts, n.OldWorkers = l.Workers, l.Mounts, programsOf(l).OldWorkers
 				n.Space, n.DataSpace = spaces(l.Room)
 				if l.SelfFence.Watchdog != "" && l.SelfFence.Watchdog != api.WatchdogOff {
 					n.SelfFence = &l.SelfFence

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -39,13 +40,13 @@ func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{}, Store: v.Store, LV: v.LV, Integrity: v.Integrity,
-		Limits: api.VolumeLimits(v.Limits)}
+		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough}
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
 	}
 	a.Health, a.Cause = volumeHealth(p, v)
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
-		a.Checksums, a.Engine = Checksums(r.Checks), r.Engine
+		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache
 	}
 	copiesOf(p, v, &a)
 	if a.Health == api.HealthFaulted {
@@ -95,6 +96,9 @@ func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
 		}
 		return api.HealthFaulted, only + v.Config.Primary + ", which does not answer"
 	}
+	if why := p.hung(v.Config.Primary, v.Config.UUID); why != "" {
+		return api.HealthFaulted, "its disk on " + v.Config.Primary + " hangs: " + why
+	}
 	if v.State == storage.Creating {
 		return api.HealthDegraded, p.making(v)
 	}
@@ -110,7 +114,11 @@ func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
 			return api.HealthFaulted, v.Config.Primary + " says: " + strings.TrimSuffix(r.State+": "+r.Error, ": ")
 		}
 		if c := r.Checks; c != nil && c.BadUnits > 0 {
-			return api.HealthDegraded, fmt.Sprintf("%d blocks of 4 KiB do not match their checksums; run clusteradm volume show %s", c.BadUnits, v.Name)
+			cause := fmt.Sprintf("%d blocks of 4 KiB do not match their checksums; run clusteradm volume show %s", c.BadUnits, v.Name)
+			if h, why := redundancy(p, v); h != api.HealthOK && len(v.Config.Members()) > 1 {
+				cause = why + "; " + cause
+			}
+			return api.HealthDegraded, cause
 		}
 		return redundancy(p, v)
 	}
@@ -118,6 +126,14 @@ func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
 		return api.HealthFaulted, "the storage worker of " + v.Config.Primary + " does not serve it yet"
 	}
 	return api.HealthFaulted, "the storage worker of " + v.Config.Primary + " is down"
+}
+
+// hung returns what a node reports of a volume whose commands do not end, or "".
+func (p *Picture) hung(node, id string) string {
+	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
+		return r.Error
+	}
+	return ""
 }
 
 // Checksums is what the API says of the checksums of a copy.
@@ -161,6 +177,8 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 			act, cmd := "wait", ""
 			if a, c := shortAdvice(&p, &v); a != "" {
 				act, cmd = a, c
+			} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {
+				act, cmd = "write each damaged block of 4 KiB again as a whole, or restore the volume from a backup", "clusteradm volume show "+v.Name
 			} else if len(v.Replicas) > 1 {
 				act, cmd = redundancyAdvice(p, &v)
 			} else if v.State == string(storage.Ready) {
@@ -175,6 +193,9 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 // downAdvice says what to do about a volume that nobody serves. Pure.
 func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 	const unserved = "not served"
+	if p.hung(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
+		return "hung", "check the disk below the volume and the kernel log on " + v.Primary + "; the commands continue when the disk answers", ""
+	}
 	if a, c := sharedAdvice(p, v); a != "" {
 		return unserved, a, c
 	}
@@ -197,9 +218,9 @@ func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 	case c != nil && len(c.ISR) > 1:
 		action = "bring back one of " + strings.Join(c.ISR, ", ") + ": their replicas are in sync" + lastResort(&p, c, v.Name)
 	case c != nil && len(v.Replicas) > 1:
-		action = "bring " + v.Primary + " back: only its copy has all of the data" + lastResort(&p, c, v.Name)
+		action = "bring " + v.Primary + " back: only its copy has all of the data" + cmp.Or(lastResort(&p, c, v.Name), ifGoneForGood(v.Primary))
 	default:
-		action = "bring " + v.Primary + " back: nothing else has the data"
+		action = "bring " + v.Primary + " back: nothing else has the data" + ifGoneForGood(v.Primary)
 	}
 	return "down", action, command
 }
@@ -233,7 +254,7 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 		return action + "; if the volume was deleted after the save, delete it again, and look for volumes that were created since",
 			"clusteradm volume adopt"
 	}
-	return action, "clusteradm volume status " + v.Name
+	return action + ifGoneForGood(away[0]), "clusteradm volume status " + v.Name
 }
 
 // restoredCause says why a volume is not served after a rollback.

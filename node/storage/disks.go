@@ -93,19 +93,22 @@ func (w *worker) handed(want *desired, x *shown) *shown {
 	return &part
 }
 
-// given notes a configuration that the target got. Until it has taken it, what it did before counts, too.
-func (w *worker) given(c *target.Config, err error) {
-	if err == nil {
+// given notes a configuration that the target got. Who reached a volume before still counts if the
+// target has refused the configuration, or if the volume is draining.
+func (w *worker) given(c *target.Config, err error, draining []string) {
+	if w.draining = draining; err == nil && len(draining) == 0 {
 		w.taken, w.reach = c.Targets, nil
 		return
 	}
 	now := ReachOf(c)
 	for volume, who := range w.reached() {
-		now[volume] = append(now[volume], who...)
-		slices.Sort(now[volume])
-		now[volume] = slices.Compact(now[volume])
+		if err != nil || slices.Contains(draining, volume) {
+			now[volume] = slices.Compact(slices.Sorted(slices.Values(append(now[volume], who...))))
+		}
 	}
-	w.reach = now
+	if w.reach = now; err == nil {
+		w.taken = c.Targets
+	}
 }
 
 // reached is who may reach volumes through the target now. It is made only when a disk is on its way.

@@ -19,24 +19,29 @@ func TestADiskIsHandedOverDry(t *testing.T) {
 
 	for i, tc := range []struct {
 		host  string // that shall have the disk
+		hangs bool   // a write of the previous host is still in the backend
 		err   error  // of the target, which gets the configuration
 		in    string // who is let in
 		whole bool
 	}{
-		{"a", nil, "a", true},
-		{"b", errApplying, "", false}, // a write of a hangs in the backend
-		{"b", errApplying, "", false},
-		{"b", nil, "", false},
-		{"b", nil, "b", true},
-		{"b", nil, "b", true},
-		{"a", errors.New("no port"), "", false},
-		{"b", nil, "b", true}, // it never went, and a never came
+		{"a", false, nil, "a", true},
+		{"b", true, nil, "", false},
+		{"b", true, nil, "", false},
+		{"b", false, nil, "", false},
+		{"b", false, nil, "b", true},
+		{"b", false, nil, "b", true},
+		{"a", false, errors.New("no port"), "", false},
+		{"b", false, nil, "b", true}, // it never went, and a never came
 	} {
 		x := &shown{rec: &fsmstorage.Target{IQN: iqn, Disk: theID}, conf: target.Target{IQN: iqn,
 			ACL: target.ACL{Names: []string{tc.host}}, LUNs: []target.LUN{{Volume: theID}}}}
 		w.order, w.targets = []*shown{x}, []target.Target{x.conf}
 		conf, _, whole := w.passOn(want, map[string]*shown{iqn: x})
-		w.given(&target.Config{Targets: conf}, tc.err)
+		var draining []string
+		if tc.hangs {
+			draining = []string{theID}
+		}
+		w.given(&target.Config{Targets: conf}, tc.err, draining)
 		if in := strings.Join(conf[0].ACL.Names, " "); in != tc.in || whole != tc.whole {
 			t.Errorf("%d: %s shall have it: %q is let in, %v; want %q, %v", i, tc.host, in, whole, tc.in, tc.whole)
 		}

@@ -3,14 +3,16 @@ package storage
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
+	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -44,71 +46,94 @@ func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Vo
 		}
 		octx, cancel := context.WithTimeout(ctx, openShared)
 		defer cancel()
-		store, err := w.openStore(octx, want.node, rec)
+		store, err := w.openStore(octx, want.node, rec, nil)
 		if err != nil {
 			return nil, err
 		}
-		return w.join(ctx, want, rec, store)
+		return w.join(ctx, want, rec, store, nil)
 	}
-	store, err := w.openStore(ctx, want.node, rec)
+	marker, err := w.openMarker(rec)
 	if err != nil {
 		return nil, err
 	}
+	store, err := w.openStore(ctx, want.node, rec, marker)
+	if err != nil {
+		return nil, errors.Join(err, marker.Close())
+	}
 	w.label(rec)
-	return w.join(ctx, want, rec, store)
+	return w.join(ctx, want, rec, store, marker)
+}
+
+// openMarker opens the sync marker of a volume in the node's own directory. Other stores have none.
+func (w *worker) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error) {
+	if rec.Store != "" {
+		return nil, nil
+	}
+	path := w.markerPath(rec.Config.UUID)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, fmt.Errorf("open sync marker: %w", err)
+	}
+	return file.OpenSyncMarker(path)
 }
 
 // openAtOnce is how many local copies are opened side by side: each waits for the disk several times.
 const openAtOnce = 16
 
+// openPatience is how long the loop waits for the next local copy to open.
+const openPatience = 5 * time.Second
+
 // openVolumes opens this node's copies of the volumes that a round has found shut, or begins to.
 //
 // No local copy hears who lives, and so none asks to serve, before all of them are open. Hosts are
 // shown them after that: a new worker would take its first volumes back from the other nodes, which
-// could serve them at once, and have them stand still until it has opened the last.
+// could serve them at once, and have them stand still until it has opened the last. A copy that
+// waits for a network, or for a disk that hangs, is opened beside the loop and taken over by a later round.
 func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume) {
-	local := make([]opened, len(shut))
-	var g errgroup.Group
-	g.SetLimit(openAtOnce)
-	for i, v := range shut {
-		if rec := v.looked.rec; !remote(rec) {
-			g.Go(func() error {
-				local[i].rep, local[i].err = w.openCopy(ctx, want, rec)
-				return nil
-			})
-		}
-	}
-	_ = g.Wait() // each has its own error
-
-	for i, v := range shut {
-		if rec := v.looked.rec; remote(rec) {
-			w.openRemote(ctx, want, v, rec)
-		} else {
-			w.installStore(v, rec, local[i].rep, local[i].err)
-		}
-	}
-}
-
-// openRemote begins to open a copy, or takes it over when that is done: what waits for a network
-// runs beside the loop, which must not.
-func (w *worker) openRemote(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
-	if v.opening == nil {
-		if w.clock.Now() < v.retryAt {
-			return
+	slots, progress := make(chan struct{}, openAtOnce), make(chan struct{}, len(shut))
+	patient, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	opening := 0
+	for _, v := range shut {
+		rec := v.looked.rec
+		if v.opening != nil || remote(rec) && w.clock.Now() < v.retryAt {
+			continue
 		}
 		c := make(chan opened, 1)
 		v.opening = c
+		if !remote(rec) {
+			opening++
+		}
 		w.wg.Go(func() {
+			if !remote(rec) {
+				select {
+				case slots <- struct{}{}:
+					defer func() { <-slots }()
+				case <-patient.Done():
+				}
+				defer func() { progress <- struct{}{} }()
+			}
 			rep, err := w.openCopy(ctx, want, rec)
-			c <- opened{rep, err}
-			w.stir(v.uuid)
+			if c <- (opened{rep, err}); patient.Err() != nil || remote(rec) {
+				w.stir(v.uuid)
+			}
 		})
 	}
-	select {
-	case o := <-v.opening:
-		v.opening, v.retryAt = nil, w.clock.Now().Add(retryStore)
-		w.installStore(v, rec, o.rep, o.err)
-	default:
+	for ; opening > 0 && patient.Err() == nil; opening-- {
+		select {
+		case <-progress:
+		case <-time.After(openPatience):
+			giveUp()
+		}
+	}
+	giveUp()
+
+	for _, v := range shut {
+		select {
+		case o := <-v.opening:
+			v.opening, v.retryAt = nil, w.clock.Now().Add(retryStore)
+			w.installStore(v, v.looked.rec, o.rep, o.err)
+		default:
+		}
 	}
 }
 

@@ -8,12 +8,14 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/config"
@@ -28,6 +30,7 @@ import (
 // replicas are this node's members of volumes, as the connection to control knows
 // them: a record goes to them when it arrives, not when the worker's loop has time.
 type replicas struct {
+	format  atomic.Uint32 // of the cluster, in force
 	mu      sync.Mutex
 	list    map[string]*member // by volume
 	mesh    *replica.Mesh
@@ -293,12 +296,15 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 	})
 }
 
-// join opens this node's member of a volume on its store, which it closes also when
-// it fails.
-func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device) (*replica.Volume, error) {
+// join opens this node's member of a volume on its store. The member closes the store and the
+// marker, which may be nil, and so does a failure.
+func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
 	boot, err := env.BootID()
 	if err != nil {
-		return nil, errors.Join(err, store.Close())
+		return nil, errors.Join(err, store.Close(), marker.Close())
+	}
+	if f := fileOf(store); f != nil && f.Mount() != "" {
+		boot += "/" + f.Mount() // a new mount may have lost as much as a new boot
 	}
 	id := rec.Config.UUID
 	v, err := replica.Open(ctx, replica.Options{
@@ -306,7 +312,7 @@ func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume
 		New: !rec.Made(want.node), Store: store, Path: w.replicaPath(id), Mesh: w.openMesh(ctx, want),
 		CAS: w.cas, Read: w.readRecord, OnState: func() { w.stir(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
-		Ages: func(a core.Ages) { w.ages.take(id, a) },
+		Ages: func(a core.Ages) { w.ages.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open this node's copy: %w", err)

@@ -80,7 +80,7 @@ func (w *worker) begin(want *desired, gate string) *round {
 
 // alikeForAll tells whether two states differ in nothing that concerns every volume or target.
 func alikeForAll(a, b *desired) bool {
-	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster &&
+	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster && a.format == b.format &&
 		bytes.Equal(a.key, b.key) && a.rawMembers != nil && bytes.Equal(a.rawMembers, b.rawMembers)
 }
 

@@ -49,11 +49,14 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 		w.mu.reapply, w.applied = false, ""
 	}
 	w.mu.Unlock()
+	if len(w.draining) > 0 {
+		w.given(&target.Config{Targets: w.taken}, nil, w.srv.Draining())
+	}
 	cfg, shown, whole, err := w.config(want, r)
 	if err == nil {
 		if name := w.names.of(&cfg, shown); name != w.applied || w.retryAt <= w.clock.Now() && w.failed {
-			err = w.apply(name, func() error { return w.srv.Apply(cfg) })
-			w.given(&cfg, err)
+			err = w.apply(cfg)
+			w.given(&cfg, err, w.srv.Draining())
 			busy := unopened(w.srv)
 			w.applied, w.failed = name, err != nil || busy != nil
 			w.retryAt = w.clock.Now().Add(retryPortal)
@@ -63,12 +66,17 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 		}
 	}
 	w.lastErr = err
-	if !whole && err == nil {
+	if !whole && err == nil && len(w.draining) == 0 {
 		w.wake() // the rest of it follows at once
 	}
 	if err == nil {
-		w.dropVolumes(ctx, want) // Apply has returned: nothing of them is in flight
+		w.dropVolumes(ctx, want)
 	}
+	// A disk that waits for its previous host's commands does not hold up the other volumes.
+	whole = whole || len(w.draining) > 0 && !slices.ContainsFunc(w.passing, func(iqn string) bool {
+		t := want.storage.Targets[iqn]
+		return t != nil && !slices.Contains(w.draining, t.Disk)
+	})
 	restless := w.actForNouns(ctx, want, gate, err)
 	untidy := w.tidyReservations(ctx, want)
 	reps := w.reports(want, r)
@@ -84,7 +92,7 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	}
 	w.mu.vols, w.mu.err = reps, text
 	w.mu.Unlock()
-	w.restless.Store(err != nil || w.failed || untidy || restless || slices.ContainsFunc(reps, unsettled))
+	w.restless.Store(err != nil || w.failed || len(w.draining) > 0 || untidy || restless || slices.ContainsFunc(reps, unsettled))
 	if changed {
 		w.link.Changed()
 	}

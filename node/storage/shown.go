@@ -74,7 +74,7 @@ func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *sho
 		}
 		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation, Device: v.dev(),
 			Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.begun(rec), Reservations: w.reservationsOf(l.Volume, v.gate),
-			Identity: id, Limits: target.Limits(rec.Limits), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache})
+			Identity: id, Limits: target.Limits(rec.Limits), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
 		x.sizes = append(x.sizes, v.dev().Info().Size)
 	}
 

@@ -37,7 +37,7 @@ func (w *worker) stats() api.NodeStats {
 			names[id] = v.Name
 		}
 	}
-	s := w.srv.Stats()
+	s, oldest := w.srv.Stats(), w.srv.Oldest()
 	out := api.NodeStats{Node: node, Time: w.clock.Wall(), Worker: w.incarnation, LUNs: []api.LUNStats{}, Sessions: []api.Session{},
 		Logins: s.Logins, Discoveries: s.Discoveries, Logouts: s.Logouts, Drops: s.Drops, Refused: s.Refused, AuthFailures: s.AuthFailures,
 		DigestErrors: s.DigestErrors, Retransmits: s.Retransmits, Rejects: s.Rejects, PendingBytes: s.PendingBytes}
@@ -48,7 +48,7 @@ func (w *worker) stats() api.NodeStats {
 			name = l.Volume
 		}
 		out.LUNs = append(out.LUNs, api.LUNStats{Node: node, Target: l.Target, LUN: int(l.Number), Volume: name, UUID: l.Volume,
-			Sessions: l.Sessions, IOStats: ioOf(&l.IOStats)})
+			Sessions: l.Sessions, Oldest: oldest[l.Volume], IOStats: ioOf(&l.IOStats)})
 	}
 	for i := range s.Sessions {
 		x := &s.Sessions[i]

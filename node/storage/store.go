@@ -37,6 +37,11 @@ func (w *worker) journalPath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+".img.atomic")
 }
 
+// markerPath is the file.SyncMarker of a volume.
+func (w *worker) markerPath(uuid string) string {
+	return filepath.Join(w.cfg.RunDir, "syncs", uuid)
+}
+
 func (w *worker) fileOptions(blockSize int) file.Options {
 	o := file.Options{BlockSize: blockSize, Logger: w.log, Room: w.room}
 	switch w.cfg.Storage.Cache {
@@ -51,14 +56,14 @@ func (w *worker) fileOptions(blockSize int) file.Options {
 // openStore makes the store of a copy that is being made, and opens one that
 // exists. A store that is missing is never made anew once the copy was
 // there: an empty disk in place of somebody's data is the worst answer.
-func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volume) (block.Device, error) {
+func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
 	making := !v.Made(node)
 	var d block.Device
 	var err error
 	if v.Store != "" {
 		d, err = w.openGiven(ctx, v, making)
 	} else {
-		d, err = w.openOwn(node, v, making)
+		d, err = w.openOwn(node, v, making, marker)
 	}
 	if err != nil {
 		return nil, err
@@ -83,9 +88,9 @@ func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volum
 	return a, nil
 }
 
-func (w *worker) openOwn(node string, v *fsmstorage.Volume, making bool) (block.Device, error) {
+func (w *worker) openOwn(node string, v *fsmstorage.Volume, making bool, marker *file.SyncMarker) (block.Device, error) {
 	path, o := w.storePath(v.Config.UUID), w.fileOptions(v.Config.BlockSize)
-	if making {
+	if o.Marker = marker; making {
 		return w.makeOwn(path, v.Config.Size, o)
 	}
 	f, err := w.openPath(path, false, v.Config.Size, o)
@@ -267,7 +272,7 @@ func (w *worker) openJournal(ctx context.Context, path string) (*file.File, erro
 func (w *worker) eraseStore(id string) (err error) {
 	found := false
 	for _, p := range []string{w.storePath(id), w.sumsPath(id), w.sumsPath(id) + adoptMark, w.journalPath(id),
-		w.replicaPath(id), w.replicaPath(id) + ".new", w.labelPath(id), w.suspectPath(id), w.lvPath(id)} {
+		w.markerPath(id), w.replicaPath(id), w.replicaPath(id) + ".new", w.labelPath(id), w.suspectPath(id), w.lvPath(id)} {
 		switch e := os.Remove(p); {
 		case e == nil:
 			found = true
@@ -332,22 +337,36 @@ func sumsOf(d block.Device) *integrity.Device {
 	}
 }
 
-// engineOf names what does the I/O of a store that is a file or a disk.
-func engineOf(d block.Device) string {
-	for d != nil {
+// fileOf returns the file or disk below a device, or nil.
+func fileOf(d block.Device) *file.File {
+	for {
 		switch x := d.(type) {
-		case *integrity.Device: // each command reads and writes in two places
-			return "threads"
 		case *file.File:
-			if x.StartsReads() {
-				return "aio"
-			}
-			return "threads"
+			return x
 		case block.Wrapper:
 			d = x.Inner()
 		default:
-			return ""
+			return nil
 		}
+	}
+}
+
+// engineOf names what does the I/O of a store that is a file or a disk. Every layer above the file
+// has to pass asynchronous commands on.
+func engineOf(d block.Device) string {
+	if fileOf(d) == nil {
+		return ""
+	}
+	if s, ok := d.(block.ReadStarter); ok && s.StartsReads() {
+		return "aio"
+	}
+	return "threads"
+}
+
+// whyCached returns why a store uses the page cache against its configuration, or "".
+func whyCached(d block.Device) string {
+	if f := fileOf(d); f != nil && f.WhyCached() != nil {
+		return f.WhyCached().Error()
 	}
 	return ""
 }

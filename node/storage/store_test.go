@@ -120,16 +120,17 @@ func TestRemoteStoresOpenBesideTheLoop(t *testing.T) {
 	rec := record(theID, fsmstorage.Creating, 1<<20)
 	rec.Store = "nbd+unix:///?socket=" + filepath.Join(t.TempDir(), "none")
 	v := &volume{uuid: "u"}
-	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec)
+	v.looked.rec = rec
+	w.openVolumes(t.Context(), &desired{node: "n1"}, []*volume{v})
 	if v.member != nil || v.err == nil && v.opening == nil {
 		t.Fatalf("%+v", v)
 	}
 	w.wg.Wait()
-	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec)
+	w.openVolumes(t.Context(), &desired{node: "n1"}, []*volume{v})
 	if !errors.Is(v.err, block.ErrUnreachable) || v.opening != nil {
 		t.Fatalf("%v", v.err)
 	}
-	w.openRemote(t.Context(), &desired{node: "n1"}, v, rec) // too early for the next try
+	w.openVolumes(t.Context(), &desired{node: "n1"}, []*volume{v}) // too early for the next try
 	if v.opening != nil {
 		t.Error("tried again at once")
 	}
@@ -280,7 +281,7 @@ func TestEngine(t *testing.T) {
 	if direct.StartsReads() {
 		want = "aio"
 	}
-	for d, want := range map[block.Device]string{fault.New(direct): want, cached: "threads", ram: ""} {
+	for d, want := range map[block.Device]string{direct: want, fault.New(direct): "threads", cached: "threads", ram: ""} {
 		if got := engineOf(d); got != want {
 			t.Errorf("%T: %q, want %q", d, got, want)
 		}

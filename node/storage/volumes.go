@@ -152,17 +152,24 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 }
 
 // begun is what the target tells initiators of: that this node began to serve a volume
-// that another one could have served.
+// that another one could have served, or that has lost unflushed writes.
 func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
-	if v.lease == 0 || v.member == nil || len(rec.Config.Members()) == 1 && !rec.Reaches() {
-		return target.Serving{}
+	if v.lease == 0 || v.member == nil {
+		return target.Serving{Intact: true}
 	}
-	return target.Serving{Lease: v.lease, PowerLost: v.member.rep.State().PowerLost}
+	lost := v.member.rep.State().PowerLost
+	if len(rec.Config.Members()) == 1 && !rec.Reaches() && !lost {
+		return target.Serving{Intact: true}
+	}
+	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost}
 }
 
 // act asks for the changes of the FSM that this copy needs.
 func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
 	at := link.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch}
+	if rec.WriteThrough && strings.HasPrefix(v.asking, link.VolumeWriteThrough) {
+		v.asking = "" // it may be needed again in this epoch
+	}
 	switch {
 	case rec.State == fsmstorage.Removing:
 		// No LUN points to it any more (the FSM saw to that); once no command is
@@ -170,6 +177,8 @@ func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstor
 		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.free(ctx, want, v, rec) {
 			w.ask(ctx, v, link.VolumeRemoved, at)
 		}
+	case v.member != nil && w.syncsWrites(want, rec) && !rec.WriteThrough && rec.Config.Primary == want.node:
+		w.ask(ctx, v, link.VolumeWriteThrough, at)
 	case v.member != nil && !rec.Made(want.node):
 		w.ask(ctx, v, link.VolumeReady, at)
 	case v.member != nil && v.serving && rec.Config.Want == 0:
@@ -177,6 +186,12 @@ func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstor
 			w.ask(ctx, v, link.VolumeGrown, at)
 		}
 	}
+}
+
+// syncsWrites reports whether this node would make a volume write-through, because its storage.cache
+// tells hosts that they need not flush. The cache mode of a store that a user named is in its URL.
+func (w *worker) syncsWrites(want *desired, rec *fsmstorage.Volume) bool {
+	return w.cfg.Storage.Cache == "sync" && rec.Store == "" && want.format >= fsmstorage.FormatWithCacheMode
 }
 
 // ask sends one request for a volume at a time; the state that follows from it
@@ -232,7 +247,7 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 		if rec := want.storage.Volumes[id]; v.stays(want) || rec != nil && rec.Shown(want.node) {
 			continue
 		}
-		if !w.opened(v) || w.closing(v) {
+		if slices.Contains(w.draining, id) || !w.opened(v) || w.closing(v) {
 			continue
 		}
 		delete(w.vols, id)
@@ -322,7 +337,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) link
 	case v.err != nil:
 		r.State, r.Error = "error", v.err.Error()
 	case v.serving:
-		r.State = "serving"
+		r.State, r.Error = "serving", w.hung.report(v.uuid)
 	case rec.Config.Primary == want.node:
 		r.State = "opening"
 	}
@@ -334,7 +349,9 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) link
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
 			r.State, r.Error = "failed", st.Why // it stays out of sync until somebody acts
 		}
-		r.Engine = engineOf(v.dev())
+		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
+			r.PageCache = whyCached(v.dev())
+		}
 	}
 	if err := v.outOfReach(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func testWorker(t *testing.T) *worker {
 	cfg := config.Default()
-	cfg.DataDir = t.TempDir()
+	cfg.DataDir, cfg.RunDir = t.TempDir(), t.TempDir()
 	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Devi
 	if v.State != fsmstorage.Creating {
 		c.Copies = []string{"n1"}
 	}
-	return w.openStore(ctx, "n1", &c)
+	return w.openStore(ctx, "n1", &c, nil)
 }
 
 func TestAMissingStoreIsNeverMadeAnew(t *testing.T) {

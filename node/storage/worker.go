@@ -94,6 +94,7 @@ type desired struct {
 	index   int
 	inc     uint64
 	cluster string // uuid
+	format  uint32 // in force
 	members members.State
 	storage fsmstorage.State
 	key     seal.Key                   // opens the accounts' secrets
@@ -174,24 +175,25 @@ type worker struct {
 	}
 
 	// Of the work goroutine alone.
-	vols    map[string]*volume // by uuid
-	round   round              // the last one
-	shown   map[string]*shown  // by IQN, at ports
-	order   []*shown           // the same, by tid
-	targets []target.Target    // of these
-	ports   []netip.AddrPort
-	said    []link.VolumeReport
-	erased  map[string]bool // removed volumes whose store is gone
-	names   names           // of configurations
-	taken   []target.Target // what the target has taken last
-	reach   Reach           // see reached
-	passing []string        // targets of disks on their way to another host
-	applied string          // the configuration last given to the server
-	failed  bool            // it could not be applied
-	lastErr error
-	giving  *giving // a configuration that the target is being given
-	told    string  // what was last said of it
-	retryAt env.Boot
+	vols     map[string]*volume // by uuid
+	round    round              // the last one
+	shown    map[string]*shown  // by IQN, at ports
+	order    []*shown           // the same, by tid
+	targets  []target.Target    // of these
+	ports    []netip.AddrPort
+	said     []link.VolumeReport
+	erased   map[string]bool // removed volumes whose store is gone
+	names    names           // of configurations
+	taken    []target.Target // what the target has taken last
+	reach    Reach           // see reached
+	passing  []string        // targets of disks on their way to another host
+	applied  string          // the configuration last given to the server
+	failed   bool            // it could not be applied
+	lastErr  error
+	draining []string // the volumes whose ended commands were in a disk when given last looked
+	hung     hungDisks
+	told     string // what was last said of it
+	retryAt  env.Boot
 
 	// restless: something is not as it should be, and is looked at with every renewal.
 	restless atomic.Bool
@@ -246,6 +248,7 @@ func (w *worker) OnState(s link.State) {
 	if s.Format >= fsmpr.FormatWithModes {
 		w.res.modes.Store(true)
 	}
+	w.reps.format.Store(s.Format)
 	w.reps.tell(d)
 	w.mu.Lock()
 	w.mu.want, w.mu.stateErr = d, ""
@@ -262,7 +265,7 @@ func decode(s *link.State, prev *desired) (*desired, error) {
 	if prev == nil {
 		prev = &desired{}
 	}
-	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, key: s.SealingKey, nouns: s.Nouns,
+	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format, key: s.SealingKey, nouns: s.Nouns,
 		rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes, rawTargets: s.Targets}
 	var e1, e2, e3, e4 error
 	if d.members = prev.members; !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
@@ -420,6 +423,7 @@ func (w *worker) work(ctx context.Context, l *link.Server) error {
 			l.Changed()
 		}
 		w.scrubs(scrub)
+		w.findHung()
 		began := w.clock.Now()
 		if want != nil {
 			w.reconcile(ctx, want, state)

@@ -33,8 +33,26 @@ type upgrades struct{ part.Needs }
 func New(n part.Needs) part.Part {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
-	return part.Part{Routes: up.routes, Duties: []leader.Duty{
+	return part.Part{Routes: up.routes, Name: status.ProgramsNoun, Says: up.programs, Duties: []leader.Duty{
 		{Name: "record what the nodes' programs know", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
+}
+
+// programs reports this node's old workers to the leader.
+func (up *upgrades) programs() any {
+	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithPrograms {
+		return nil
+	}
+	p := status.Programs{OldWorkers: up.Workers.Old()}
+	if len(p.OldWorkers) == 0 {
+		return nil
+	}
+	if slices.Contains(p.OldWorkers, string(link.Storage)) {
+		p.StorageFormat = settings.BaseFormat // until it has said what it knows
+		if c := up.Workers.Conn(link.Storage); c != nil {
+			p.StorageFormat = link.FormatOf(c.Hello.Protocol)
+		}
+	}
+	return p
 }
 
 // keepFormats writes down which cluster format each member's program knows: a restart may have
@@ -132,6 +150,7 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 	if err == nil && res.Err == nil {
 		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
 		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
+		up.Settle(r.Context(), res.Index) // the next command knows the old workers
 	}
 	if len(u.Missing) > 0 {
 		text += "; for a newer one, upgrade clusterd on " + strings.Join(u.Missing, ", ")

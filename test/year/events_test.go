@@ -48,6 +48,7 @@ var events = []event{
 		for _, n := range w.Nodes {
 			n.PowerCut()
 		}
+		w.blackout = true
 		w.Start()
 		return nil
 	}, false},
@@ -61,6 +62,7 @@ var events = []event{
 	{"a dead disk", deadDisk, false},
 	{"the volume grows", grow, false},
 	{"a machine is replaced", replaced, false},
+	{"a machine with the only replica of two volumes never returns", neverReturns, false},
 	{"a machine is cloned", cloned, false},
 	{"a clock steps", func(w *world, n *cluster.Node) *hand {
 		by := []time.Duration{-time.Hour, time.Hour, 40 * 24 * time.Hour}[w.rnd.IntN(3)]
@@ -93,6 +95,7 @@ var worse = []event{
 		for _, x := range w.Nodes {
 			x.PowerCut()
 		}
+		w.blackout = true
 		for _, x := range w.Nodes {
 			if x != n {
 				x.Start()
@@ -226,6 +229,17 @@ func replaced(w *world, n *cluster.Node) *hand {
 	return joins(w, n)
 }
 
+// neverReturns: a machine dies for good while it has the only replica of a LUN and of a plain volume.
+// The person gives both up, as the commands lead, and a new machine joins under its name.
+func neverReturns(w *world, n *cluster.Node) *hand {
+	for _, command := range []string{"lun create lost --target " + w.iqn, "volume create unused"} {
+		if out, err := w.desk(n).Command(w.t.Context(), "clusteradm "+command+" --size 1M --node "+n.Name); err != nil {
+			w.t.Fatal(out)
+		}
+	}
+	return replaced(w, n)
+}
+
 // joins has the person make a machine that is off a member, when status asks for one.
 func joins(w *world, n *cluster.Node) *hand {
 	return &hand{when: []string{"join a third node"}, what: "a new machine joins", do: func() {
@@ -245,10 +259,7 @@ func joins(w *world, n *cluster.Node) *hand {
 // The host is off meanwhile: none of its paths leads anywhere.
 func moved(w *world, n *cluster.Node) *hand {
 	w.led.Halt()
-	if err := w.dev.Close(); err != nil {
-		w.t.Fatal(err)
-	}
-	w.dev = nil
+	w.disconnect()
 	for _, x := range w.Nodes {
 		x.Shutdown()
 		x.Move(w.Spare())

@@ -2,6 +2,7 @@ package year
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/multipath"
@@ -34,6 +36,8 @@ type world struct {
 	lun scsi.LUN
 	dev *multipath.Device
 	led *ledger.Ledger
+	// blackout is set when all machines have lost power since the host opened the volume.
+	blackout bool
 
 	// patience is how long the person lets the cluster mend something by itself.
 	patience time.Duration
@@ -96,9 +100,7 @@ func (w *world) scan() {
 	w.t.Helper()
 	w.led.Halt()
 	if w.dev != nil {
-		if err := w.dev.Close(); err != nil {
-			w.t.Fatalf("the host lets go of the volume: %v", err)
-		}
+		w.disconnect()
 	}
 	o := multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:host"}}
 	for _, n := range w.Nodes {
@@ -114,6 +116,15 @@ func (w *world) scan() {
 		return err == nil, fmt.Sprint(err)
 	})
 	w.led.Use(w.dev)
+}
+
+// disconnect has the host close the volume. Only after a blackout may it be told that writes were not flushed.
+func (w *world) disconnect() {
+	w.t.Helper()
+	if err := w.dev.Close(); err != nil && (!w.blackout || !errors.Is(err, block.ErrFlushFailed)) {
+		w.t.Fatalf("the host lets go of the volume: %v", err)
+	}
+	w.dev, w.blackout = nil, false
 }
 
 // some is a machine by chance.

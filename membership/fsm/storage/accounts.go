@@ -191,6 +191,12 @@ func keyOf(store string) (string, bool) {
 	return u.Key()
 }
 
+// OnSharedStore reports whether other nodes can write to the volume's store too.
+func (v *Volume) OnSharedStore() bool {
+	_, shared := keyOf(v.Store)
+	return shared || v.Reaches()
+}
+
 func (m *Machine) account(op, name string) (*Account, error) {
 	if a := m.s.Accounts[name]; a != nil {
 		return a, nil

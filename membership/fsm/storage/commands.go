@@ -58,6 +58,7 @@ const (
 	kindHostRemove
 	kindVolumeMove
 	kindReplicasFound
+	kindVolumeCache
 )
 
 // NewVolume is what a volume is made of. Config.Epoch is 1 and Others is empty.
@@ -296,6 +297,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeMove) }},
 		{Number: kindReplicasFound, Name: "replicas-found", Since: fsm.FormatWithRollbacks, MaxVersion: 1,
 			New: func() any { return new(ReplicasFound) }},
+		{Number: kindVolumeCache, Name: "volume-cache", Since: FormatWithCacheMode, MaxVersion: 1,
+			New: func() any { return new(VolumeCache) }},
 	}
 }
 

@@ -235,6 +235,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.volumeMove(index, c)
 	case *VolumeLimit:
 		return m.volumeLimit(index, c)
+	case *VolumeCache:
+		return m.volumeCache(index, c)
 	case *DiskAttach:
 		return m.diskAttach(index, c)
 	case *DiskDetach:

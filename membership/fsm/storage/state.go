@@ -69,6 +69,12 @@ type Volume struct {
 	Disk *Disk `json:"disk,omitempty"`
 	// LV is the UUID of the logical volume that is its store, if several hosts share that (VolumeMove).
 	LV string `json:"lv,omitempty"`
+
+	// Since FormatWithCacheMode.
+
+	// WriteThrough makes every write durable on every replica before it is acknowledged. Hosts read
+	// WCE=0 and then send no flushes, so this must hold on whichever node serves the volume.
+	WriteThrough bool `json:"write_through,omitempty"`
 }
 
 // Clone is a deep copy.

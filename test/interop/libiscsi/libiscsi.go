@@ -109,7 +109,7 @@ func (r *Runner) Run(ctx context.Context, test string) Result {
 	cmd.Stdout, cmd.Stderr = &log, &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = 2 * time.Second
+	cmd.WaitDelay = time.Minute // a busy machine may take seconds to read the last output
 	begin := time.Now()
 	err := cmd.Run()
 	res := Result{Test: test, Log: log.String(), Took: time.Since(begin)}

@@ -1,0 +1,48 @@
+package verbs
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// The cache modes of a volume.
+const (
+	writeBack    = "write-back"
+	writeThrough = "write-through"
+)
+
+func (a *app) volumeCacheCmd() *cobra.Command {
+	var mode string
+	c := a.verb("cache NAME", "set whether hosts must flush their writes to a volume", func(ctx context.Context, args []string) error {
+		if mode = strings.ToLower(strings.TrimSpace(mode)); mode != writeBack && mode != writeThrough {
+			return usagef("clusteradm volume cache --help", "volume cache: --mode must be %s or %s", writeBack, writeThrough)
+		}
+		v, err := post[api.Volume](ctx, a, volumePath(args[0], "cache"), api.VolumeCache{WriteThrough: mode == writeThrough})
+		if err != nil {
+			return err
+		}
+		return printOne(a, v, volumeView())
+	})
+	c.Long = `A write-back volume acknowledges a write before it is durable, and hosts flush when they
+need durability. A write-through volume makes every write durable first, on whichever
+node serves it. Returning to write-back is refused while a host is logged in.`
+	c.Example = "  clusteradm volume cache v1 --mode write-through"
+	c.Flags().StringVar(&mode, "mode", "", writeBack+" or "+writeThrough)
+	return c
+}
+
+// cacheMode says in one cell how a volume caches writes.
+func cacheMode(v api.Volume) string {
+	mode := writeBack
+	if v.WriteThrough {
+		mode = writeThrough
+	}
+	if v.PageCache != "" {
+		mode += ", page cache: " + v.PageCache
+	}
+	return mode
+}

@@ -1,0 +1,83 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// NextWithoutNode is WithoutNode for the first of the volumes that can be saved, so that no volume is
+// given up before the operator knows what else the removal takes.
+func NextWithoutNode(p *Picture, volumes []storage.Volume, node string) (action, command string) {
+	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
+	return WithoutNode(p, &volumes[max(i, 0)], node)
+}
+
+// WithoutNode returns the next step that makes a volume independent of a node that is gone for good:
+// what the step does, and its command. Every step that loses data asks for a confirmation. Pure.
+func WithoutNode(p *Picture, v *storage.Volume, node string) (action, command string) {
+	c := &v.Config
+	show := "clusteradm volume status " + v.Name
+	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
+		return "continue with the replica of " + v.Name + " on " + waits.Best + ", which may lack writes", forced(v.Name, waits.Best)
+	}
+	if w := p.Storage.Workers[node]; v.OnSharedStore() && (w == nil || w.Incarnation != "") {
+		return "make sure that it is off, because it could still write to " + v.Store, "clusteradm fence_manual " + node
+	}
+	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node })
+	switch other := left(p, c); {
+	case v.State == storage.Removing:
+		return "wait until the volume is removed", show
+	case v.State == storage.Creating:
+		return giveUp(p, v)
+	case c.Primary != node && (len(c.ISR) > 1 || !c.InSync(node)):
+		return "remove its replica of " + v.Name, "clusteradm volume replica remove " + v.Name + " " + node
+	case v.Reaches():
+		return "wait until another node has taken the volume over, or, if none reaches its disks, give it up with " + giveUpCommand(p, v), show
+	case len(inSync) > 0 && !c.InSync(other):
+		return "bring " + strings.Join(inSync, " or ") + " back, whose replica has all data" + lastResort(p, c, v.Name), show
+	case other == "":
+		if anotherHasData(c, node) {
+			return "bring another replica of " + v.Name + " back, or give the volume up with " + giveUpCommand(p, v), show
+		}
+		return giveUp(p, v)
+	case !c.InSync(other):
+		return "continue with the replica of " + v.Name + " on " + other + ", which lacks writes", forced(v.Name, other)
+	}
+	if action, command = WayOut(p, c, v.Name); action == "" {
+		return "wait until another replica has taken over", show
+	}
+	return action, command
+}
+
+// anotherHasData reports whether a node other than the given one has, or once had, a complete replica.
+func anotherHasData(c *replica.Config, node string) bool {
+	return slices.ContainsFunc(c.Members(), func(n string) bool {
+		return n != node && (c.InSync(n) || c.Other(n).State != core.NewCopy)
+	})
+}
+
+// giveUp returns the next step in deleting a volume whose data is lost.
+func giveUp(p *Picture, v *storage.Volume) (action, command string) {
+	action = "give up the data of volume " + v.Name
+	if v.Store != "" {
+		action = "delete volume " + v.Name + ", which leaves its store " + v.Store + " as it is"
+	}
+	return action, giveUpCommand(p, v)
+}
+
+func giveUpCommand(p *Picture, v *storage.Volume) string {
+	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
+		return fmt.Sprintf("clusteradm lun delete %s/%d", luns[0].Target, luns[0].Number)
+	}
+	return "clusteradm volume delete " + v.Name
+}
+
+// ifGoneForGood ends the advice for a volume whose data only a node that is down has.
+func ifGoneForGood(node string) string {
+	return "; if it is gone for good, run clusteradm node remove " + node + ", which names the commands that delete the volume"
+}

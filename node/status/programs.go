@@ -1,0 +1,32 @@
+package status
+
+import "github.com/blockhouse-san/blockhouse/node/lease"
+
+// ProgramsNoun is the name under which nodes report Programs.
+const ProgramsNoun = "programs"
+
+// FormatWithPrograms is the cluster format since which nodes report Programs.
+const FormatWithPrograms = 3
+
+// Programs is what a node reports while an upgrade has left workers of the old version running on it.
+type Programs struct {
+	OldWorkers []string `json:"old_workers"`
+	// StorageFormat is the highest cluster format that an old storage worker knows.
+	StorageFormat uint32 `json:"storage_format,omitempty"`
+}
+
+func programsOf(l lease.Seen) Programs {
+	said, _ := lease.Said[Programs](l, ProgramsNoun)
+	return said
+}
+
+// TooOldWorker returns the first of the nodes whose storage worker does not know a cluster format, or "". Pure.
+func TooOldWorker(p *Picture, nodes []string, format uint32) string {
+	for _, n := range nodes {
+		known := programsOf(p.Leases[n]).StorageFormat
+		if r := p.Members.Members[n]; known != 0 && known < format || r != nil && r.Active() && r.Format != 0 && r.Format < format {
+			return n
+		}
+	}
+	return ""
+}

@@ -1,0 +1,49 @@
+package storage
+
+import (
+	"fmt"
+	"maps"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+)
+
+// hungAfter is how long a command may be in a volume's backend before the volume is reported as hung.
+// It exceeds the time in which a replicated volume replaces a primary whose disk hangs.
+const hungAfter = 10 * time.Second
+
+// hungDisks is the age of the oldest command of each volume that is hung.
+type hungDisks struct {
+	ages map[string]time.Duration // by uuid
+	next env.Boot                 // when the commands are examined again
+}
+
+// findHung examines the commands once a second, and has the loop look at the volumes that are hung or were.
+func (w *worker) findHung() {
+	now := w.clock.Now()
+	if now < w.hung.next {
+		return
+	}
+	ages := w.srv.Oldest()
+	maps.DeleteFunc(ages, func(_ string, age time.Duration) bool { return age < hungAfter })
+	for id := range ages {
+		if w.hung.ages[id] == 0 {
+			w.log.Error("a disk does not answer", zap.String("volume", id), zap.Duration("oldest_command", ages[id]))
+		}
+		w.stir(id)
+	}
+	for id := range w.hung.ages {
+		w.stir(id)
+	}
+	w.hung = hungDisks{ages, now.Add(time.Second)}
+}
+
+// report returns what is reported of a volume, or "" if it is not hung.
+func (h *hungDisks) report(id string) string {
+	if h.ages[id] == 0 {
+		return ""
+	}
+	return fmt.Sprintf("its oldest command has waited for the disk for %v", h.ages[id].Round(time.Second))
+}

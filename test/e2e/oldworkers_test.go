@@ -1,0 +1,61 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
+	"github.com/blockhouse-san/blockhouse/test/internal/release"
+)
+
+// TestOldWorkers upgrades as a package does, which leaves the storage workers running. Status lists them,
+// and what they would get wrong is refused until they are restarted.
+func TestOldWorkers(t *testing.T) {
+	t.Parallel()
+	release.Each(t, func(t *testing.T, from release.Release) {
+		old := from.Bin(t)
+		cluster.Bin(t)
+		c, ctx := cluster.New(t, 3, cluster.Profile("fast")), t.Context()
+		n1 := c.Nodes[0]
+		for _, n := range c.Nodes {
+			n.Programs = old
+		}
+		c.Up()
+		postLUN(t, c, api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3, Integrity: true, LUN: 1})
+		says := func(command, want string) {
+			t.Helper()
+			c.Wait(command+" says "+want, time.Minute, func() (bool, string) {
+				out, _ := n1.Command(ctx, "clusteradm "+command)
+				return strings.Contains(out, want), out
+			})
+		}
+		for _, n := range c.Nodes {
+			n.Programs = ""
+			n.Replace()
+			n.Start()
+		}
+		const grow, refused = "volume resize v1 --size 200G", "still runs an old version"
+		says(grow, "needs cluster format 3")
+		says("upgrade run", "cluster format 3 is in force")
+		says("status", "these workers still run the old version: storage")
+		says(grow, refused)
+		says("volume cache v1 --mode write-through", refused)
+		if from.Format < 2 {
+			says("volume verify v1", refused)
+			says("volume limit v1 --iops 500", refused)
+		} else {
+			says("volume verify v1", "has begun")
+		}
+
+		for _, n := range c.Nodes {
+			n.Stop()
+			n.Start()
+		}
+		says(grow, "200 GiB")
+		if _, status := n1.Told(ctx); strings.Contains(status, "old version") {
+			t.Errorf("status still lists old workers:\n%s", status)
+		}
+	})
+}
