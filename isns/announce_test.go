@@ -16,14 +16,7 @@ import (
 // isnsd starts open-isns' server, which shows everybody everything.
 func isnsd(t *testing.T) (addr string) {
 	testproc.Need(t, "isnsd")
-	ln, err := net.Listen("tcp", testproc.FreeAddr(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr = ln.Addr().String()
-	if err := ln.Close(); err != nil {
-		t.Fatal(err)
-	}
+	addr = testproc.FreeAddr(t)
 	dir := t.TempDir()
 	conf := filepath.Join(dir, "conf")
 	text := fmt.Sprintf("SourceName=isns.server\nBindAddress=%s\nPIDFile=%s/pid\nDatabase=%s/db\nControlSocket=%s/control\nSecurity=0\nSLPRegister=0\nDefaultDiscoveryDomain=1\nRegistrationPeriod=10m\n",

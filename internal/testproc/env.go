@@ -2,15 +2,11 @@ package testproc
 
 import (
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 )
 
@@ -77,31 +73,4 @@ func Find(name string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("program %s is not installed; run make deps", name)
-}
-
-// FreePort returns a TCP port of 127.0.0.1 that was free a moment ago, from below those that the kernel gives to outgoing
-// connections. Prefer to let the program bind port 0 and say which it got; somebody else may take this one first.
-func FreePort(t testing.TB) int {
-	t.Helper()
-	// Between fork and exec a child holds a copy of every open socket: the port would still be taken after Close.
-	syscall.ForkLock.RLock()
-	defer syscall.ForkLock.RUnlock()
-	var err error
-	for range 100 {
-		port := 20000 + rand.IntN(12000)
-		var l net.Listener
-		if l, err = net.Listen("tcp4", net.JoinHostPort("127.0.0.1", strconv.Itoa(port))); err == nil {
-			l.Close()
-			return port
-		}
-	}
-	t.Fatalf("find a free port: %v", err)
-	return 0
-}
-
-// FreeAddr returns 127.0.0.1 with a FreePort. A test that closes a port and then opens it again, or
-// expects it to stay closed, needs such an address. The kernel reuses the ports that it assigns.
-func FreeAddr(t testing.TB) string {
-	t.Helper()
-	return net.JoinHostPort("127.0.0.1", strconv.Itoa(FreePort(t)))
 }

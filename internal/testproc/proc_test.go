@@ -283,8 +283,14 @@ func TestFreePortBesideForks(t *testing.T) {
 	})
 	defer forks.Wait()
 	defer close(done)
-	for range 3000 {
-		l, err := net.Listen("tcp4", net.JoinHostPort("127.0.0.1", strconv.Itoa(FreePort(t))))
+	seen := map[string]bool{}
+	for range 1000 {
+		addr := FreeAddr(t)
+		if seen[addr] {
+			t.Fatalf("%s was returned twice", addr)
+		}
+		seen[addr] = true
+		l, err := net.Listen("tcp4", addr)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -180,14 +180,7 @@ func TestClientsByUDP(t *testing.T) {
 // one that never does is let be.
 func TestSubscribersAreToldLater(t *testing.T) {
 	t.Parallel()
-	ln, err := net.Listen("tcp", testproc.FreeAddr(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := ln.Addr().(*net.TCPAddr)
-	if err := ln.Close(); err != nil {
-		t.Fatal(err)
-	}
+	at := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(testproc.FreeAddr(t)))
 	clock := env.NewManual(env.Boot(time.Hour))
 	c := newClients(1, nil)
 	to := isns.Listener{AddrPort: at.AddrPort()}
@@ -201,7 +194,8 @@ func TestSubscribersAreToldLater(t *testing.T) {
 	c.deliver(t.Context(), clock, news("a", "b"))
 	c.deliver(t.Context(), clock, news("c"))
 
-	if ln, err = net.ListenTCP("tcp", at); err != nil {
+	ln, err := net.ListenTCP("tcp", at)
+	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
