@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -166,26 +168,15 @@ func (g *tgtd) target(tid int, iqn, path string, params []string, store string) 
 	return nil
 }
 
-// cpuTime is utime and stime of a process, all threads (proc(5)).
+// cpuTime returns the CPU time of all threads of a process. It reads the process's CPU clock, as
+// clock_getcpuclockid(3) does, because the 10 ms ticks of /proc are zero for a short run.
 func cpuTime(pid int) (time.Duration, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, fmt.Errorf("cpu time: %w", err)
+	const schedClock = 2 // CPUCLOCK_SCHED
+	var ts unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|schedClock), &ts); err != nil {
+		return 0, fmt.Errorf("read the CPU time of pid %d: %w", pid, err)
 	}
-	// The second field is the name in parentheses, in which anything may stand.
-	f := strings.Fields(string(b)[strings.LastIndexByte(string(b), ')')+1:])
-	if len(f) < 13 {
-		return 0, fmt.Errorf("cpu time of pid %d: %d fields", pid, len(f))
-	}
-	var ticks int64
-	for _, s := range f[11:13] {
-		n, err := strconv.ParseInt(s, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("cpu time of pid %d: %w", pid, err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * (time.Second / 100), nil // USER_HZ is 100 on every Linux that Go runs on
+	return time.Duration(ts.Nano()), nil
 }
 
 func loadAverage() string {
