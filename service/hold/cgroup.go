@@ -95,6 +95,8 @@ func killCgroup(dir string) (empty bool, err error) {
 	if strings.Contains(string(events), "populated 0") {
 		return true, nil
 	}
+	// The kernel kills the processes one by one. Frozen, none can react to the death of another.
+	_ = os.WriteFile(filepath.Join(dir, "cgroup.freeze"), []byte("1"), 0)                   // the kill works without it
 	if err := os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0); err != nil { // since Linux 5.14
 		return false, fmt.Errorf("end the cgroup of a service: %w", err)
 	}

@@ -2,15 +2,13 @@ package hold
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"os/signal"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/blockhouse-san/blockhouse/internal/proctree"
 )
 
 // Family is a command and all that it starts, however that detaches itself. The process that has one
@@ -74,24 +72,16 @@ func (f *Family) Ended() <-chan syscall.WaitStatus { return f.ended }
 // Alone is closed when nothing of the family is left. Ended has its value by then.
 func (f *Family) Alone() <-chan struct{} { return f.alone }
 
-// Left are the processes that live.
+// Left returns the PIDs of the processes that are alive, or nil if /proc cannot be read.
 func (f *Family) Left() []int {
-	all, err := processes()
-	if err != nil {
-		return nil
-	}
-	return slices.Sorted(maps.Keys(all))
+	all, _ := proctree.Find(proctree.IsChild)
+	return proctree.PIDs(all)
 }
 
-// Signal sends a signal to all of the family, and lets those go on that are stopped.
+// Signal sends a signal to the whole family at once, so that no process can react to the death of
+// another before it has the signal itself. Stopped processes are continued.
 func (f *Family) Signal(sig syscall.Signal) {
-	all, err := processes()
-	if err != nil {
-		return
-	}
-	for pid, parent := range all {
-		kill(pid, parent, sig, unix.SIGCONT)
-	}
+	_, _ = proctree.Signal(proctree.IsChild, sig) // without /proc no process can be found
 }
 
 // End kills all of the family, and gives what still lives after limit.

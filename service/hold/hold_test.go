@@ -19,6 +19,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/proctree"
 )
 
 // holdEnv has the test binary be a holder, of the folder that it names.
@@ -122,7 +123,7 @@ func (s *service) gone() {
 	}
 }
 
-func lives(pid int) bool { _, ok := parentOf(pid); return ok }
+func lives(pid int) bool { _, ok := proctree.Read(pid); return ok }
 
 // stray leaves a daemon behind that has a session of its own, no parent, another environment and
 // the output of who started it, and that ignores SIGTERM.
