@@ -43,7 +43,7 @@ func Main(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer
 		return faces[i].Main(name, args, stdin, stdout, stderr)
 	}
 	if lockrun.IsKeeper(args) {
-		return lockrun.Keep(args)
+		return lockrun.Keep()
 	}
 	ctx, stop := signals()
 	defer stop()

@@ -31,6 +31,8 @@ type Client struct {
 	wg    sync.WaitGroup
 	end   atomic.Int64 // of the node lease, an env.Boot
 
+	jobFile string // jobFile is set once, by open.
+
 	writing sync.Mutex    // guards out, and is never held for long
 	out     []byte        // frames that nobody writes yet
 	sending sync.Mutex    // held by who writes: see write
@@ -78,9 +80,11 @@ func open(ctx context.Context, socket string, flags uint64) (*Client, error) {
 	c.wg.Go(c.read)
 	c.wg.Go(c.writer)
 	hello := local.Frame{Type: local.Hello, Number: local.Version, Flags: flags, Note: filepath.Base(os.Args[0])}
-	if _, err := c.ask(ctx, hello); err != nil {
+	welcome, err := c.ask(ctx, hello)
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", socket, err), c.Close())
 	}
+	c.jobFile = welcome.Text
 	c.wg.Go(c.watch)
 	return c, nil
 }

@@ -78,6 +78,7 @@ type options struct {
 	blocking func(Mode)
 	begin    uint64
 	end      uint64
+	job      uint64
 }
 
 // NoQueue fails with ErrWouldWait instead of waiting.

@@ -75,6 +75,9 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	case !mode.Valid():
 		return fmt.Errorf("lock %s: %v is no mode to lock in", l.resource, mode)
 	}
+	if o.job != 0 && l.s.c.jobFile == "" {
+		return fmt.Errorf("lock %s: the lock manager of this node does not support jobs", l.resource)
+	}
 	parted := o.begin != 0 || o.end != 0
 	if parted {
 		switch {
@@ -98,7 +101,7 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	c.mu.Unlock()
 
 	r, err := c.ask(ctx, local.Frame{Type: local.Lock, Space: l.s.id, Lock: l.id, Name: l.resource, Mode: uint64(mode + 1),
-		Flags: uint64(o.flags), Owner: o.owner, Note: o.note, Number: notifies(o.blocking), Begin: o.begin, End: o.end})
+		Flags: uint64(o.flags), Owner: o.owner, Note: o.note, Number: notifies(o.blocking), Begin: o.begin, End: o.end, Job: o.job})
 	if err != nil {
 		l.forget()
 		return fmt.Errorf("lock %s: %w", l.resource, err)

@@ -1,11 +1,14 @@
-// Package lockrun runs a command under a cluster lock: "clusteradm lock run". Two processes do it, so that
-// the command never goes on without the lock, whichever of them is killed:
+// Package lockrun runs a command under a cluster lock: "clusteradm lock run". The command and
+// everything that it starts are the job. Two processes run it:
 //
-//	runner    what the user started: it talks to the user, and hands signals on
-//	└ keeper  takes the lock, starts the command, and gives the lock back when nothing is left of it
+//	runner    the process that the user started; it prints messages and forwards signals
+//	└ keeper  takes the lock, starts the command, and releases the lock when the job has ended
 //	  └ COMMAND, in the runner's process group, as if the runner had started it itself
 //
-// The keeper kills the command and all that it has started when the lock is lost, which the dlm client knows by
-// itself when the node's lease ends, and when the runner is gone. The runner does so when the keeper is gone:
-// the lock manager keeps the lock for dlm.Grace then.
+// A job never continues without its lock. The keeper kills the job if the runner dies, if the node
+// lease expires, or if clusterd stops. The runner kills the job if the keeper dies. If both die,
+// the lock manager finds the job through internal/jobfile, kills it, and holds the lock until then.
+//
+// If the lock manager restarts, the keeper reconnects and resumes the lock. Meanwhile the job may
+// run for as long as the last node lease that the keeper received.
 package lockrun

@@ -60,6 +60,8 @@ func (h *hosts) run(node int, args ...string) *exec.Cmd {
 	h.t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, os.Args[0], append([]string{"lock", "run"}, args...)...)
 	cmd.Env = append(os.Environ(), commandEnv+"=1", "BLOCKHOUSE_SOCKET="+filepath.Join(h.dir, strconv.Itoa(node), "clusterd.sock"))
+	// The race detector otherwise delays the exit of each process by a second.
+	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	cmd.Dir = h.dir
 	cmd.WaitDelay = patience
 	return cmd
@@ -335,10 +337,8 @@ func TestNobodyRunsWithoutTheLock(t *testing.T) {
 		kill   func(h *hosts, runner, keeper int) error
 		status int // of the runner
 	}{
-		"the runner":       {func(_ *hosts, runner, _ int) error { return syscall.Kill(runner, syscall.SIGKILL) }, -1},
-		"the keeper":       {func(_ *hosts, _, keeper int) error { return syscall.Kill(keeper, syscall.SIGKILL) }, 123},
-		"the lock manager": {func(h *hosts, _, _ int) error { h.Stop(1); h.Start(1); return nil }, 123},
-		"the node":         {func(h *hosts, _, _ int) error { h.Kill(1); return nil }, 123},
+		"the runner": {func(_ *hosts, runner, _ int) error { return syscall.Kill(runner, syscall.SIGKILL) }, -1},
+		"the keeper": {func(_ *hosts, _, keeper int) error { return syscall.Kill(keeper, syscall.SIGKILL) }, 123},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()

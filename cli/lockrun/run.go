@@ -39,12 +39,15 @@ func Run(l Lock, command []string, say func(Event)) End {
 		return *none
 	}
 	l.Path, l.Group = path, unix.Getpgrp()
+	for _, word := range command {
+		l.Command = append(l.Command, []byte(word))
+	}
 
 	signal.Reset() // what was ignored when this process began is ignored again, for the command, too
 	signals := make(chan os.Signal, 8)
 	notify(signals)
 	defer signal.Stop(signals)
-	keeper, channel, err := startKeeper(&l, command)
+	keeper, channel, err := startKeeper()
 	if err != nil {
 		return End{ExitFailed, api.Errorf(api.CodeInternal, "", "start the process that keeps the lock: %v", err)}
 	}
@@ -95,8 +98,9 @@ func find(command string) (string, *End) {
 	return "", &End{ExitNotFound, api.Errorf(api.CodeUsage, "", "run %s: there is no such program", command)}
 }
 
-// startKeeper starts this program once more. The command's words are its last arguments: they may be any bytes.
-func startKeeper(l *Lock, command []string) (*hold.Family, *os.File, error) {
+// startKeeper starts this program again as the keeper. Its arguments name neither the lock nor the
+// command, so that "pkill -f" with such a name leaves the keeper alive to clean up.
+func startKeeper() (*hold.Family, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err
@@ -107,7 +111,6 @@ func startKeeper(l *Lock, command []string) (*hold.Family, *os.File, error) {
 		return nil, nil, errors.Join(err, unix.Close(pair[0]))
 	}
 	argv := append([]string{"clusteradm"}, KeeperWords...)
-	argv = append(append(argv, l.Name, "--"), command...)
 	f, err := hold.StartFamily("/proc/self/exe", argv, &syscall.ProcAttr{
 		Env:   append(os.Environ(), envChannel+"="+strconv.Itoa(pair[1])),
 		Files: []uintptr{0, 1, 2},
@@ -119,7 +122,7 @@ func startKeeper(l *Lock, command []string) (*hold.Family, *os.File, error) {
 	return f, os.NewFile(uintptr(pair[0]), "keeper"), nil
 }
 
-// lostKeeper ends what a killed keeper has left: its lock is free soon.
+// lostKeeper kills the job of a keeper that has died.
 func lostKeeper(keeper *hold.Family, name string) End {
 	end(keeper)
 	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the process that kept lock %s was killed, and the command with it", name)}

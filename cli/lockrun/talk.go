@@ -41,6 +41,8 @@ type Lock struct {
 	Answer time.Duration `json:"answer_ns"` // how long the lock manager may take to answer at all
 	Path   string        `json:"path"`      // of the command
 	Group  int           `json:"group"`     // process group of the command
+
+	Command [][]byte `json:"command"` // Command holds the arguments as bytes, because they need not be UTF-8.
 }
 
 // order is what the runner says after the Lock.

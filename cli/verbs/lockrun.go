@@ -33,8 +33,8 @@ all that it has started have ended. Who has to wait is told who has the lock.
 COMMAND has this terminal, standard input and output, gets the signals that this
 command gets, and its exit status is passed on. These are not its own:
 
-  123  the lock was lost, since this node is no member of the cluster any more, and
-       COMMAND was killed. Nobody else gets the lock before that
+  123  the lock was lost, because this node lost contact with the cluster or clusterd was
+       stopped, and COMMAND was killed. No other node gets the lock before that
   124  others have had the lock for longer than --wait
   125  the lock could not be asked for
   126  COMMAND cannot be run

@@ -72,6 +72,9 @@ type View struct {
 	Leased      bool              // the node lease runs
 	Members     map[string]Member // the active ones
 	Spaces      map[string]*lockspace.Space
+	// EvictedLease is the longest extended lease that a node had when it was evicted, among the
+	// nodes that have not been admitted again. It is 0 if none of them was restarting.
+	EvictedLease time.Duration
 }
 
 // Member is an active member of the cluster.

@@ -158,6 +158,13 @@ func (c *Cluster) Evict(node int) {
 	c.must(members.Evict{Now: time.Now(), Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID, Reason: "a test"})
 }
 
+// Extend records in the log that a node has the longer lease of a restart.
+func (c *Cluster) Extend(node int, lease time.Duration) {
+	c.t.Helper()
+	r := c.record(node)
+	c.must(members.Extend{Node: r.Name, Incarnation: r.Incarnation, Lease: lease})
+}
+
 // Fence closes the fence of an evicted node.
 func (c *Cluster) Fence(node int) {
 	c.t.Helper()
@@ -244,6 +251,8 @@ func (n *node) view() (v control.View, news <-chan struct{}) {
 		for _, r := range x.Members.State().List() {
 			if r.Active() {
 				v.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: netip.IPv4Unspecified()}
+			} else {
+				v.EvictedLease = max(v.EvictedLease, r.Lease)
 			}
 		}
 	})

@@ -85,6 +85,11 @@ const (
 
 	// Tidy has the node give back the lockspaces that nobody here uses. Its Reply comes when it has.
 	Tidy
+
+	// Resume takes over the lock of Job on Name, in the lockspace that Note names. The client calls
+	// them Lock and Space from then on. Only a manager that names its job file in the Text of the
+	// Reply to Hello knows this frame and the field Job.
+	Resume
 )
 
 // Impatient is a flag of Hello.
@@ -104,6 +109,7 @@ type Frame struct {
 	Number uint64
 	Begin  uint64 // of the bytes that a new lock is on
 	End    uint64
+	Job    uint64 // Job ties a new lock to the job with this ID in the job file.
 
 	Name  string
 	Owner string // of a lock that outlives its program
@@ -130,7 +136,7 @@ type Holder struct {
 }
 
 const (
-	numbers = 12
+	numbers = 13
 	texts   = 5
 )
 
@@ -139,7 +145,7 @@ func (f *Frame) numbers() [numbers]uint64 {
 	if f.Has {
 		has = 1
 	}
-	return [numbers]uint64{f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status, f.Marks, f.Token, f.Number, has, f.Begin, f.End}
+	return [numbers]uint64{f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status, f.Marks, f.Token, f.Number, has, f.Begin, f.End, f.Job}
 }
 
 // Append adds a frame to b.
@@ -194,7 +200,7 @@ func Decode(b []byte, names *Names) (f Frame, err error) {
 	}
 	f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status = n[0], n[1], n[2], n[3], n[4], n[5]
 	f.Marks, f.Token, f.Number, f.Has = n[6], n[7], n[8], n[9] != 0
-	f.Begin, f.End = n[10], n[11]
+	f.Begin, f.End, f.Job = n[10], n[11], n[12]
 
 	var t [texts][]byte
 	for i := range t {

@@ -30,6 +30,7 @@ type claim struct {
 	id       core.LockID
 	resource string
 	owner    string
+	job      jobRef
 	note     string
 	begin    uint64 // of the bytes that it is on
 	end      uint64
@@ -75,6 +76,8 @@ func (s *space) request(se *session, f *local.Frame) {
 	case f.Flags&^uint64(allowed) != 0 || f.Mode > uint64(core.EX)+1,
 		c != nil && c.owner != "" && f.Flags&uint64(core.ConvDeadlk) != 0: // nobody could write down what is held
 		err = core.ErrInvalid
+	case f.Type == local.Resume && c == nil:
+		err = s.resume(se, f)
 	case f.Type == local.Lock && c == nil:
 		err = s.lock(se, at, f)
 	case f.Type == local.Lock:
@@ -96,10 +99,16 @@ func (s *space) request(se *session, f *local.Frame) {
 }
 
 func (s *space) lock(se *session, at key, f *local.Frame) error {
+	if f.Job != 0 {
+		if f.Owner != "" || s.m.jobFile == "" {
+			return core.ErrInvalid
+		}
+		f.Owner = jobOwner(f.Job)
+	}
 	who := owned{f.Name, f.Owner}
 	c := s.newClaim()
 	*c = claim{key: at, at: at, se: se, resource: f.Name, owner: f.Owner, note: f.Note, held: core.None, wanted: core.None,
-		begin: f.Begin, end: f.End}
+		begin: f.Begin, end: f.End, job: jobRef{f.Job, s.m.incarnation.Load()}}
 	if c.note == "" {
 		c.note = se.note
 	}
@@ -314,7 +323,7 @@ func (s *space) blocking(c *claim, wanted core.Mode) {
 }
 
 // left is that a program has gone. Its locks end: at once if it has said so, else after Grace, since
-// what it started may go on for a moment. Persistent ones stay.
+// what it started may go on for a moment. Persistent ones stay, and those of jobs are watched.
 func (s *space) left(se *session, bye bool) {
 	s.use(-1)
 	s.do(func() {
@@ -328,6 +337,9 @@ func (s *space) left(se *session, bye bool) {
 					_ = s.core.Unlock(c.id, core.CancelOp, nil) // it keeps what it has
 				}
 				s.orphan(c)
+				if c.job.id != 0 {
+					s.watchJob(c)
+				}
 			case bye:
 				s.drop(c, 0)
 			default:
@@ -366,6 +378,9 @@ func (s *space) list(resource string) (out []local.Holder) {
 			Resource: c.resource, Node: s.m.o.Node, Note: c.note, Owner: c.owner,
 			Held: c.held, Wants: c.wants, Since: c.since, Token: c.token, Client: c.client,
 			Begin: c.begin, End: c.end,
+		}
+		if c.job.id != 0 {
+			h.Owner = "" // no other program can adopt the lock
 		}
 		if c.se != nil {
 			h.PID = c.se.pid

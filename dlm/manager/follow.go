@@ -91,7 +91,7 @@ func (f *follow) watch(v *control.View) {
 			_ = s.call(s.lose)
 		}
 		f.anew()
-		f.m.disturb(f.m.o.Clock.Now())
+		f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
 	}
 
 	now := map[string]uint64{}
@@ -100,8 +100,11 @@ func (f *follow) watch(v *control.View) {
 	}
 	for name, inc := range f.members {
 		if now[name] != inc {
-			f.m.disturb(f.m.o.Clock.Now())
+			f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
 		}
+	}
+	if f.members == nil && v.EvictedLease > 0 { // the eviction may have preceded this manager by a moment
+		f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
 	}
 	f.members = now
 }

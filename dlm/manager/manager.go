@@ -55,16 +55,17 @@ type Options struct {
 
 // Manager is the lock manager of a node. Close ends it.
 type Manager struct {
-	o      Options
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	end    atomic.Int64 // of the node lease, an env.Boot
-	calm   atomic.Int64 // until then no lockspace starts, an env.Boot
-	quiet  atomic.Int64 // and until then none that is new here: see disturb
-	follow *follow
-	asked  questions
-	hears  hearing
+	o       Options
+	jobFile string // jobFile is "" if the manager has no job locks.
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	end     atomic.Int64 // of the node lease, an env.Boot
+	calm    atomic.Int64 // until then no lockspace starts, an env.Boot
+	quiet   atomic.Int64 // and until then none that is new here: see disturb
+	follow  *follow
+	asked   questions
+	hears   hearing
 	// incarnation of this node, as it was told last.
 	incarnation atomic.Uint64
 	leaving     atomic.Bool
@@ -97,13 +98,13 @@ func New(o Options) *Manager {
 	if o.Keep == 0 {
 		o.Keep = time.Minute
 	}
-	m := &Manager{o: o}
+	m := &Manager{o: o, jobFile: createJobFile(o)}
 	m.incarnation.Store(o.Incarnation)
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.mu.spaces, m.mu.sessions, m.mu.links = map[string]*space{}, map[*session]struct{}{}, map[uint32]*link{}
 	m.mu.renewed, m.asked.pending = make(chan struct{}), map[uint64]chan answer{}
 	m.follow = newFollow(m)
-	m.disturb(o.Since)
+	m.disturb(o.Since, 0)
 	m.wg.Go(m.watch)
 	return m
 }
@@ -128,7 +129,7 @@ func (m *Manager) Leave() {
 	}
 	for _, s := range m.all() {
 		if s.look().locks > 0 {
-			m.disturb(m.o.Clock.Now())
+			m.disturb(m.o.Clock.Now(), 0)
 		}
 	}
 	m.hangUp()
@@ -233,12 +234,13 @@ func (m *Manager) Serve(ln net.Listener) error {
 // disturb is that locks were lost at that time: no lockspace starts before Grace is over. If it was by an
 // eviction, programs may have them until the lease of their node ends. Where others share a lockspace that
 // lost a member, the leader waits for that; of one that had no other member nobody remembers it.
-func (m *Manager) disturb(at env.Boot) {
+// If the evicted node had the longer lease of a restart, extended is the length of that lease.
+func (m *Manager) disturb(at env.Boot, extended time.Duration) {
 	calm := at.Add(local.Grace)
-	quiet := calm.Add(m.o.Lease)
 	if int64(calm) <= m.calm.Load() {
 		return
 	}
+	quiet := max(calm.Add(max(m.o.Lease, extended)), env.Boot(m.quiet.Load()))
 	m.calm.Store(int64(calm))
 	m.quiet.Store(int64(quiet))
 	m.start(func() {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -18,6 +19,8 @@ import (
 type memory struct {
 	Incarnation uint64       `json:"incarnation"` // of the node
 	Locks       []remembered `json:"locks"`
+	// Jobs are kept apart so that an older manager, which would never release them, ignores them.
+	Jobs []remembered `json:"jobs,omitempty"`
 }
 
 // remembered is one of them.
@@ -27,6 +30,7 @@ type remembered struct {
 	Note     string    `json:"note,omitempty"`
 	Mode     core.Mode `json:"mode"` // as it is held at least
 	Token    uint64    `json:"token"`
+	Job      uint64    `json:"job,omitempty"`
 }
 
 func (s *space) path() string { return filepath.Join(s.m.o.Dir, s.name+".json") }
@@ -38,8 +42,12 @@ func (s *space) save(c *claim) error {
 	}
 	x := memory{Incarnation: s.m.incarnation.Load()}
 	for _, c := range s.owned {
-		if m := c.sure(); m != core.None {
-			x.Locks = append(x.Locks, remembered{[]byte(c.resource), c.owner, c.note, m, c.token})
+		switch l := (remembered{[]byte(c.resource), c.owner, c.note, c.sure(), c.token, c.job.id}); {
+		case l.Mode == core.None:
+		case l.Job != 0:
+			x.Jobs = append(x.Jobs, l)
+		default:
+			x.Locks = append(x.Locks, l)
 		}
 	}
 
@@ -83,11 +91,12 @@ func (s *space) restore() {
 	if x.Incarnation != s.m.incarnation.Load() {
 		return // the cluster has done without them
 	}
-	for _, l := range x.Locks {
+	for _, l := range slices.Concat(x.Locks, x.Jobs) {
 		s.last++
 		c := &claim{
 			key: key{0, s.last}, at: key{0, s.last}, resource: string(l.Resource), owner: l.Owner, note: l.Note,
 			held: l.Mode, wants: core.None, token: l.Token, since: s.m.o.Clock.Wall(), wanted: core.None,
+			job: jobRef{l.Job, x.Incarnation},
 		}
 		q := core.Request{Name: l.Resource, Mode: l.Mode, Flags: core.Persistent, Cookie: c.number, Notify: true}
 		if c.id, err = s.core.Restore(q, l.Token); err != nil {
@@ -95,5 +104,8 @@ func (s *space) restore() {
 			continue
 		}
 		s.claims[c.key], s.owned[owned{c.resource, c.owner}] = c, c
+		if l.Job != 0 {
+			s.watchJob(c)
+		}
 	}
 }

@@ -171,7 +171,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 		switch {
 		case f.Type == local.Bye:
 			return true, nil
-		case f.Type == local.Open:
+		case f.Type == local.Open, f.Type == local.Resume:
 			if err := se.open(f); err != nil {
 				return false, err
 			}
@@ -191,7 +191,11 @@ func (se *session) open(f local.Frame) error {
 	if se.spaces[f.Space] != nil {
 		return fmt.Errorf("it opens its lockspace %d twice", f.Space)
 	}
-	s, err := se.m.open(f.Name, 1)
+	name := f.Name
+	if f.Type == local.Resume {
+		name = f.Note
+	}
+	s, err := se.m.open(name, 1)
 	switch {
 	case errors.Is(err, errClosed):
 		return err
@@ -200,6 +204,11 @@ func (se *session) open(f local.Frame) error {
 		return nil
 	}
 	se.spaces[f.Space] = s
+	if f.Type == local.Resume {
+		s.ask(se, &f)
+		s.wake()
+		return nil
+	}
 	s.do(func() { s.await(se, f.Seq) })
 	return nil
 }
@@ -231,7 +240,7 @@ func (se *session) welcome(ctx context.Context, f local.Frame) {
 		wait, stop = context.WithTimeout(ctx, moment)
 		defer stop()
 	}
-	r := local.Frame{Type: local.Reply, Seq: f.Seq, Status: uint64(core.Granted), Number: local.Version}
+	r := local.Frame{Type: local.Reply, Seq: f.Seq, Status: uint64(core.Granted), Number: local.Version, Text: se.m.jobFile}
 	if se.m.awaitLease(wait) != nil {
 		r.Status = uint64(core.Again)
 	}

@@ -242,6 +242,7 @@ func view(where *places, s link.State, leased bool) (control.View, error) {
 	}
 	for _, r := range ms.Members {
 		if !r.Active() {
+			v.EvictedLease = max(v.EvictedLease, r.Lease)
 			continue
 		}
 		a := netip.IPv4Unspecified()

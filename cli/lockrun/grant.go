@@ -1,0 +1,121 @@
+package lockrun
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+)
+
+// grant is a lock together with its connection and its entry in the job file. The fields are set
+// one by one while the lock is requested.
+type grant struct {
+	client *dlm.Client
+	lock   *dlm.Lock
+
+	// job is nil if the lock manager has no job locks, because it belongs to an older release, or
+	// if a container hides its job file. The lock then ends with the connection.
+	job     *jobfile.Job
+	inherit *os.File // inherit is the descriptor that marks the processes of the job.
+	env     []string // env holds the environment variable that marks them.
+}
+
+// register creates the job, and returns the options that tie a lock to it.
+func (g *grant) register() []dlm.Option {
+	path := g.client.JobFile()
+	if path == "" {
+		return nil
+	}
+	job, err := jobfile.New(path)
+	if err != nil {
+		return nil
+	}
+	g.job = job
+	return []dlm.Option{dlm.ForJob(job.ID)}
+}
+
+// begin records that the job is about to start.
+func (g *grant) begin() error {
+	if g.job == nil {
+		return nil
+	}
+	inherit, env, err := g.job.Start()
+	g.inherit, g.env = inherit, []string{env}
+	return err
+}
+
+// unlockTime is how long the keeper waits for the answer to an unlock. A lockspace that is stopped,
+// for example by a fence, accepts the request but answers only when it continues.
+const unlockTime = 5 * time.Second
+
+// release gives up whatever has been acquired. No process of the job may be left.
+func (g *grant) release() {
+	if g.lock != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), unlockTime)
+		defer cancel()
+		_ = g.lock.Unlock(ctx) // otherwise the lock manager releases it when the keeper is gone
+	}
+	if g.client != nil {
+		_ = g.client.Close()
+	}
+	if g.inherit != nil {
+		_ = g.inherit.Close()
+	}
+	if g.job != nil {
+		_ = g.job.Close()
+	}
+}
+
+var errLeaseExpired = errors.New("the node lease expired, because clusterd is not running or the node has lost contact with the cluster")
+
+// expired returns the reason why the job must be killed now, or nil.
+func (g *grant) expired() error {
+	switch {
+	case g.job != nil && g.job.Revoked():
+		return jobfile.ErrRevoked
+	case g.client.LeaseLeft() <= 0:
+		return errLeaseExpired
+	}
+	return nil
+}
+
+// disconnected is called when the connection has ended. It returns the reason why the job must be
+// killed now, or nil if the lock can be resumed.
+func (g *grant) disconnected() error {
+	if err := g.expired(); err != nil || g.job != nil {
+		return err
+	}
+	_, why, _ := strings.Cut(g.lock.Unlock(context.Background()).Error(), dlm.ErrLost.Error()+": ")
+	return errors.New(why)
+}
+
+// resumption is the result of resume.
+type resumption struct {
+	client *dlm.Client
+	lock   *dlm.Lock
+	err    error
+}
+
+// reconnectInterval is the pause between two attempts to reach a lock manager.
+const reconnectInterval = 20 * time.Millisecond
+
+// resume reconnects until a lock manager confirms or denies that the job still has its lock, or
+// until ctx ends.
+func resume(ctx context.Context, l Lock, job uint64) (r resumption) {
+	for {
+		if r.client, r.err = dlm.Open(ctx, l.Socket); r.err == nil {
+			if r.lock, r.err = r.client.ResumeJob(ctx, l.Space, l.Name, job); r.err == nil {
+				return r
+			}
+			_ = r.client.Close()
+		}
+		if errors.Is(r.err, dlm.ErrJobUnknown) || ctx.Err() != nil {
+			return r
+		}
+		time.Sleep(reconnectInterval)
+	}
+}

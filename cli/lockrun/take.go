@@ -1,0 +1,204 @@
+package lockrun
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+)
+
+// taken is the outcome of requesting a lock: a grant, or the way in which lock run ends.
+type taken struct {
+	grant *grant
+	end   *End
+}
+
+// take asks for the lock until there is an outcome.
+func (k *keeper) take(ctx context.Context) taken {
+	a := asking{keeper: k}
+	for {
+		g := new(grant)
+		err := a.try(ctx, g)
+		if err == nil {
+			return taken{grant: g}
+		}
+		g.release()
+		if ctx.Err() != nil || !a.again(err) {
+			return taken{end: refused(k.lock, err)}
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// asking is a wait for a lock, through however many lock managers.
+type asking struct {
+	*keeper
+	met   time.Time // when a lock manager answered last
+	until time.Time // of the wait for others; zero: it has not begun
+}
+
+// again tells whether to go on after an error: a lock manager that was there is back soon.
+func (a *asking) again(err error) bool {
+	lost := errors.Is(err, dlm.ErrLost) || errors.Is(err, jobfile.ErrRevoked)
+	if lost && a.met.IsZero() {
+		a.met = time.Now()
+	}
+	return (lost || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)) && time.Since(a.met) < a.lock.Answer
+}
+
+// errTaken is that others have the lock for too long.
+var errTaken = errors.New("others have the lock")
+
+// try makes one attempt to get the lock, and fills in g as far as it gets.
+func (a *asking) try(ctx context.Context, g *grant) (err error) {
+	limit := a.lock.Answer
+	if a.lock.Wait > 0 {
+		limit = min(limit, a.lock.Wait)
+	}
+	answer, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if g.client, err = a.open(answer); err != nil {
+		return err
+	}
+	a.met = time.Now()
+
+	wait, opts := answer, append(g.register(), dlm.Note(note(a.command)))
+	if a.lock.Wait == 0 {
+		opts = append(opts, dlm.NoQueue())
+	} else {
+		var stop context.CancelFunc
+		wait, stop = a.patience(ctx)
+		defer stop()
+	}
+	s, err := a.space(wait, g.client)
+	if err == nil {
+		g.lock, err = a.queue(wait, s, opts)
+	}
+	a.met = time.Now()
+	if errors.Is(err, dlm.ErrWouldWait) || errors.Is(err, context.DeadlineExceeded) && a.lock.Wait != 0 {
+		return errTaken
+	}
+	if err != nil {
+		return err
+	}
+	return g.begin()
+}
+
+// open connects with the lock manager. Who waits for a quorum is told so.
+func (a *asking) open(ctx context.Context) (*dlm.Client, error) {
+	c, err := dlm.TryOpen(ctx, a.lock.Socket)
+	if a.lock.Wait == 0 || !errors.Is(err, dlm.ErrNoLease) {
+		return c, err
+	}
+	a.say(Event{NoQuorum: true})
+	if c, err = dlm.Open(ctx, a.lock.Socket); errors.Is(err, context.DeadlineExceeded) {
+		err = dlm.ErrNoLease
+	}
+	return c, err
+}
+
+const (
+	spaceLook = 2 * time.Second // most lockspaces are open sooner
+	spaceTime = 5 * time.Second // for who does not want to wait: enough for a new leader, not for a person
+)
+
+// errNoSpace is that the lockspace was not open in time.
+var errNoSpace = errors.New("the lockspace is not open")
+
+// space opens the lockspace, which waits for every open fence. Who waits with it is told so.
+func (a *asking) space(ctx context.Context, c *dlm.Client) (*dlm.Space, error) {
+	if a.lock.Wait == 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, spaceTime)
+		defer cancel()
+	} else {
+		told := make(chan struct{})
+		t := time.AfterFunc(spaceLook, func() {
+			defer close(told)
+			a.say(Event{NoSpace: true})
+		})
+		defer func() {
+			if !t.Stop() {
+				<-told
+			}
+		}()
+	}
+	s, err := c.Space(ctx, a.lock.Space)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errNoSpace
+	}
+	return s, err
+}
+
+// patience ends with the time that the user has for others.
+func (a *asking) patience(ctx context.Context) (context.Context, context.CancelFunc) {
+	if a.lock.Wait == Forever {
+		return context.WithCancel(ctx)
+	}
+	if a.until.IsZero() {
+		a.until = time.Now().Add(a.lock.Wait)
+	}
+	return context.WithDeadline(ctx, a.until)
+}
+
+// queue asks for the lock, and has the user told who is in the way.
+func (a *asking) queue(ctx context.Context, s *dlm.Space, opts []dlm.Option) (*dlm.Lock, error) {
+	watch, stop := context.WithCancel(ctx)
+	told := make(chan []dlm.Holder)
+	go func() { told <- a.watch(watch, s) }()
+	l, err := s.Lock(ctx, a.lock.Name, a.lock.Mode, opts...)
+	stop()
+	if last := <-told; last == nil && err != nil && !errors.Is(err, dlm.ErrLost) {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLook)
+		defer cancel()
+		a.tell(last, s, nil)
+	}
+	return l, err
+}
+
+const (
+	firstLook = 100 * time.Millisecond // most locks are given sooner
+	nextLook  = 5 * time.Second
+	lastLook  = 2 * time.Second // may take so long, since there is nothing else to do
+)
+
+// watch tells who is in the way, and again when that changes. It gives those that it told last.
+func (k *keeper) watch(ctx context.Context, s *dlm.Space) (last []dlm.Holder) {
+	for t, turn := time.NewTimer(firstLook), 0; ; turn++ {
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			t.Stop()
+			return last
+		}
+		last = k.tell(ctx, s, last)
+		if turn == 1 && last == nil && ctx.Err() == nil {
+			k.say(Event{Stuck: true})
+		}
+		t.Reset(nextLook)
+	}
+}
+
+// tell says who is in the way, unless that is who it was.
+func (k *keeper) tell(ctx context.Context, s *dlm.Space, last []dlm.Holder) []dlm.Holder {
+	all, err := s.Holders(ctx, k.lock.Name)
+	if err != nil {
+		return last // a node does not answer at the moment
+	}
+	now := slices.DeleteFunc(slices.Clone(all), func(h dlm.Holder) bool { return h.Held.Compatible(k.lock.Mode) })
+	if len(now) == 0 { // then it is behind others that wait
+		now = slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.PID == os.Getpid() || h.Wants.Compatible(k.lock.Mode) })
+	}
+	same := func(a, b dlm.Holder) bool { return a.Node == b.Node && a.Client == b.Client && a.Token == b.Token }
+	if len(now) > 0 && !slices.EqualFunc(now, last, same) {
+		k.say(Event{Waits: now})
+		return now
+	}
+	return last
+}
