@@ -7,6 +7,7 @@
 //	clusterd worker dlm-keeper RUN_DIR        holds the kernel's lock manager for it
 //	clusterd worker services --config FILE    services that are placed on the node
 //	clusterd worker hold DIR INCARNATION      what one of them runs
+//	clusterd worker finish-stop --config FILE completes a stop unless a start follows
 //	clusterd --arbiter --config FILE          no node: decides between two that are
 //
 // Control starts the workers and adopts running ones; nobody else needs to. SIGTERM
@@ -32,6 +33,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/internal/logging"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/locks"
@@ -69,7 +71,7 @@ func root() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if b, err := os.ReadFile(file); err == nil && config.IsClusterConf(b) {
+			if b, err := textfile.ReadFile(file, textfile.MaxConfig); err == nil && config.IsClusterConf(b) {
 				log.Info("the configuration is a cluster.conf: only this node's name and lease are taken from it; for the rest run clusteradm config import "+file+" on a member",
 					zap.String("node", cfg.Name), zap.Duration("lease", cfg.Times().TTL))
 			}
@@ -105,6 +107,9 @@ func root() *cobra.Command {
 		}},
 		&cobra.Command{Use: "services", Short: "services that are placed on the node", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, runner.Run)
+		}},
+		&cobra.Command{Use: control.FinishStopWorker, Short: "completes a stop that jobs of lock run have delayed, unless clusterd starts again", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+			return work(file, control.FinishStop)
 		}},
 		&cobra.Command{Use: "hold DIR INCARNATION", Short: "holds what one service runs, and ends it with the node's lease", Args: cobra.ExactArgs(2), RunE: func(_ *cobra.Command, args []string) error {
 			inc, err := strconv.ParseUint(args[1], 10, 64)

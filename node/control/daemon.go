@@ -97,6 +97,9 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return fmt.Errorf("clusterd already runs on this node: %w\nnext: systemctl status clusterd", err)
 	}
 	defer lock.Close()
+	if err := cancelPendingStop(cfg.RunDir); err != nil {
+		return err
+	}
 	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, clock: env.Real{}, events: newEvents(),
 		reg: prometheus.NewRegistry(), known: make(chan struct{}), changed: make(chan struct{}, 1)}
 	d.keepReserve(spaceOf(cfg.DataDir))
@@ -376,18 +379,19 @@ func (d *Daemon) shutdown(restart bool) error {
 		tcancel()
 	}
 	var err error
+	var deferred bool
 	if restart {
 		if serr := d.m.restarts.Stay(ctx); serr != nil {
 			d.log.Warn("no longer lease for the restart: the next control process must renew within the ordinary one", zap.Error(serr))
 		}
 	} else {
-		err = d.m.workers.Shutdown(ctx)
+		deferred, err = d.stopWorkers(ctx)
 		d.m.end.Planned(err)
 	}
 	if rerr := d.m.votes.Resign(ctx); rerr != nil {
 		d.log.Warn("the other voter is left without a quorum until the arbiter decides", zap.Error(rerr))
 	}
-	if !restart && err == nil {
+	if !restart && !deferred && err == nil {
 		if serr := d.m.joins.Stop(ctx); serr != nil {
 			d.log.Info("what this node held is not free before it is fenced, or back", zap.Error(serr))
 		}

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/host"
@@ -92,6 +93,12 @@ func (jo *Joins) askAdmission() error {
 
 // looked is what this node says of itself, and of what its kernel holds.
 func (jo *Joins) looked() admission {
+	id := jo.ID.Get()
+	return inspect(jo.Config, id.Node, id.Incarnation, jo.BootID, jo.targets())
+}
+
+// targets returns the IQNs of the targets to which this node must have no session.
+func (jo *Joins) targets() map[string]bool {
 	iqns := map[string]bool{}
 	jo.Cluster().Read(func(v machines.View) {
 		for iqn := range v.Storage.State().Targets {
@@ -101,10 +108,14 @@ func (jo *Joins) looked() admission {
 	for _, iqn := range jo.Standing.Get().Targets {
 		iqns[iqn] = true
 	}
-	id := jo.ID.Get()
-	q := admission{Node: id.Node, BootID: jo.BootID, Format: machines.Format, Incarnation: id.Incarnation}
+	return iqns
+}
+
+// inspect returns the identity of this node together with a proof of what it still holds.
+func inspect(cfg config.Config, node string, incarnation uint64, bootID string, iqns map[string]bool) admission {
+	q := admission{Node: node, BootID: bootID, Format: machines.Format, Incarnation: incarnation}
 	var err error
-	if q.Proof, err = kernel.ProveGone(jo.Config, jo.BootID, iqns); err != nil {
+	if q.Proof, err = kernel.ProveGone(cfg, bootID, iqns); err != nil {
 		q.Proof, q.ProofError = kernel.Proof{}, err.Error()
 	}
 	return q

@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/jobfile"
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
 // ProveGone is ProveClean for this machine. It looks also for services that its node ran since the
-// kernel was booted (SAFETY §8), and for volumes of shared groups: others may be about to use them.
+// kernel was booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because other
+// nodes may be about to take them over.
 func ProveGone(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
 	return proveGone("/", cfg, boot, iqns)
 }
@@ -27,7 +29,15 @@ func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool
 	if err != nil {
 		return Proof{}, fmt.Errorf("prove that no volumes of shared groups are active: %w", err)
 	}
-	p.Checked = append(p.Checked, "services", "volumes of shared groups")
+	jobs := jobfile.Path(cfg.RunDir)
+	running, err := jobfile.AnyRunning(jobs)
+	if err != nil {
+		return Proof{}, fmt.Errorf("prove that no jobs of lock run are left: %w", err)
+	}
+	if running {
+		found = append(found, "a job of clusteradm lock run is still running: fuser -v "+jobs+" lists its processes")
+	}
+	p.Checked = append(p.Checked, "services", "volumes of shared groups", "jobs of lock run")
 	p.Found = append(append(p.Found, found...), active...)
 	slices.Sort(p.Found)
 	return p, nil

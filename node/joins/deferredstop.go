@@ -1,0 +1,112 @@
+package joins
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// DeferredStop holds what another process needs to perform the two steps of Stop after the control
+// process has exited. The leader refuses the first step if a newer control process has renewed the
+// node's lease.
+type DeferredStop struct {
+	Stopping stopping          `json:"stopping"`
+	Targets  map[string]bool   `json:"targets"` // Targets are the IQNs of the cluster.
+	Peers    []host.Peer       `json:"peers"`
+	Headers  map[string]string `json:"headers"` // Headers go with each request to another node.
+}
+
+// DeferStop returns the stop that Stop would perform, without performing it.
+func (jo *Joins) DeferStop() DeferredStop {
+	id := jo.ID.Get()
+	return DeferredStop{
+		Stopping: stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control},
+		Targets:  jo.targets(),
+		Peers:    jo.Peers(),
+		Headers: map[string]string{
+			web.Incarnation: fmt.Sprint(id.Incarnation), web.Forwarded: id.Node, web.Life: fmt.Sprint(jo.Life()),
+		},
+	}
+}
+
+// Run asks the leader to evict the node, and then proves that the node holds nothing. After an
+// error the other nodes wait for a fence, as they do for any node that is gone.
+func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, max(stopTime, cfg.Times().TTL))
+	defer cancel()
+	files, err := pki.LoadFiles(filepath.Join(cfg.DataDir, "pki"))
+	if err != nil {
+		return err
+	}
+	var nodes []*api.Client
+	for _, p := range s.Peers {
+		if p.Name == s.Stopping.Node {
+			continue
+		}
+		c := api.DialTLS(p.API, files.ClientTLS(time.Now, pki.Want{Role: pki.Node, Name: p.Name}))
+		for name, value := range s.Headers {
+			c.SetHeader(name, value)
+		}
+		nodes = append(nodes, c)
+	}
+	if len(nodes) == 0 {
+		return nil
+	}
+
+	look := func() admission {
+		return inspect(cfg, s.Stopping.Node, s.Stopping.Incarnation, s.Stopping.BootID, s.Targets)
+	}
+	if q := look(); q.Proof.Clean() == "" {
+		return q.left()
+	}
+	in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
+	if err != nil {
+		return err
+	}
+	q := look()
+	if q.Proof.Clean() == "" {
+		return q.left()
+	}
+	_, err = tellAny[api.Done](ctx, nodes, datedPath(pathStopped, in.Epoch), q)
+	return err
+}
+
+// tellAny posts body to all nodes at once, because the leader is unknown and some nodes may be
+// down. It returns the first success, or the errors when all have refused or ctx has ended.
+func tellAny[T any](ctx context.Context, nodes []*api.Client, path string, body any) (out T, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type answer struct {
+		out T
+		err error
+	}
+	answers := make(chan answer, len(nodes))
+	for _, c := range nodes {
+		go func() {
+			for {
+				out, err := api.Post[T](ctx, c, path, body)
+				if err == nil || ctx.Err() != nil || !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
+					answers <- answer{out, err}
+					return
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		}()
+	}
+	for range nodes {
+		a := <-answers
+		if a.err == nil {
+			return a.out, nil
+		}
+		err = errors.Join(err, a.err)
+	}
+	return out, err
+}
