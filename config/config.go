@@ -22,6 +22,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -293,13 +294,13 @@ func (e *Error) Error() string {
 	if e.Key != "" {
 		s += ": " + e.Key
 	}
-	return s + ": " + e.Msg
+	return printable.Shorten(s + ": " + e.Msg)
 }
 
 // Load reads, checks and completes a file. The error joins every fault that was
 // found, each with its line.
 func Load(path string) (Config, error) {
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
 	}
@@ -320,6 +321,9 @@ func Parse(file string, b []byte) (Config, error) {
 		}
 		return Config{}, e
 	}
+	if err := checkLimits(file, text); err != nil {
+		return Config{}, err
+	}
 	c := Default()
 	md, err := toml.Decode(text, &c)
 	if err != nil {
@@ -336,7 +340,12 @@ func Parse(file string, b []byte) (Config, error) {
 	}
 	lines := keyLines(text)
 	var errs []error
-	for _, k := range md.Undecoded() {
+	unknown := md.Undecoded()
+	for i, k := range unknown {
+		if i == maxErrors {
+			errs = append(errs, &Error{File: file, Msg: fmt.Sprintf("%d more keys are unknown", len(unknown)-i)})
+			break
+		}
 		key := k.String()
 		msg := "unknown key"
 		if s := nearest(key); s != "" {

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // iface is open-iscsi's record of the name under which this host logs in to the cluster. The host's
@@ -220,7 +221,7 @@ func set(ctx context.Context, path string, want [][2]string) (changed bool, err 
 			openiscsi.RecordLock, err)
 	}
 	defer unlock()
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	if err != nil {
 		return false, fmt.Errorf("read a record of open-iscsi: %w", err)
 	}
@@ -279,7 +280,7 @@ func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bo
 // whole tells whether a record has what open-iscsi needs to find the portal. iscsiadm writes it in place: a
 // power cut or a full disk leaves it empty or cut off.
 func whole(path, target string) bool {
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	return err == nil && openiscsi.Value(b, "node.name") == target &&
 		openiscsi.Value(b, "node.conn[0].address") != "" && strings.Contains(string(b), "# END RECORD")
 }

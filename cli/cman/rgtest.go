@@ -58,7 +58,7 @@ func (a *App) rgTest(args []string) int {
 
 // rgRead reads the services of a file.
 func (a *App) rgRead(file string) (*clusterconf.Config, []*clusterconf.Resource, bool) {
-	b, err := os.ReadFile(file)
+	b, err := readFile(file)
 	var c *clusterconf.Config
 	if err == nil {
 		c, _, err = clusterconf.Parse(file, b, clusterconf.Options{Lenient: true})

@@ -2,11 +2,10 @@ package cman
 
 import (
 	"fmt"
-	"io"
-	"os"
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // DefaultClusterConf is where cman read its configuration.
@@ -106,12 +105,5 @@ func (a *App) ccsConfigValidate(args []string) int {
 	return 0
 }
 
-// readFile reads no more of a file than one may have.
-func readFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, clusterconf.MaxFile+1))
-}
+// readFile reads a cluster.conf.
+func readFile(path string) ([]byte, error) { return textfile.ReadFile(path, clusterconf.MaxFile) }

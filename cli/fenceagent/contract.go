@@ -55,7 +55,7 @@ type call struct {
 // Options reads the input of an agent: NAME=VALUE lines, of which the last of a name
 // counts; lines with # in front, and others, say nothing.
 func Options(r io.Reader) (map[string]string, error) {
-	b, err := io.ReadAll(r)
+	b, err := textfile.ReadAll(r, "the options", textfile.MaxConfig)
 	if err != nil {
 		return nil, err
 	}

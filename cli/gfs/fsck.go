@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/fsck"
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -192,7 +193,7 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 	}
 	if !first && !no && (res.Problems > 0 || res.Replayed > 0) {
 		fmt.Fprintf(a.Out, "%s. Repair? [y/n] ", summary(res))
-		s, rerr := bufio.NewReader(a.In).ReadString('\n')
+		s, rerr := bufio.NewReader(io.LimitReader(a.In, textfile.MaxSecret)).ReadString('\n')
 		if rerr != nil && !errors.Is(rerr, io.EOF) {
 			fmt.Fprintf(a.Err, "%s: read the answer: %v\n", name, rerr)
 			return fsckError

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -314,7 +315,7 @@ func (g *gfsTool) sb() error {
 	if write && !g.yes {
 		fmt.Fprintln(g.Out, "You shouldn't change any of these values if the filesystem is mounted.")
 		fmt.Fprint(g.Out, "\nAre you sure? [y/n] ")
-		s, err := bufio.NewReader(g.In).ReadString('\n')
+		s, err := bufio.NewReader(io.LimitReader(g.In, textfile.MaxSecret)).ReadString('\n')
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -436,7 +437,7 @@ func (m *mkfsRun) line(s string) {
 
 // confirm asks until it gets an answer; the end of input is a no.
 func (m *mkfsRun) confirm() error {
-	r := bufio.NewReader(m.In)
+	r := bufio.NewReader(io.LimitReader(m.In, textfile.MaxSecret))
 	w := m.Out
 	if m.jsonText {
 		w = m.Err // stdout is for the result

@@ -77,7 +77,7 @@ func withSecret(url string) (string, error) {
 	if us, err := multipath.ParseURL(url); err == nil && us[0].CHAP != nil { // it has one
 		return url, nil
 	}
-	b, err := os.ReadFile(file)
+	b, err := textfile.ReadFile(file, textfile.MaxSecret)
 	if err != nil {
 		return "", fmt.Errorf("the CHAP secret of %s: %w", user, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -23,7 +24,7 @@ type entry struct {
 }
 
 func (e *entry) errorf(format string, a ...any) error {
-	return fmt.Errorf("%s:%d: %s", e.file, e.line, fmt.Sprintf(format, a...))
+	return fmt.Errorf("%s:%d: %s", e.file, e.line, printable.Shorten(fmt.Sprintf(format, a...)))
 }
 
 // files is what the parser reads of a file system.
@@ -33,11 +34,16 @@ type files struct {
 	glob func(pattern string) ([]string, error)
 }
 
-var disk = files{os.ReadFile, os.Stat, filepath.Glob}
+var disk = files{readFile, os.Stat, filepath.Glob}
+
+func readFile(path string) ([]byte, error) { return textfile.ReadFile(path, maxFile) }
 
 // text is a file as text. An error of its encoding names the file, and the line if it is known.
 func (f files) text(path string) (string, error) {
 	b, err := f.read(path)
+	if pe := (*fs.PathError)(nil); errors.As(err, &pe) && pe.Op == "read" {
+		return "", err // it names the file already
+	}
 	if err != nil {
 		return "", fmt.Errorf("read %s: %w", path, err)
 	}
@@ -51,7 +57,9 @@ func (f files) text(path string) (string, error) {
 
 // Limits of a configuration: a mistake in an include must not fill the memory.
 const (
+	maxFile    = 16 << 20 // bytes
 	maxInclude = 16
+	maxPattern = 4096 // bytes in the name or pattern of an include
 	maxEntries = 100000
 )
 
@@ -188,6 +196,9 @@ func (p *parser) include(e, into *entry, depth int) error {
 	if want == "" {
 		p.note(e, "%s names no file, and is passed over", e.key)
 		return nil
+	}
+	if len(want) > maxPattern {
+		return e.errorf("include %.80s…: the name is longer than %d bytes", want, maxPattern)
 	}
 	if depth+1 > maxInclude {
 		return e.errorf("include %s: files include each other more than %d deep", want, maxInclude)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 const setupUsage = `usage:
@@ -200,6 +201,6 @@ func (u *setup) yes() bool {
 			fmt.Fprint(u.Err, "Add a new lun to the existing target? (yes/NO): ")
 		}
 	}
-	l, err := bufio.NewReader(u.In).ReadString('\n')
+	l, err := bufio.NewReader(io.LimitReader(u.In, textfile.MaxSecret)).ReadString('\n')
 	return (err == nil || errors.Is(err, io.EOF)) && strings.TrimRight(l, "\n") == "yes"
 }

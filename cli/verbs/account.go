@@ -3,7 +3,6 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/url"
 	"os"
 	"strings"
@@ -42,7 +41,7 @@ func accountView() view[api.Account] {
 // user of the host could read it.
 func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) {
 	if file != "" && file != "-" {
-		b, err := os.ReadFile(file)
+		b, err := textfile.ReadFile(file, textfile.MaxSecret)
 		if err != nil {
 			return "", unread(cmd, err)
 		}
@@ -62,9 +61,9 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 		}
 		return first, nil
 	}
-	b, err := io.ReadAll(io.LimitReader(a.In, 4096))
+	b, err := textfile.ReadAll(a.In, standardInput, textfile.MaxSecret)
 	if err != nil {
-		return "", fmt.Errorf("%s: read the secret: %w", cmd, err)
+		return "", unread(cmd, err)
 	}
 	return oneLine(cmd, b)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/cli/gfs"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // DefaultSocket is where clusterd listens on a host that was installed from the
@@ -131,6 +132,17 @@ func unread(cmd string, err error) error {
 	return usagef("", "%s: %v", cmd, err)
 }
 
+// standardInput names the standard input in errors.
+const standardInput = "standard input"
+
+// readInput reads at most limit bytes from a file that the user has named. "-" is the standard input.
+func (a *app) readInput(file string, limit int64) ([]byte, error) {
+	if file == "-" {
+		return textfile.ReadAll(a.In, standardInput, limit)
+	}
+	return textfile.ReadFile(file, limit)
+}
+
 func newApp(name string, o IO) *app {
 	if o.Env == nil {
 		o.Env = os.Getenv
@@ -156,6 +168,7 @@ func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)
 // status.
 func (a *app) report(err error) int {
 	e := api.AsError(err)
+	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
 	if e.Code == "" {
 		e.Code = api.CodeInternal
 	}

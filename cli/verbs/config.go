@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -19,21 +18,12 @@ import (
 
 // readConf reads a cluster.conf; - is standard input.
 func (a *app) readConf(cmd, file string) ([]byte, error) {
-	in := a.In
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			if errors.Is(err, fs.ErrPermission) {
-				return nil, unread(cmd, err)
-			}
-			return nil, api.Errorf(api.CodeNotFound, "", "%s: %v", cmd, err)
-		}
-		defer f.Close()
-		in = f
+	b, err := a.readInput(file, clusterconf.MaxFile)
+	if pe := (*fs.PathError)(nil); errors.As(err, &pe) && pe.Op == "open" && !errors.Is(err, fs.ErrPermission) {
+		return nil, api.Errorf(api.CodeNotFound, "", "%s: %v", cmd, err)
 	}
-	b, err := io.ReadAll(io.LimitReader(in, clusterconf.MaxFile+1))
 	if err != nil {
-		return nil, fmt.Errorf("%s: read %s: %w", cmd, file, err)
+		return nil, unread(cmd, err)
 	}
 	text, err := clusterconf.Decode(file, b) // it may go to the daemon in JSON, which has no other encoding
 	if err != nil {

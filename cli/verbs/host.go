@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -96,7 +97,7 @@ func writeToken(file string, t api.HostToken) error {
 }
 
 func readToken(file string) (t api.HostToken, err error) {
-	b, err := os.ReadFile(file)
+	b, err := textfile.ReadFile(file, textfile.MaxSecret)
 	if err != nil {
 		return t, err
 	}

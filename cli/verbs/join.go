@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"io"
 	"net"
 	"os"
 	"strings"
@@ -88,18 +87,9 @@ func splitJoin(s string) (token, addr string, err error) {
 }
 
 func (a *app) readToken(file string) (string, error) {
-	r := a.In
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return "", unread("join: read the token", err)
-		}
-		defer f.Close()
-		r = f
-	}
-	b, err := io.ReadAll(io.LimitReader(r, 64<<10))
+	b, err := a.readInput(file, textfile.MaxSecret)
 	if err != nil {
-		return "", usagef("", "join: read the token: %v", err)
+		return "", unread("join: read the token", err)
 	}
 	text, err := textfile.Decode(b)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // lvmStatus is whether this host's LVM2 has cluster locks.
@@ -55,7 +56,7 @@ func (a *app) lvmListing(ctx context.Context) (lockd.Listing, error) {
 		return l, api.Errorf(api.CodeRefused, "systemctl disable --now lvmlockd", "%v", err)
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		next := "systemctl status clusterd"
-		if b, _ := os.ReadFile(a.lvmConf()); !lockd.On(string(b)) {
+		if b, _ := textfile.ReadFile(a.lvmConf(), textfile.MaxConfig); !lockd.On(string(b)) {
 			next = "clusteradm lvm enable"
 		}
 		return l, api.Errorf(api.CodeUnreachable, next, "clusterd gives LVM2 no locks on this host")
@@ -139,7 +140,7 @@ func (a *app) lvmDisable(ctx context.Context, path string, try bool) error {
 
 func (a *app) lvmStatus(ctx context.Context) lvmStatus {
 	st := lvmStatus{Config: a.lvmConf(), Groups: []string{}}
-	b, err := os.ReadFile(st.Config)
+	b, err := textfile.ReadFile(st.Config, textfile.MaxConfig)
 	st.Enabled = lockd.On(string(b))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		st.Problem = err.Error()

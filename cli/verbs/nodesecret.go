@@ -15,6 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -145,7 +146,7 @@ func writeRecordsIn(dir string, s api.NodeSecret) (n int, err error) {
 			if err != nil || !d.Type().IsRegular() {
 				return err
 			}
-			b, err := os.ReadFile(path)
+			b, err := textfile.ReadFile(path, textfile.MaxConfig)
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 const passphraseUsage = "file with the passphrase, one line; - is standard input"
@@ -73,11 +74,14 @@ type restoring struct {
 
 const restoreName = "init --restore"
 
+// maxSaved limits a saved cluster. A larger file would not fit into a request in base64.
+const maxSaved = 3 << 20
+
 func (a *app) restore(ctx context.Context, r restoring) error {
 	if a.addr != "" {
 		return usagef("", "%s: it is asked on the node itself, not with --addr", restoreName)
 	}
-	b, err := os.ReadFile(r.file)
+	b, err := textfile.ReadFile(r.file, maxSaved)
 	if err != nil {
 		return unread(restoreName, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
@@ -28,7 +29,9 @@ type Error struct {
 }
 
 // Error is "FILE:LINE: why".
-func (e *Error) Error() string { return fmt.Sprintf("%s:%d: %s", e.File, e.Line, e.Why) }
+func (e *Error) Error() string {
+	return fmt.Sprintf("%s:%d: %s", e.File, e.Line, printable.Shorten(e.Why))
+}
 
 // Attr is an attribute as it stands in the file.
 type Attr struct{ Name, Value string }

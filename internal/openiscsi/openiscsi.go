@@ -4,7 +4,6 @@ package openiscsi
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -30,7 +29,7 @@ func NameOf(line string) string {
 // InitiatorName is what open-iscsi calls this host.
 func InitiatorName(dir string) (string, error) {
 	path := filepath.Join(dir, "initiatorname.iscsi")
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	if err != nil {
 		return "", fmt.Errorf("name of this host's initiator: %w", err)
 	}

@@ -8,6 +8,12 @@ import (
 	"os"
 )
 
+// Limits that most callers use. docs/manual/clusteradm.md lists them.
+const (
+	MaxConfig = 4 << 20  // MaxConfig limits a configuration file.
+	MaxSecret = 64 << 10 // MaxSecret limits a secret, a passphrase, a token or the answer to a question.
+)
+
 // ReadFile returns the content of a file of at most limit bytes. It refuses a larger regular file,
 // a block device and a directory without reading from them. A pipe or a character device has no
 // size, so ReadFile reads it until it ends or exceeds the limit.

@@ -36,6 +36,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // Role is what a certificate makes its holder.
@@ -434,7 +436,7 @@ func (ca *CA) Save(dir string) error {
 // LoadCA reads ca.crt and ca.key from dir. A node that was not given the key
 // has none: errors.Is(err, os.ErrNotExist).
 func LoadCA(dir string) (*CA, error) {
-	cert, err := os.ReadFile(filepath.Join(dir, CAFile))
+	cert, err := textfile.ReadFile(filepath.Join(dir, CAFile), textfile.MaxConfig)
 	if err != nil {
 		return nil, fmt.Errorf("load cluster CA: %w", err)
 	}
@@ -453,5 +455,5 @@ func readKey(path string) ([]byte, error) {
 	if m := fi.Mode().Perm(); m&0o077 != 0 {
 		return nil, fmt.Errorf("%s has mode %04o: others can read the key; run chmod 600 %s", path, m, path)
 	}
-	return os.ReadFile(path)
+	return textfile.ReadFile(path, textfile.MaxConfig)
 }

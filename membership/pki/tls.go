@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // Reason says why a peer's certificate was refused. The strings are metric
@@ -184,11 +186,11 @@ func SaveFiles(dir string, certPEM, keyPEM, caPEM []byte) error {
 
 // LoadFiles reads what SaveFiles wrote.
 func LoadFiles(dir string) (*Files, error) {
-	ca, err := os.ReadFile(filepath.Join(dir, CAFile))
+	ca, err := textfile.ReadFile(filepath.Join(dir, CAFile), textfile.MaxConfig)
 	if err != nil {
 		return nil, fmt.Errorf("load certificates: %w", err)
 	}
-	cert, err := os.ReadFile(filepath.Join(dir, CertFile))
+	cert, err := textfile.ReadFile(filepath.Join(dir, CertFile), textfile.MaxConfig)
 	if err != nil {
 		return nil, fmt.Errorf("load certificates: %w", err)
 	}

@@ -35,12 +35,15 @@ func (s *services) add(r *http.Request) (any, error) {
 	if err := named(q.Name); err != nil {
 		return nil, err
 	}
+	if len(q.Nodes) > 0 {
+		q.Settings.Nodes = &q.Nodes
+	}
+	if err := checkRequestSize(q.RequestID, q.Resources, &q.Settings); err != nil {
+		return nil, err
+	}
 	spec := service.Spec{Name: q.Name, Domain: service.Domain{Failback: q.Failback}}
 	for _, x := range q.Resources {
 		spec.Resources = append(spec.Resources, resourceOf(x))
-	}
-	if len(q.Nodes) > 0 {
-		q.Settings.Nodes = &q.Nodes
 	}
 	s.defining.Lock()
 	defer s.defining.Unlock()
@@ -54,6 +57,9 @@ func (s *services) add(r *http.Request) (any, error) {
 func (s *services) edit(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ServiceEdit](r)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkRequestSize(q.RequestID, nil, &q); err != nil {
 		return nil, err
 	}
 	s.defining.Lock()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -113,8 +114,9 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 
 // WriteError answers with an api.ErrorBody.
 func WriteError(w http.ResponseWriter, err error) {
-	e := Error(err)
-	WriteJSON(w, e.Code.HTTP(), api.ErrorBody{APIVersion: api.Version, Error: e})
+	e := *Error(err)
+	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
+	WriteJSON(w, e.Code.HTTP(), api.ErrorBody{APIVersion: api.Version, Error: &e})
 }
 
 // Error turns what rose from below into what a user is told.

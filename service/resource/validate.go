@@ -18,6 +18,7 @@ const (
 	maxResources = 100
 	maxParams    = 200
 	maxValue     = 16 << 10
+	maxTotal     = 256 << 10 // bytes in all parameters of a service
 )
 
 // nativeParams are the parameters of the types that accept a fixed set.
@@ -35,10 +36,17 @@ func CheckNew(s *service.Spec) error {
 	if len(all) > maxResources {
 		return fmt.Errorf("service %s has %d resources; the limit is %d", s.Name, len(all), maxResources)
 	}
+	total := 0
 	for i, r := range all {
 		if err := cmp.Or(checkParams(r), checkOverlap(r, all[:i])); err != nil {
 			return fmt.Errorf("service %s: %s: %w", s.Name, label(r), err)
 		}
+		for key, value := range r.Params {
+			total += len(key) + len(value)
+		}
+	}
+	if total > maxTotal {
+		return fmt.Errorf("service %s: its parameters have %d bytes in total; the limit is %d", s.Name, total, maxTotal)
 	}
 	return cmp.Or(Check(s), Unsafe(s))
 }

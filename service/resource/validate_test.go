@@ -24,11 +24,16 @@ func of(kind, name string, params ...string) service.Resource {
 // What release 0.2.0 accepted still starts, but cannot be added.
 func TestStricterRulesForNewServices(t *testing.T) {
 	t.Parallel()
+	var large []string
+	for i := range 20 {
+		large = append(large, fmt.Sprint("p", i), strings.Repeat("x", maxValue-10))
+	}
 	for want, s := range map[string]*service.Spec{
 		"invalid address":     spec(of("ip", "a", "address", "192.0.2.50/abc")),
 		"unknown parameter":   spec(of("script", "a", "path", "/a", "timeout", "9")),
 		"the same address":    spec(of("ip", "a", "address", "2001:db8::1"), of("ip", "b", "address", "2001:DB8:0::1/64")),
 		"would hide /srv/log": spec(of("fs", "a", "volume", "a", "directory", "/srv/log"), of("fs", "b", "volume", "b", "directory", "/srv")),
+		"bytes in total":      spec(of("ocf:a:b", "a", large...)),
 		"is longer than":      spec(of("ocf:a:b", "a", "x", strings.Repeat("x", maxValue))),
 	} {
 		if stored, added := Check(s), CheckNew(s); stored != nil || !strings.Contains(fmt.Sprint(added), want) {
