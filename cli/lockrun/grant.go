@@ -70,7 +70,7 @@ func (g *grant) release() {
 	}
 }
 
-var errLeaseExpired = errors.New("the node lease expired, because clusterd is not running or the node has lost contact with the cluster")
+var errLeaseExpired = errors.New("the node lease expired: this node is no member of the cluster now, or clusterd is not running")
 
 // expired returns the reason why the job must be killed now, or nil.
 func (g *grant) expired() error {
