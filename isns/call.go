@@ -1,6 +1,8 @@
 package isns
 
 import (
+	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -37,6 +39,13 @@ func Changes(f wire.Function) bool {
 
 // Do answers a call, and gives the picture after it: db itself if nothing has changed.
 func (db *DB) Do(c Call) (*wire.Message, *DB) {
+	answer, next, _ := db.Explain(c)
+	return answer, next
+}
+
+// Explain is Do that also returns why the call was refused, which the response cannot carry. The
+// cause is empty if the call succeeded.
+func (db *DB) Explain(c Call) (response *wire.Message, after *DB, cause string) {
 	m := c.Message
 	who := &caller{Call: c, name: iscsi.NormalizeName(m.Source())}
 	who.may = c.Admin || db.Control != nil && db.Control(who.name, c.From)
@@ -44,7 +53,7 @@ func (db *DB) Do(c Call) (*wire.Message, *DB) {
 	answer := &wire.Message{Function: m.Function, Response: true, Server: true, Transaction: m.Transaction}
 	if who.name == "" && !c.Admin {
 		answer.Status = wire.SourceAbsent
-		return answer, db
+		return answer, db, answer.Status.Error()
 	}
 
 	next := db
@@ -58,19 +67,25 @@ func (db *DB) Do(c Call) (*wire.Message, *DB) {
 	}[m.Function]
 	if do == nil {
 		answer.Status = wire.NotSupported
-		return answer, db
+		return answer, db, answer.Status.Error()
 	}
 	attrs, err := do(next, who)
 	if err != nil {
 		answer.Status = statusOf(err)
-		return answer, db
+		return answer, db, err.Error()
 	}
 	answer.Attrs = attrs
-	return answer, next
+	return answer, next, ""
+}
+
+// refuse returns an error that has the status for the client and a cause for the log.
+func refuse(status wire.Status, format string, a ...any) error {
+	return fmt.Errorf("%w: %.400s", status, fmt.Sprintf(format, a...))
 }
 
 func statusOf(err error) wire.Status {
-	if s, ok := err.(wire.Status); ok { //nolint:errorlint // never wrapped here
+	var s wire.Status
+	if errors.As(err, &s) {
 		return s
 	}
 	return wire.Internal

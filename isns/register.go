@@ -12,7 +12,8 @@ import (
 // What an entity may have. Its record stands in a log, and nobody has proved who he is.
 const (
 	maxNodes    = 256
-	maxPortals  = 16
+	maxPortals  = 256
+	maxLinks    = 4096 // nodes times portals
 	maxEntities = 512
 )
 
@@ -31,6 +32,9 @@ type registration struct {
 	groups []group
 	tag    *wire.Attr // of the portal groups that follow the object
 	made   Object     // all nodes and portals of the message, as they are now
+
+	current  group // current has the node name and tag of the portal group that is being read.
+	untagged int   // untagged is the index of the first of groups that the next tag applies to.
 }
 
 // given is an object of the message. It gets its index last, behind its attributes.
@@ -54,7 +58,7 @@ func (db *DB) register(c *caller) ([]wire.Attr, error) {
 	whole := len(key) == 0 || key[0].Tag == wire.EntityID
 	index := uint32(0)
 	if old == nil && len(db.Entities) > maxEntities {
-		return nil, wire.Busy
+		return nil, refuse(wire.Busy, "the limit of %d registered entities is reached", maxEntities)
 	}
 	if old == nil || c.Message.Replace && whole {
 		if old != nil {
@@ -106,11 +110,11 @@ func (db *DB) subject(c *caller, key, attrs []wire.Attr) (e *Entity, id string, 
 		}
 	default:
 		if e, _, _ = db.find(key); e == nil {
-			return nil, "", wire.InvalidRegistration
+			return nil, "", refuse(wire.InvalidRegistration, "the message key %v matches no registered node or portal", key[0])
 		}
 	}
 	if !c.owns(e) {
-		return nil, "", wire.Unauthorized
+		return nil, "", refuse(wire.Unauthorized, "entity %q belongs to another client", e.ID())
 	}
 	return e, e.ID(), nil
 }
@@ -162,7 +166,7 @@ func (r *registration) take(a wire.Attr) error {
 	switch a.Tag {
 	case wire.EntityID:
 		if r.named || len(a.Value) > 0 && !strings.EqualFold(a.Str(), r.e.ID()) {
-			return wire.InvalidRegistration
+			return refuse(wire.InvalidRegistration, "the message for entity %q has a second entity identifier", r.e.ID())
 		}
 		r.named, r.kind = true, wire.Entity
 		return nil
@@ -180,11 +184,11 @@ func (r *registration) take(a wire.Attr) error {
 	}
 
 	if s.Of != r.kind {
-		return wire.Malformed
+		return refuse(wire.Malformed, "attribute %v does not follow the key of its object", a)
 	}
 	switch {
 	case a.Tag == wire.NodeType && a.Num()&wire.TypeControl != 0 && !r.c.may:
-		return wire.Unauthorized
+		return refuse(wire.Unauthorized, "the source is not allowed to register a control node")
 	case a.Tag == wire.Period && (a.Num() == 0 || a.Num() > r.db.Period):
 		a = wire.Num(wire.Period, r.db.Period)
 	case a.Tag == wire.ESIInterval:
@@ -205,11 +209,11 @@ func (r *registration) take(a wire.Attr) error {
 func (r *registration) node(a wire.Attr) error {
 	n := name(a)
 	if n == "" {
-		return wire.InvalidRegistration
+		return refuse(wire.InvalidRegistration, "a node has no iSCSI name")
 	}
 	if o := r.db.ofNode(n); o != nil && o.ID() != r.e.ID() {
 		if !r.c.owns(o) {
-			return wire.InvalidRegistration
+			return refuse(wire.InvalidRegistration, "node %q is already registered by entity %q", n, o.ID())
 		}
 		r.db.without(o, o.node(n), -1)
 	}
@@ -235,11 +239,11 @@ func (r *registration) node(a wire.Attr) error {
 func (r *registration) portal(port wire.Attr) error {
 	ip := r.ip
 	if r.ip = (wire.Attr{}); len(ip.Value) == 0 || len(port.Value) == 0 {
-		return wire.Malformed
+		return refuse(wire.Malformed, "a portal needs an address followed by a port")
 	}
 	if o, _, i := r.db.find([]wire.Attr{ip, port}); o != nil && o.ID() != r.e.ID() {
 		if !r.c.owns(o) {
-			return wire.InvalidRegistration
+			return refuse(wire.InvalidRegistration, "portal %v port %d is already registered by entity %q", ip.Addr(), port.Num(), o.ID())
 		}
 		r.db.without(o, -1, i)
 	}
@@ -261,21 +265,23 @@ func (r *registration) portal(port wire.Attr) error {
 	return nil
 }
 
-// group takes an attribute of a portal group. A tag behind a node or portal counts for the
-// counterparts that follow; or a group comes with node, address, port and tag.
+// group takes an attribute of a portal group. Clients use two layouts. In the first, a tag follows
+// a node or portal and applies to the portals or nodes after it. In the second, a node name is
+// followed by any number of addresses with their ports, and then by the tag for all of them.
 func (r *registration) group(a wire.Attr) error {
 	last := len(r.groups) - 1
-	full := last >= 0 && r.groups[last].node.Tag != 0 && r.groups[last].port.Tag != 0
+	needsPort := last >= 0 && r.groups[last].port.Tag == 0
 	switch {
+	case needsPort != (a.Tag == wire.GroupPort):
+		return refuse(wire.Malformed, "each portal group address must be followed by one port")
+	case needsPort:
+		r.groups[last].port = a
 	case a.Tag == wire.GroupTag && r.kind == wire.Group:
-		if !full {
-			return wire.Malformed
+		for i := r.untagged; i <= last; i++ {
+			r.groups[i].tag = a
 		}
-		r.groups[last].tag = a
-	case a.Tag == wire.GroupTag:
-		if r.kind != wire.Node && r.kind != wire.Portal {
-			return wire.Malformed
-		}
+		r.current.tag, r.untagged = a, len(r.groups)
+	case a.Tag == wire.GroupTag && (r.kind == wire.Node || r.kind == wire.Portal):
 		r.tag = &a
 	case a.Tag == wire.GroupNode && r.tag != nil && r.kind == wire.Portal:
 		p := r.e.Portals[r.at].Object
@@ -283,21 +289,21 @@ func (r *registration) group(a wire.Attr) error {
 	case a.Tag == wire.GroupIP && r.tag != nil && r.kind == wire.Node:
 		r.groups = append(r.groups, group{node: r.e.Nodes[r.at].Object.Get(wire.NodeName), ip: a, tag: *r.tag})
 	case a.Tag == wire.GroupNode:
-		r.groups, r.kind, r.tag = append(r.groups, group{node: a, tag: wire.Num(wire.GroupTag, 1)}), wire.Group, nil
-	case a.Tag == wire.GroupIP && last >= 0 && r.groups[last].ip.Tag == 0:
-		r.groups[last].ip = a
-	case a.Tag == wire.GroupPort && last >= 0 && r.groups[last].port.Tag == 0:
-		r.groups[last].port = a
+		r.current, r.untagged = group{node: a, tag: wire.Num(wire.GroupTag, 1)}, len(r.groups)
+		r.kind, r.tag = wire.Group, nil
+	case a.Tag == wire.GroupIP && r.kind == wire.Group:
+		r.groups = append(r.groups, group{node: r.current.node, ip: a, tag: r.current.tag})
 	default:
-		return wire.Malformed
+		return refuse(wire.Malformed, "attribute %v does not follow a node, a portal or a portal group name", a)
 	}
 	return nil
 }
 
 // finish completes the entity and puts it in its place.
 func (r *registration) finish(index uint32) error {
-	if len(r.e.Nodes) > maxNodes || len(r.e.Portals) > maxPortals {
-		return wire.Busy
+	if nodes, portals := len(r.e.Nodes), len(r.e.Portals); nodes > maxNodes || portals > maxPortals || nodes*portals > maxLinks {
+		return refuse(wire.Busy, "the entity has %d nodes and %d portals: the limits are %d nodes, %d portals and %d combinations",
+			nodes, portals, maxNodes, maxPortals, maxLinks)
 	}
 	for _, g := range r.given {
 		if g.index == 0 {
@@ -333,7 +339,7 @@ func (r *registration) finish(index uint32) error {
 		}
 	}
 	if r.e = r.db.put(r.e); r.e == nil { // without a node or portal it is none
-		return wire.InvalidRegistration
+		return refuse(wire.InvalidRegistration, "the entity has no node and no portal")
 	}
 	return nil
 }

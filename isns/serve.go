@@ -26,6 +26,8 @@ type Server struct {
 	// Answer gives the answer to a request that came from one address to another; nil ends the
 	// connection.
 	Answer func(ctx context.Context, m *wire.Message, from, to netip.Addr) *wire.Message
+	// Undecodable, if set, is called for each request that is refused because it cannot be decoded.
+	Undecodable func(from netip.Addr, err *wire.FormatError)
 
 	mu    sync.Mutex
 	crowd crowd.Crowd[net.Conn]
@@ -130,6 +132,9 @@ func (s *Server) talk(ctx context.Context, c net.Conn, from netip.Addr) {
 		switch {
 		case errors.As(err, &bad) && !bad.Message.Response:
 			answer = &wire.Message{Function: bad.Message.Function, Response: true, Server: true, Transaction: bad.Message.Transaction, Status: bad.Status}
+			if s.Undecodable != nil {
+				s.Undecodable(from, bad)
+			}
 		case err != nil:
 			return
 		case m.Response:

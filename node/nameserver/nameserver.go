@@ -3,6 +3,7 @@
 //
 //	nameserver.go  who answers what
 //	port.go        where nodes listen
+//	refusals.go    the logging of refused requests
 //	records.go     what is known, from the log and into it
 //	clients.go     the leader: who has fallen silent, who is told what
 //	elsewhere.go   and registers the cluster's targets at another server
@@ -14,6 +15,7 @@ package nameserver
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,8 +25,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
@@ -50,6 +50,7 @@ type server struct {
 		past  []moment // the last half minute, the oldest first
 	}
 	changing sync.Mutex // one after the other, on the leader
+	refusals refusalLog
 
 	clients   clients   // of the leader's duty
 	elsewhere elsewhere // of another one
@@ -143,19 +144,19 @@ func (s *server) answer(ctx context.Context, m *wire.Message, from, to netip.Add
 	}
 
 	busy := &wire.Message{Function: m.Function, Response: true, Server: true, Transaction: m.Transaction, Status: wire.Busy}
-	if s.wait(ctx, from) != nil {
+	if err := s.wait(ctx, from); err != nil {
+		s.logRefusal(from, m, busy.Status.Error()+": "+err.Error())
 		return busy
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(5*time.Second, 2*s.Config.Times().TTL))
 	defer cancel()
-	a, err := s.onLeader(ctx, m, from, to)
+	a, cause, err := s.onLeader(ctx, m, from, to)
 	if err != nil {
-		s.Log.Debug("a request to the name service has to be repeated", zap.Stringer("from", from), zap.Error(err))
+		s.logRefusal(from, m, busy.Status.Error()+": "+err.Error())
 		return busy
 	}
-	if a.Status != wire.OK && s.mention(from) { // tgtd does not say that it was refused
-		s.Log.Warn("the name service refuses a request", zap.Stringer("from", from), zap.String("name", m.Source()),
-			zap.Stringer("request", m.Function), zap.String("why", a.Status.Error()))
+	if a.Status != wire.OK {
+		s.logRefusal(from, m, cmp.Or(cause, a.Status.Error())) // A leader of an older release sends no cause.
 	}
 	return a
 }
@@ -171,21 +172,24 @@ type call struct {
 
 type called struct {
 	Message []byte `json:"message"`
+	Cause   string `json:"cause,omitempty"` // Cause explains a refusal.
 }
 
-func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.Addr) (*wire.Message, error) {
+// onLeader has the leader process a request. It returns the response and the cause of a refusal.
+func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.Addr) (*wire.Message, string, error) {
 	p, us := s.Leader()
 	if us {
 		return s.change(ctx, isns.Call{Message: m, From: from, To: to, Now: s.Clock.Wall()})
 	}
 	if p.API == "" {
-		return nil, errors.New("no leader is known")
+		return nil, "", errors.New("no leader is known")
 	}
 	r, err := api.Post[called](ctx, s.Client(p), pathCall, call{Message: m.Append(nil), From: from, To: to})
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	return wire.Read(bytes.NewReader(r.Message), len(r.Message))
+	a, err := wire.Read(bytes.NewReader(r.Message), len(r.Message))
+	return a, r.Cause, err
 }
 
 func (s *server) called(r *http.Request) (any, error) {
@@ -200,35 +204,34 @@ func (s *server) called(r *http.Request) (any, error) {
 	if _, us := s.Leader(); !us {
 		return nil, api.Errorf(api.CodeNoQuorum, "", "%s does not lead", s.Self().Node)
 	}
-	a, err := s.change(r.Context(), isns.Call{Message: m, From: q.From, To: q.To, Now: s.Clock.Wall()})
+	a, cause, err := s.change(r.Context(), isns.Call{Message: m, From: q.From, To: q.To, Now: s.Clock.Wall()})
 	if err != nil {
 		return nil, err
 	}
-	return called{Message: a.Append(nil)}, nil
+	return called{Message: a.Append(nil), Cause: cause}, nil
 }
 
-// change does a call and commits what it changes.
-func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, error) {
+// change processes a call and commits its changes. It returns the response and the cause of a refusal.
+func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, string, error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	if err := s.Current(ctx); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	db := s.picture()
-	a, next := db.Do(c)
+	a, next, cause := db.Explain(c)
 	if a.Status == wire.OK {
 		if err := s.keep(ctx, db, next); err != nil {
-			return nil, err
+			return nil, "", err
 		}
 	}
-	return a, nil
+	return a, cause, nil
 }
 
 // pace is how fast a host may change things: each change stands in the log of the cluster.
 type pace struct {
 	left float64
 	at   env.Boot
-	said env.Boot // when a refusal was logged
 }
 
 const (
@@ -264,18 +267,6 @@ func (s *server) wait(ctx context.Context, from netip.Addr) error {
 		return nil
 	}
 	return s.Clock.Sleep(ctx, late)
-}
-
-// mention tells whether to log a refusal: once a minute for each host.
-func (s *server) mention(from netip.Addr) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p, now := s.mu.pace[from], s.Clock.Now()
-	if p == nil || p.said != 0 && now.Sub(p.said) < time.Minute {
-		return false
-	}
-	p.said = now
-	return true
 }
 
 // config is the cluster's setting.

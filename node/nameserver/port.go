@@ -72,7 +72,7 @@ func (s *server) open(ctx context.Context) error {
 	s.Log.Info("the name service is open", zap.Int("port", wire.Port))
 
 	var wg sync.WaitGroup
-	srv := &isns.Server{Answer: s.answer}
+	srv := &isns.Server{Answer: s.answer, Undecodable: s.logUndecodable}
 	for _, l := range all {
 		wg.Go(func() {
 			defer cancel()

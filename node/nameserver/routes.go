@@ -211,7 +211,7 @@ func (s *server) registered() []api.ISNSClient {
 // admin does what an operator asks for, as a message of a control node.
 func (s *server) admin(ctx context.Context, f wire.Function, attrs ...wire.Attr) error {
 	m := &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, "operator")}, attrs...)}
-	a, err := s.change(ctx, isns.Call{Message: m, Admin: true, Now: s.Clock.Wall()})
+	a, _, err := s.change(ctx, isns.Call{Message: m, Admin: true, Now: s.Clock.Wall()})
 	if err == nil && a.Status != wire.OK {
 		err = a.Status
 	}
