@@ -1,219 +1,217 @@
 package iscsiadm
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
-	"net"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
+	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/isns"
 )
 
-// kinds of discovery, by the words of the command line.
-var kinds = map[string]string{"st": "sendtargets", "sendtargets": "sendtargets", "isns": "isns"}
-
-// folders of their records.
-var folders = map[string]string{"sendtargets": "send_targets", "isns": "isns"}
-
-// found is a target at a portal.
-type found struct {
-	target, host string
-	port, tag    int
-}
+// isnsTimeout limits an iSNS query. open-iscsi has no setting for it.
+const isnsTimeout = 15 * time.Second
 
 // discovery is -m discovery and -m discoverydb.
 func (t *tool) discovery() error {
 	if t.kind == "" && t.portal == "" {
-		return t.discovered()
+		if t.op&^opShow != 0 || t.has("lDp") {
+			return refuse(errInvalid, "add -t st -p HOST[:PORT]", "this command needs a discovery address")
+		}
+		return t.listDiscoveries()
 	}
-	kind := kinds[t.kind]
+	// Without a type, -m discovery works on an existing SendTargets record.
+	untyped := t.mode == "discovery" && !t.has("t")
+	m := methods[t.kind]
 	switch {
-	case kind == "":
-		return fail(errInvalid, "iscsiadm: discovery type %q: st and isns are possible", t.kind)
+	case untyped:
+		m = sendTargets
+	case m == nil:
+		return refuse(errInvalid, "use -t st or -t isns", "discovery type %q is not supported", t.kind)
 	case t.portal == "":
 		return fail(errInvalid, "iscsiadm: Please specify portal as <ipaddr>[:<ipport>]")
 	}
-	port := portISCSI
-	if kind == "isns" {
-		port = portISNS
-	}
-	host, port, _, err := t.at(port)
+	e, err := parsePortal(t.portal, m.port)
 	if err != nil {
 		return err
 	}
-	r := t.newRecord(foundTable(kind), filepath.Join(t.Dir, folders[kind], fmt.Sprintf("%s,%d", host, port), "st_config"))
-	b, err := os.ReadFile(r.path)
-	there := err == nil
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	a := &discoveryAddress{method: m, host: e.host, port: e.port}
+	discovers := t.has("D") || t.mode == "discovery" && (!untyped || t.has("l"))
+	switch {
+	case len(t.assignments) > 0 && (discovers || untyped):
+		return refuse(errInvalid, "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting",
+			"-n %s has no effect in a discovery", t.assignments[0].name)
+	case t.op&opNonpersistent != 0 && t.op&(opNew|opUpdate|opDelete) != 0:
+		return refuse(errInvalid, "leave out one of them", "-o nonpersistent cannot be combined with an operation that changes records")
+	case t.has("l") && !discovers:
+		return refuse(errInvalid, "add --discover", "-l has no effect without a discovery")
 	}
-	r.read(string(b))
-	r.values["discovery."+kind+".address"], r.values["discovery."+kind+".port"] = host, strconv.Itoa(port)
+	if untyped {
+		r, err := t.storedDiscovery(a)
+		if err == nil && r == nil {
+			err = fail(errInvalid, "iscsiadm: Discovery record [%s,%d] not found!", a.host, a.port)
+		}
+		if err != nil {
+			return err
+		}
+		if !discovers && t.op&(opNew|opUpdate) != 0 {
+			return refuse(errInvalid, "use -m discoverydb -t st", "-o new and -o update are not supported in discovery mode without -t")
+		}
+	}
+	if !discovers {
+		return t.discoveryRecordOp(a)
+	}
+	return t.discover(a, t.mode == "discovery" && !untyped)
+}
 
-	if t.mode == "discoverydb" && !t.given['D'] {
-		return t.discoverydb(r, there, host, port)
-	}
-	all, err := t.find(r, kind, host, port)
+// discover queries the address, updates the records, prints the result and logs in for -l. With
+// refresh, an existing discovery record first takes the current settings of iscsid.conf.
+func (t *tool) discover(a *discoveryAddress, refresh bool) error {
+	r, err := t.discoveryRecord(a, refresh)
 	if err != nil {
 		return err
 	}
-	if t.op != "nonpersistent" {
-		unlock, err := t.lock()
-		if err != nil {
-			return err
-		}
-		defer unlock()
-		if err := r.save(); err != nil {
-			return err
+	found, err := t.query(a, r)
+	if err != nil {
+		return err
+	}
+	nodes, err := t.recordDiscovery(a, refresh, found)
+	if err != nil {
+		return err
+	}
+	if t.level == 1 {
+		t.printTree(nodes, "", true)
+	} else {
+		for _, e := range found {
+			t.printf("%s:%d,%d %s\n", bracket(e.host), e.port, e.tag, e.target)
 		}
 	}
-	if len(all) == 0 {
-		return fail(errNone, "iscsiadm: No portals found")
-	}
-	var nodes []*node
-	for _, f := range all {
-		t.printf("%s:%d,%d %s\n", bracket(f.host), f.port, f.tag, f.target)
-		if t.op == "nonpersistent" {
-			continue
-		}
-		n, err := t.addNode(f.target, f.host, f.port, f.tag, map[string]string{
-			"node.discovery_address": host, "node.discovery_port": strconv.Itoa(port), "node.discovery_type": kind})
-		if err != nil {
-			return err
-		}
-		nodes = append(nodes, n)
-	}
-	if t.given['l'] {
+	if t.has("l") {
 		return t.login(nodes)
 	}
 	return nil
 }
 
-// discoverydb changes or shows the record of an address.
-func (t *tool) discoverydb(r record, there bool, host string, port int) error {
+// recordDiscovery applies the operations of -o to the records, and returns a node for each endpoint.
+// Without -o it adds, refreshes and deletes records, and keeps what -o update has set in them.
+func (t *tool) recordDiscovery(a *discoveryAddress, refresh bool, found []endpoint) ([]*node, error) {
 	unlock, err := t.lock()
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	if t.op == "new" {
-		if err := r.save(); err != nil {
-			return err
-		}
-		t.printf("New discovery record for [%s,%d] added.\n", host, port)
-		return nil
-	}
-	if !there {
-		return fail(errRecords, "iscsiadm: Discovery record [%s,%d] not found.", host, port)
-	}
-	switch t.op {
-	case "delete":
-		return os.RemoveAll(filepath.Dir(r.path))
-	case "update":
-		if t.name == "" || !t.given['v'] {
-			return fail(errInvalid, "iscsiadm: update requires name and value")
-		}
-		return r.update(t.name, t.value)
-	}
-	fmt.Fprint(t.Out, r.text(t.given['S']))
-	return nil
-}
-
-// find asks an address for targets.
-func (t *tool) find(r record, kind, host string, port int) (out []found, err error) {
-	name, err := t.initiatorName()
 	if err != nil {
 		return nil, err
 	}
-	limit := r.seconds("discovery."+kind+".timeo.login_timeout", 15e9)
-	ctx, cancel := context.WithTimeout(t.ctx, limit)
-	defer cancel()
-	at := net.JoinHostPort(host, strconv.Itoa(port))
-	if kind == "isns" {
-		l, err := isns.Targets(ctx, at, name)
-		if err != nil {
-			return nil, fail(errISNS, "iscsiadm: Could not perform iSNS discovery: %v", err)
-		}
-		for _, f := range l {
-			out = append(out, found{f.Target, f.Portal.Addr().String(), int(f.Portal.Port()), int(f.Tag)})
-		}
-		return out, nil
+	defer unlock()
+	stored, err := t.nodes(everyNode)
+	if err != nil {
+		return nil, err
 	}
-	l, err := initiator.Discover(ctx, at, initiator.Config{InitiatorName: name, LoginTimeout: limit, CHAP: r.chap("discovery.sendtargets.auth.")})
+	op := cmp.Or(t.op, opNew|opUpdate|opDelete)
+	var nodes []*node
+	var changes []func() error // Nothing is written until every record is known to be valid.
+	for _, e := range found {
+		older := recordsOf(stored, e)
+		if op&opUpdate == 0 && len(older) == 1 && (older[0].tag == e.tag || older[0].tag == noTag) {
+			nodes = append(nodes, &node{older[0].record, e})
+			continue
+		}
+		inherited := older
+		if t.op&opUpdate != 0 {
+			inherited = nil
+		}
+		n, err := t.newNode(e, a.source(), inherited)
+		if err != nil {
+			return nil, err
+		}
+		if nodes = append(nodes, n); op&(opNew|opUpdate) != 0 {
+			changes = append(changes, func() error { return n.replace(older) })
+		}
+	}
+	if op&opNonpersistent == 0 {
+		r, err := t.discoveryRecord(a, refresh) // Another command may have updated it during the query.
+		if err != nil {
+			return nil, err
+		}
+		changes = slices.Insert(changes, 0, r.save)
+	}
+	for _, change := range changes {
+		if err := change(); err != nil {
+			return nil, err
+		}
+	}
+	// As in open-iscsi, an empty response deletes nothing. The target may just be starting.
+	if len(found) == 0 {
+		return nil, fail(errNone, "iscsiadm: No portals found")
+	}
+	if op&opDelete != 0 {
+		_, err = t.removeIdle(slices.DeleteFunc(stored, func(n *node) bool {
+			return n.source() != a.source() || slices.ContainsFunc(found, n.same)
+		}))
+	}
+	return nodes, err
+}
+
+// query returns the targets and portals that the address reports, each of them once.
+func (t *tool) query(a *discoveryAddress, r *record) ([]endpoint, error) {
+	r, err := t.usable(r)
+	if err != nil {
+		return nil, err
+	}
+	name, alias, err := t.initiatorName()
+	if err != nil {
+		return nil, err
+	}
+	at := endpoint{host: a.host, port: a.port}
+	var all []endpoint
+	if a.method == sendTargets {
+		all, err = t.querySendTargets(at, r, initiator.Config{InitiatorName: name, InitiatorAlias: alias})
+	} else {
+		all, err = t.queryISNS(at, name)
+	}
+	var out []endpoint
+	for _, e := range all {
+		if e.target = iscsi.NormalizeName(e.target); !slices.ContainsFunc(out, e.same) {
+			out = append(out, e)
+		}
+	}
+	return out, err
+}
+
+func (t *tool) queryISNS(at endpoint, name string) (out []endpoint, err error) {
+	ctx, cancel := context.WithTimeout(t.ctx, isnsTimeout)
+	defer cancel()
+	targets, err := isns.Targets(ctx, at.address(), name)
+	if err != nil {
+		return nil, fail(errISNS, "iscsiadm: Could not perform iSNS discovery: %v", err)
+	}
+	for _, f := range targets {
+		out = append(out, endpoint{f.Target, f.Portal.Addr().String(), int(f.Portal.Port()), int(f.Tag)})
+	}
+	return out, nil
+}
+
+func (t *tool) querySendTargets(at endpoint, r *record, cfg initiator.Config) (out []endpoint, err error) {
+	if cfg.CHAP, err = t.chap(r, discoveryAuth); err != nil {
+		return nil, err
+	}
+	want := iscsi.DefaultWant()
+	want.MaxRecv = r.number("discovery.sendtargets.iscsi.MaxRecvDataSegmentLength") &^ 3
+	cfg.Want, cfg.LoginTimeout = &want, r.seconds("discovery.sendtargets.timeo.login_timeout")
+	ctx, cancel := context.WithTimeout(t.ctx, cfg.LoginTimeout)
+	defer cancel()
+	targets, err := initiator.Discover(ctx, at.address(), cfg)
 	if err != nil {
 		code := codeOf(err)
-		return nil, fail(code, "iscsiadm: cannot make connection to %s: %v\niscsiadm: Could not perform SendTargets discovery: %s", host, err, reasons[code])
+		return nil, fail(code, "iscsiadm: cannot make connection to %s: %v\niscsiadm: Could not perform SendTargets discovery: %s", at.host, err, reasons[code])
 	}
-	for _, x := range l {
+	for _, x := range targets {
 		for _, p := range x.Portals {
 			tag := 1
 			if p.HasTPGT {
 				tag = int(p.TPGT)
 			}
-			out = append(out, found{x.Name, p.Host, int(p.Port), tag})
+			out = append(out, endpoint{x.Name, p.Host, int(p.Port), tag})
 		}
 	}
 	return out, nil
-}
-
-// chap is what a record says of authentication.
-func (r record) chap(prefix string) *iscsi.CHAPCredentials {
-	if r.values[prefix+"authmethod"] != "CHAP" || r.values[prefix+"username"] == "" {
-		return nil
-	}
-	return &iscsi.CHAPCredentials{User: r.values[prefix+"username"], Secret: []byte(r.values[prefix+"password"]),
-		PeerUser: r.values[prefix+"username_in"], PeerSecret: []byte(r.values[prefix+"password_in"])}
-}
-
-// codeOf is the exit code for a login that has failed.
-func codeOf(err error) int {
-	var refused *iscsi.LoginError
-	var ne net.Error
-	switch {
-	case errors.As(err, &refused) && (refused.Status == iscsi.StatusAuthFailure || refused.Status == iscsi.StatusForbidden):
-		return errAuth
-	case errors.As(err, &refused):
-		return errFatal
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &ne) && ne.Timeout():
-		return errTimeout
-	}
-	return errTrans
-}
-
-// discovered lists the addresses that were asked.
-func (t *tool) discovered() error {
-	n := 0
-	for _, kind := range []string{"sendtargets", "isns"} {
-		files, err := filepath.Glob(filepath.Join(t.Dir, folders[kind], "*", "st_config"))
-		if err != nil {
-			return err
-		}
-		if t.level == 1 {
-			t.printf("%s:\n", map[string]string{"sendtargets": "SENDTARGETS", "isns": "iSNS"}[kind])
-			if len(files) == 0 {
-				t.printf("No targets found.\n")
-			}
-		}
-		for _, f := range files {
-			n++
-			at := filepath.Base(filepath.Dir(f))
-			if t.level == 1 {
-				t.printf("DiscoveryAddress: %s\n", at)
-				continue
-			}
-			i := strings.LastIndexByte(at, ',')
-			t.printf("%s:%s via %s\n", bracket(at[:max(i, 0)]), at[i+1:], kind)
-		}
-	}
-	if n == 0 {
-		return fail(errNone, "")
-	}
-	return nil
 }

@@ -2,10 +2,12 @@ package iscsiadm
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -77,6 +79,15 @@ func (t *tool) held(n int) bool {
 	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
+// holderSession returns the login whose settings the process for the disks of s uses.
+func (t *tool) holderSession(s *session) *session {
+	first := &session{}
+	if b, err := os.ReadFile(t.holder(s.Disks, "session")); err != nil || json.Unmarshal(b, first) != nil {
+		return s
+	}
+	return first
+}
+
 // startHolder returns when the disks can be used.
 func (t *tool) startHolder(ctx context.Context, s *session) error {
 	dir := filepath.Dir(t.holder(s.Disks, "lock"))
@@ -146,7 +157,8 @@ func cmpErr(err error) error {
 }
 
 // stopHolder ends the process, and says what it could not make durable.
-func (t *tool) stopHolder(n int) error {
+func (t *tool) stopHolder(s *session) error {
+	n, limit := s.Disks, endTime+t.holderSession(s).config().LogoutTimeout
 	b, err := os.ReadFile(t.holder(n, "pid"))
 	pid, perr := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil || perr != nil || pid <= 1 {
@@ -157,7 +169,7 @@ func (t *tool) stopHolder(n int) error {
 			return err
 		}
 	}
-	for end := time.Now().Add(endTime); t.held(n); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(limit); t.held(n); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) || t.ctx.Err() != nil {
 			return fmt.Errorf("process %d has not ended yet: %s says what it waits for", pid, t.holder(n, "log"))
 		}
@@ -211,6 +223,9 @@ type holding struct {
 	list []disk
 	// waits is why other disks are not there yet.
 	waits []string
+
+	portalsMu   sync.Mutex
+	lastPortals []string // lastPortals is the previous result of portals.
 
 	sent, received atomic.Int64
 }
@@ -292,19 +307,38 @@ func (h *holding) begin() error {
 	if err := write(filepath.Join(h.dir, "pid"), fmt.Sprintln(os.Getpid())); err != nil {
 		return err
 	}
+	if h.s.Options != nil && h.s.Options.ManualScan {
+		return nil // iscsiadm -R attaches the disks.
+	}
 	return h.scan()
 }
 
-// portals are all at which the target is known to be, the one of the first login before the others.
+// portals returns the portal of the first login, and then the target's other known portals. It leaves
+// out a portal whose record demands protection that the first login does not have. A portal that is
+// in use stays, because a changed record applies to the next login.
 func (h *holding) portals() []string {
+	h.portalsMu.Lock()
+	defer h.portalsMu.Unlock()
 	out := []string{net.JoinHostPort(h.s.Host, strconv.Itoa(h.s.Port))}
-	h.target = h.s.Target
-	nodes, _ := h.nodes() // without records there is the one
-	for _, n := range nodes {
-		if a := n.address(); !slices.Contains(out, a) {
-			out = append(out, a)
+	add := func(address string) {
+		if !slices.Contains(out, address) {
+			out = append(out, address)
 		}
 	}
+	quiet := &tool{IO: IO{Err: io.Discard, Dir: h.Dir}}
+	nodes, _ := quiet.nodes(selection{target: h.s.Target, tag: noTag}) // Without records, the first portal remains.
+	for _, n := range nodes {
+		if s, err := quiet.sessionSettings(n); err == nil && h.s.lacks(s) == "" || slices.Contains(h.lastPortals, n.address()) {
+			add(n.address())
+		}
+	}
+	sessions, _ := quiet.sessions() // A login after a nonpersistent discovery has no record.
+	for _, s := range sessions {
+		if s.Disks == h.s.Disks {
+			add(net.JoinHostPort(s.Host, strconv.Itoa(s.Port)))
+		}
+	}
+	h.lastPortals = out
 	return out
 }
 
@@ -401,9 +435,9 @@ func (h *holding) attach(lun scsi.LUN) (disk, *export.Export, error) {
 	ctx, cancel := context.WithTimeout(h.ctx, attachTime)
 	defer cancel()
 	file := filepath.Join(h.dir, fmt.Sprintf("lun%d", lun))
-	wait, _ := strconv.Atoi(h.s.Recovery)
+	wait, _ := strconv.Atoi(h.s.Recovery) // A negative time means no limit, here and in open-iscsi.
 	o := export.Options{Name: fmt.Sprintf("%s/%d", h.s.Target, lun), Socket: file + ".sock", File: file, Logger: h.log,
-		Disk: multipath.Options{Paths: h.paths(lun), Session: h.config(), NoPathTimeout: max(1, time.Duration(wait)) * time.Second},
+		Disk: multipath.Options{Paths: h.paths(lun), Session: h.config(), NoPathTimeout: time.Duration(cmp.Or(wait, 1)) * time.Second},
 		Look: func(context.Context) ([]multipath.Target, error) { return h.paths(lun), nil }}
 	x, err := export.Open(ctx, o)
 	if errors.Is(err, fusefile.ErrNoFUSE) {

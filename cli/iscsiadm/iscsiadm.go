@@ -1,17 +1,26 @@
-// Package iscsiadm is the face of open-iscsi's iscsiadm and iscsi-iname for hosts without an iSCSI
+// Package iscsiadm implements open-iscsi's iscsiadm and iscsi-iname for hosts without an iSCSI
 // initiator in the kernel: discovery, records, login and logout, over our own initiator. The disks
 // of a session are files, or NBD sockets where there is no FUSE; "iscsiadm -m session -P 3" names
 // them.
 //
-//	iscsiadm.go   the command line
-//	records.go    nodes and discovery addresses, one file each, laid out as open-iscsi does
-//	discovery.go  SendTargets and iSNS
-//	node.go       what is done with nodes
-//	session.go    what is shown of sessions
-//	holder.go     the process that has the disks of a target
+//	iscsiadm.go     the entry points, errors and exit codes
+//	options.go      parsing and validation of the command line
+//	settings.go     open-iscsi's settings with their types and defaults
+//	config.go       iscsid.conf and initiatorname.iscsi
+//	records.go      reading, updating and writing a record
+//	nodedb.go       the node records, laid out as in open-iscsi
+//	params.go       how a record's settings apply to a session
+//	discovery.go    SendTargets and iSNS discovery, and its effect on node records
+//	discoverydb.go  the discovery records
+//	iface.go        -m iface
+//	node.go         -m node
+//	login.go        logging in
+//	session.go      -m session, and logging out
+//	holder.go       the process that serves the disks of a target
 //
-// Outputs and exit codes are those of open-iscsi 2.1.8. It imports the storage row, and asks no
-// daemon.
+// Output and exit codes are those of open-iscsi 2.1.8. An option or a setting that would change the
+// result is either applied or rejected by name. docs/manual/iscsiadm.md lists the differences. The
+// package imports the storage packages and needs no daemon.
 package iscsiadm
 
 import (
@@ -22,13 +31,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/printable"
-	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
 // EnvDir names the folder of the records; without it root has /var/lib/blockhouse-iscsi, and others
@@ -41,6 +46,7 @@ const version = "2.1.8"
 // Exit codes of iscsiadm(8).
 const (
 	errSome     = 1
+	errNoMemory = 3
 	errTrans    = 4
 	errRecords  = 6
 	errInvalid  = 7
@@ -60,7 +66,7 @@ const (
 
 var reasons = map[int]string{errTrans: "encountered connection failure", errTimeout: "connection timed out",
 	errFatal: "encountered non-retryable iSCSI login failure", errAuth: "iSCSI login failed due to authorization failure",
-	errISNS: "iSNS query failed", errInvalid: "invalid parameter", errSome: "unknown error"}
+	errISNS: "iSNS query failed", errInvalid: "invalid parameter", errExists: "session exists", errSome: "unknown error"}
 
 // failure ends a run: what is said, and the exit code. An empty text is said already.
 type failure struct {
@@ -71,6 +77,16 @@ type failure struct {
 func (f *failure) Error() string { return f.text }
 
 func fail(code int, format string, a ...any) error { return &failure{code, fmt.Sprintf(format, a...)} }
+
+// refuse returns a failure that states its cause and the next step.
+func refuse(code int, next, format string, a ...any) error {
+	return fail(code, "iscsiadm: %s\nnext: %s", fmt.Sprintf(format, a...), next)
+}
+
+// warn reports input that is not applied, while the command continues.
+func (t *tool) warn(format string, a ...any) {
+	fmt.Fprintln(t.Err, printable.Text("iscsiadm: warning: "+fmt.Sprintf(format, a...)))
+}
 
 // IO is where the tool writes.
 type IO struct {
@@ -83,98 +99,7 @@ type tool struct {
 	IO
 	ctx context.Context
 	options
-}
-
-// options are those of the command line.
-type options struct {
-	mode, kind, portal, target, iface, op, name, value string
-	sid, level                                         int // -1: not given
-	given                                              map[byte]bool
-	startup                                            string // of -L and -U
-}
-
-// flags of the command line: with a value or without.
-const (
-	valued = "mtpTIonvrPdLUHkCaAbcix"
-	plain  = "luRsDShVW"
-)
-
-var long = map[string]byte{"mode": 'm', "type": 't', "portal": 'p', "targetname": 'T', "interface": 'I', "op": 'o', "name": 'n', "value": 'v',
-	"sid": 'r', "print": 'P', "debug": 'd', "login": 'l', "logout": 'u', "loginall": 'L', "logoutall": 'U', "rescan": 'R', "stats": 's',
-	"discover": 'D', "show": 'S', "help": 'h', "version": 'V', "no_wait": 'W', "host": 'H', "killiscsid": 'k'}
-
-func parse(args []string) (options, error) {
-	o := options{sid: -1, level: -1, given: map[byte]bool{}}
-	take := func(c byte, v string) error {
-		o.given[c] = true
-		var err error
-		switch c {
-		case 'm':
-			o.mode = v
-		case 't':
-			o.kind = v
-		case 'p':
-			o.portal = v
-		case 'T':
-			o.target = iscsi.NormalizeName(v)
-		case 'I':
-			o.iface = v
-		case 'o':
-			o.op = v
-		case 'n':
-			o.name = v
-		case 'v':
-			o.value = v
-		case 'L', 'U':
-			o.startup = v
-		case 'r':
-			o.sid, err = strconv.Atoi(filepath.Base(strings.TrimPrefix(filepath.Base(v), "session")))
-		case 'P':
-			o.level, err = strconv.Atoi(v)
-		}
-		if err != nil {
-			return fail(errInvalid, "iscsiadm: invalid value '%s' for -%c", v, c)
-		}
-		return nil
-	}
-	for i := 0; i < len(args); i++ {
-		a := args[i]
-		var c byte
-		var v string
-		has := false
-		switch {
-		case strings.HasPrefix(a, "--"):
-			var n string
-			n, v, has = strings.Cut(a[2:], "=")
-			if c = long[n]; c == 0 {
-				return o, fail(errInvalid, "iscsiadm: unrecognized option '%s'\n%s", a, helpVerbose)
-			}
-		case len(a) > 1 && a[0] == '-':
-			for a = a[1:]; len(a) > 1 && strings.IndexByte(plain, a[0]) >= 0; a = a[1:] {
-				if err := take(a[0], ""); err != nil {
-					return o, err
-				}
-			}
-			if c = a[0]; len(a) > 1 {
-				v, has = a[1:], true
-			}
-		default:
-			continue // open-iscsi reads over it, too
-		}
-		switch {
-		case strings.IndexByte(valued, c) >= 0 && !has:
-			if i++; i == len(args) {
-				return o, fail(errInvalid, "iscsiadm: option requires an argument -- '%c'", c)
-			}
-			v = args[i]
-		case strings.IndexByte(valued, c) < 0 && strings.IndexByte(plain, c) < 0:
-			return o, fail(errInvalid, "iscsiadm: unrecognized character '%c'", c)
-		}
-		if err := take(c, v); err != nil {
-			return o, err
-		}
-	}
-	return o, nil
+	conf map[string]string // conf caches the result of config.
 }
 
 // Main runs iscsiadm and gives its exit code.
@@ -221,39 +146,33 @@ func folder() (string, error) {
 
 func (t *tool) run() error {
 	switch {
-	case t.given['h']:
+	case t.has("h"):
 		fmt.Fprint(t.Out, help)
 		return nil
-	case t.given['V']:
+	case t.has("V"):
 		fmt.Fprintf(t.Out, "iscsiadm version %s\n", version)
 		return nil
-	case t.given['k']:
+	case t.has("k"):
 		return fail(errNotSupp, "iscsiadm: there is no iscsid here: log out of the sessions")
 	case t.mode == "":
 		return fail(errInvalid, "%s", helpVerbose)
-	case t.op != "" && !slices.Contains([]string{"new", "delete", "update", "show", "nonpersistent"}, t.op):
-		return fail(errInvalid, "iscsiadm: can not recognize operation: '%s'", t.op)
 	}
-	do := map[string]func(*tool) error{"discovery": (*tool).discovery, "discoverydb": (*tool).discovery, "node": (*tool).node, "session": (*tool).session,
-		"iface": (*tool).ifaces}[t.mode]
-	switch {
-	case do != nil:
-		return do(t)
-	case t.mode == "host":
+	if err := t.checkOptions(); err != nil {
+		return err
+	}
+	switch t.mode {
+	case "node":
+		return t.node()
+	case "session":
+		return t.session()
+	case "iface":
+		return t.iface()
+	case "host":
 		return fail(errNone, "iscsiadm: No iSCSI hosts.")
-	case t.mode == "fw":
+	case "fw":
 		return fail(errNone, "iscsiadm: Could not get list of targets from firmware. (err 21)")
 	}
-	return fail(errInvalid, "iscsiadm: mode %s is not yet supported", t.mode)
-}
-
-// ifaces are the ways out of this host: the kernel chooses.
-func (t *tool) ifaces() error {
-	if t.op != "" && t.op != "show" {
-		return fail(errNotSupp, "iscsiadm: the interface 'default' is the only one, and cannot be changed: routes of the host decide")
-	}
-	fmt.Fprintln(t.Out, "default tcp,<empty>,<empty>,<empty>,<empty>")
-	return nil
+	return t.discovery()
 }
 
 // printf writes what others have named as text, each on its line.
@@ -264,24 +183,6 @@ func (t *tool) printf(format string, a ...any) {
 		}
 	}
 	fmt.Fprintf(t.Out, format, a...)
-}
-
-// initiatorName is this host's: the one of our records, or of open-iscsi, or a new one.
-func (t *tool) initiatorName() (string, error) {
-	own := filepath.Join(t.Dir, "initiatorname.iscsi")
-	for _, f := range []string{own, "/etc/iscsi/initiatorname.iscsi"} {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			continue
-		}
-		for l := range strings.Lines(string(b)) {
-			if n, ok := strings.CutPrefix(strings.TrimSpace(l), "InitiatorName="); ok && iscsi.CheckName(n) == nil {
-				return iscsi.NormalizeName(n), nil
-			}
-		}
-	}
-	n := newName("iqn.2026-11.io.blockhouse")
-	return n, write(own, "InitiatorName="+n+"\n")
 }
 
 func newName(prefix string) string {
@@ -322,19 +223,13 @@ func Iname(args []string, o IO) int {
 	return 0
 }
 
-// seconds is a time of a record.
-func (r record) seconds(key string, def time.Duration) time.Duration {
-	if n, err := strconv.Atoi(r.values[key]); err == nil && n > 0 {
-		return time.Duration(n) * time.Second
-	}
-	return def
-}
-
 const help = `iscsiadm (clusteradm), as version ` + version + `: disks over iSCSI without a kernel initiator
 
-iscsiadm -m discovery -t st|isns -p HOST[:PORT] [-l]        find targets, and log in to them
-iscsiadm -m discoverydb -t st|isns -p HOST[:PORT] [-D] [-o new|delete|update|show] [-n NAME -v VALUE]
-iscsiadm -m node [-T TARGET] [-p HOST[:PORT]] [-l | -u | -R | -s] [-o new|delete|update|show] [-n NAME -v VALUE]
-iscsiadm -m node -L all|manual|automatic | -U all|manual|automatic
+iscsiadm -m discovery -t st|isns -p HOST[:PORT] [-l] [-o new|update|delete|nonpersistent]...   find targets, and log in to them
+iscsiadm -m discoverydb -t st|isns -p HOST[:PORT] [-D] [-o new|delete|update|show] [-n NAME -v VALUE]...
+iscsiadm -m discoverydb [-P 0|1]                            list discovery addresses and their targets
+iscsiadm -m node [-T TARGET] [-p HOST[:PORT]] [-l | -u | -R | -s] [-o new|delete|update|show] [-n NAME -v VALUE]... [-S]
+iscsiadm -m node -L all|manual|automatic|onboot | -U all|manual|automatic
 iscsiadm -m session [-r SID] [-u | -R | -s] [-P 0|1|2|3]    -P 3 says where the disks are
+iscsiadm -m iface [-I default] [-P 0|1]
 `

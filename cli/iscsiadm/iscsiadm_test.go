@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -33,7 +34,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-const iqn = "iqn.2010-8.com.example.ts:disk1"
+const (
+	iqn      = "iqn.2010-8.com.example.ts:disk1"
+	hostName = "iqn.2026-01.x:host"
+)
 
 // host runs the tool, with records of its own.
 type host struct {
@@ -51,8 +55,9 @@ func newHost(t *testing.T) *host {
 	if err := os.WriteFile(filepath.Join(dir, "initiatorname.iscsi"), []byte("InitiatorName=iqn.2026-01.x:Host\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	h.write("iscsid.conf", "") // The machine's own file must not apply.
 	t.Cleanup(func() {
-		h.run("-m node -U all")
+		h.run("-m session -u")
 		pids, _ := filepath.Glob(filepath.Join(dir, "disks", "*", "pid")) // of what could not be ended in order
 		for _, f := range pids {
 			b, _ := os.ReadFile(f)
@@ -73,6 +78,35 @@ func (h *host) run(line string) string {
 		fmt.Fprintf(&out, "(exit status %d)\n", code)
 	}
 	return out.String()
+}
+
+// exec runs the tool with arguments that may be empty or contain spaces.
+func (h *host) exec(args ...string) result {
+	var stdout, stderr strings.Builder
+	code := Main(context.WithoutCancel(h.Context()), args, IO{Out: &stdout, Err: &stderr, Dir: h.dir})
+	return result{stdout.String(), stderr.String(), code}
+}
+
+// write stores a file in the record directory.
+func (h *host) write(name, text string) {
+	h.Helper()
+	must(h, write(filepath.Join(h.dir, name), text))
+}
+
+// expect runs a command line, in which ” is an empty argument. It checks the exit code, and that the
+// output contains each of the texts. It returns the output.
+func (h *host) expect(line string, code int, texts ...string) string {
+	h.Helper()
+	args := strings.Fields(line)
+	for i := range args {
+		args[i] = strings.TrimPrefix(args[i], "''")
+	}
+	r := h.exec(args...)
+	out := r.out + r.err
+	if r.code != code || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(out, s) }) {
+		h.Fatalf("iscsiadm %s: exit code %d, want %d and %q in\n%s", line, r.code, code, texts, out)
+	}
+	return out
 }
 
 // does wants an output.
@@ -98,7 +132,7 @@ func TestRecords(t *testing.T) {
 		{"-m node -u", "iscsiadm: No matching sessions found\n(exit status 21)\n"},
 		{"-m host", "iscsiadm: No iSCSI hosts.\n(exit status 21)\n"},
 		{"-m discovery -t st", "iscsiadm: Please specify portal as <ipaddr>[:<ipport>]\n(exit status 7)\n"},
-		{"-m node -o frob", "iscsiadm: can not recognize operation: 'frob'\n(exit status 7)\n"},
+		{"-m node -o frob", "iscsiadm: can not recognize operation: 'frob'\nnext: use new, delete, update, show or nonpersistent\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1:3260,1 -o new", "New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] 127.0.0.1,3260,1 iqn.2026-01.x:t] added\n"},
 		{"-m node --targetname=iqn.2026-01.x:u -p [::1]:3261,4 -o new", "New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] ::1,3261,4 iqn.2026-01.x:u] added\n"},
 		{"-m node", "127.0.0.1:3260,1 iqn.2026-01.x:t\n[::1]:3261,4 iqn.2026-01.x:u\n"},
@@ -293,14 +327,7 @@ func TestRefusals(t *testing.T) {
 	if out := h.run("-m node -T " + iqn); strings.Contains(out, "wrong") {
 		t.Errorf("the secret is shown: %s", out)
 	}
-	tool := &tool{IO: IO{Dir: h.dir}, ctx: t.Context(), options: options{sid: -1}}
-	nodes, err := tool.nodes()
-	if err != nil || len(nodes) != 1 {
-		t.Fatalf("%v, %v", nodes, err)
-	}
-	if err := nodes[0].update("node.session.auth.password", "a secret of ours"); err != nil {
-		t.Fatal(err)
-	}
+	h.exec("-m", "node", "-o", "update", "-n", "node.session.auth.password", "-v", "a secret of ours")
 	if out := h.run("-m node -l"); !strings.HasSuffix(out, "successful.\n") {
 		t.Errorf("with the right one: %s", out)
 	}

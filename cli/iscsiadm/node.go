@@ -1,241 +1,162 @@
 package iscsiadm
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"net"
-	"os"
-	"path/filepath"
-
-	"github.com/blockhouse-san/blockhouse/initiator"
+	"slices"
+	"strings"
 )
+
+var errNoRecords = fail(errNone, "iscsiadm: No records found")
 
 // node is -m node.
 func (t *tool) node() error {
-	if t.given['U'] || t.given['u'] || t.given['R'] || t.given['s'] {
-		return t.sessionsOf(true)
-	}
-	if t.op == "new" {
+	switch {
+	case t.has("UuRs"):
+		return t.sessionsOf()
+	case t.op == opNew:
 		return t.nodeNew()
 	}
-	nodes, err := t.nodes()
+	changes := t.op == opDelete || t.op == opUpdate
+	sel, err := t.selection(changes || t.has("lL"))
 	if err != nil {
 		return err
 	}
-	if len(nodes) == 0 {
-		return fail(errNone, "iscsiadm: No records found")
+	if changes {
+		return t.changeNodes(sel)
 	}
+	list := t.target == "" && t.portal == "" && !t.has("olLI")
+	if list && t.level > 1 {
+		return errLevel(t.level)
+	}
+	nodes, err := t.selectedNodes(sel)
 	switch {
-	case t.given['L']:
-		var some []*node
-		for _, n := range nodes {
-			if t.startup == "all" || n.values["node.startup"] == t.startup {
-				some = append(some, n)
-			}
-		}
-		if len(some) == 0 {
-			return fail(errNone, "iscsiadm: No records found")
-		}
-		return t.login(some)
-	case t.given['l']:
+	case err != nil:
+		return err
+	case t.has("L"):
+		return t.loginByStartup(nodes)
+	case t.has("l"):
 		return t.login(nodes)
-	case t.op == "delete" || t.op == "update":
-		return t.nodeChange(nodes)
-	case t.target == "" && t.portal == "" && t.op == "":
-		t.nodeList(nodes)
-		return nil
-	}
-	for _, n := range nodes {
-		fmt.Fprint(t.Out, n.text(t.given['S']))
+	case list && t.level == 1:
+		t.printTree(nodes, "", true)
+	case list:
+		for _, n := range nodes {
+			t.printf("%s:%d,%d %s\n", bracket(n.host), n.port, uint32(int32(n.tag)), n.target)
+		}
+	default:
+		for _, n := range nodes {
+			fmt.Fprint(t.Out, n.text(t.has("S")))
+		}
 	}
 	return nil
 }
 
+func errLevel(level int) error {
+	return fail(errInvalid, "iscsiadm: Invalid info level %d. Try 0 or 1.", level)
+}
+
+// selectedNodes returns the selected records, and fails if there are none.
+func (t *tool) selectedNodes(sel selection) ([]*node, error) {
+	nodes, err := t.nodes(sel)
+	if err != nil || len(nodes) > 0 {
+		return nodes, err
+	}
+	if sel.tag != noTag {
+		sel.tag = noTag
+		if others, _ := t.nodes(sel); len(others) > 0 {
+			return nil, refuse(errNone, "leave the tag out of -p", "No records found: the portal has the group tag %d", others[0].tag)
+		}
+	}
+	return nil, errNoRecords
+}
+
+// nodeNew is -o new. If the portal already has a record, nodeNew refreshes that record.
 func (t *tool) nodeNew() error {
 	if t.target == "" || t.portal == "" {
-		return fail(errInvalid, "iscsiadm: a new record needs -T TARGET and -p HOST[:PORT]")
+		return refuse(errInvalid, "give both options", "a new record needs -T TARGET and -p HOST[:PORT]")
 	}
-	host, port, tag, err := t.at(portISCSI)
+	e, err := parsePortal(t.portal, portISCSI)
 	if err != nil {
 		return err
 	}
+	e.target = t.target
 	unlock, err := t.lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if _, err := t.addNode(t.target, host, port, tag, nil); err != nil {
-		return err
-	}
-	t.printf("New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] %s,%d,%d %s] added\n", host, port, tag, t.target)
-	return nil
-}
-
-func (t *tool) nodeChange(nodes []*node) error {
-	if t.op == "update" && (t.name == "" || !t.given['v']) {
-		return fail(errInvalid, "iscsiadm: update requires name and value")
-	}
-	unlock, err := t.lock()
+	older, err := t.nodes(selection{target: e.target, hosts: []string{e.host}, port: e.port, tag: noTag})
 	if err != nil {
 		return err
 	}
-	defer unlock()
-	for _, n := range nodes {
-		if t.op == "update" {
-			if err := n.update(t.name, t.value); err != nil {
-				code := errSome
-				var f *failure
-				if errors.As(err, &f) {
-					code = f.code
-				}
-				return fail(code, "%v\niscsiadm: Could not execute operation on all records: %s", err, reasons[code])
-			}
-			continue
+	stored, from := e, source{kind: static}
+	for _, old := range older {
+		if e.tag == noTag && old.tag != noTag {
+			stored, from = old.endpoint, old.source()
 		}
-		if err := os.RemoveAll(filepath.Dir(n.path)); err != nil {
-			return err
-		}
-		_ = os.Remove(filepath.Dir(filepath.Dir(n.path))) // of the target, if it has no other portal
 	}
+	n, err := t.newNode(stored, from, older)
+	if err != nil {
+		return err
+	}
+	if err := n.replace(older); err != nil {
+		return err
+	}
+	t.printf("New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] %s,%d %s] added\n", e.portal(), e.tag, e.target)
 	return nil
 }
 
-func (t *tool) nodeList(nodes []*node) {
-	last := ""
-	for _, n := range nodes {
+// changeNodes is -o update and -o delete.
+func (t *tool) changeNodes(sel selection) error {
+	if t.op == opUpdate && len(t.assignments) == 0 {
+		return errIncompleteUpdate
+	}
+	for i, a := range t.assignments {
 		switch {
-		case t.level != 1:
-			t.printf("%s:%d,%d %s\n", bracket(n.host), n.port, uint32(int32(n.tag)), n.target)
-			continue
-		case n.target != last:
-			t.printf("Target: %s\n", n.target)
-			last = n.target
-		}
-		t.printf("\tPortal: %s:%d,%d\n\t\tIface Name: default\n", bracket(n.host), n.port, n.tag)
-	}
-}
-
-// login logs in to nodes, one after the other. The first reason for a failure is the exit code.
-func (t *tool) login(nodes []*node) error {
-	there, err := t.sessions()
-	if err != nil {
-		return err
-	}
-	code := 0
-	var todo []*node
-	for _, n := range nodes {
-		if has(there, n) {
-			fmt.Fprintln(t.Err, "iscsiadm: default: 1 session requested, but 1 already present.")
-			code = errExists
-			continue
-		}
-		t.printf("Logging in to [iface: default, target: %s, portal: %s]\n", n.target, n.portal())
-		todo = append(todo, n)
-	}
-	for _, n := range todo {
-		if err := t.loginTo(n); err != nil {
-			c := codeOf(err)
-			fmt.Fprintf(t.Err, "iscsiadm: Could not login to [iface: default, target: %s, portal: %s].\niscsiadm: initiator reported error (%d - %s)\n",
-				n.target, n.portal(), c, reasons[c])
-			if c == errTrans {
-				fmt.Fprintf(t.Err, "  why: %v\n", err)
-			}
-			if code == 0 {
-				code = c
-			}
-			continue
-		}
-		t.printf("Login to [iface: default, target: %s, portal: %s] successful.\n", n.target, n.portal())
-	}
-	if code != 0 {
-		return fail(code, "iscsiadm: Could not log into all portals")
-	}
-	return nil
-}
-
-func has(sessions []*session, n *node) bool {
-	for _, s := range sessions {
-		if s.Target == n.target && s.Host == n.host && s.Port == n.port {
-			return true
+		case a.name == "node.transport_name": // This is the setting's old name.
+			t.assignments[i].name = keyTransport
+		case strings.HasPrefix(a.name, "iface.") && a.name != keyTransport:
+			return refuse(errInvalid, ifaceAdvice, "Cannot modify %s. The interface 'default' cannot be changed.", a.name)
 		}
 	}
-	return false
-}
-
-// loginTo sees whether the target lets us in at this portal, and has its disks held.
-func (t *tool) loginTo(n *node) error {
-	unlock, err := t.lockOf("login-" + n.target)
+	unlock, err := t.lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	there, err := t.sessions()
-	if err != nil || has(there, n) {
-		return err
-	}
-	name, err := t.initiatorName()
+	nodes, err := t.selectedNodes(sel)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, n.seconds("node.conn[0].timeo.login_timeout", 15e9))
-	defer cancel()
-	s := &session{Target: n.target, Host: n.host, Port: n.port, Tag: n.tag, Initiator: name, CHAP: n.chap("node.session.auth."),
-		Recovery: n.values["node.session.timeo.replacement_timeout"]}
-	cfg := s.config()
-	cfg.Path = 1 // beside the disks' own
-	cfg.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		c, err := (&net.Dialer{}).DialContext(ctx, network, addr)
-		if err == nil {
-			s.Local, _, _ = net.SplitHostPort(c.LocalAddr().String())
+	const incomplete = "iscsiadm: Could not execute operation on all records: %s"
+	if t.op == opDelete {
+		kept, err := t.removeIdle(nodes)
+		if err == nil && kept > 0 {
+			return fail(errExists, incomplete, reasons[errExists])
 		}
-		return c, err
-	}
-	x, err := initiator.Login(ctx, n.address(), n.target, cfg)
-	if err != nil {
 		return err
 	}
-	p := x.Params()
-	s.Tag = int(x.TPGT())
-	s.Params = [][2]string{{"HeaderDigest", digest(p.HeaderDigest)}, {"DataDigest", digest(p.DataDigest)},
-		{"MaxRecvDataSegmentLength", fmt.Sprint(p.MaxRecv)}, {"MaxXmitDataSegmentLength", fmt.Sprint(p.MaxSend)},
-		{"FirstBurstLength", fmt.Sprint(p.FirstBurstLength)}, {"MaxBurstLength", fmt.Sprint(p.MaxBurstLength)},
-		{"ImmediateData", yes(p.ImmediateData)}, {"InitialR2T", yes(p.InitialR2T)}, {"MaxOutstandingR2T", fmt.Sprint(p.MaxOutstandingR2T)}}
-	if err := x.Logout(ctx); err != nil {
-		return err
-	}
-
-	for _, o := range there {
-		if o.Target == s.Target {
-			s.Disks = o.Disks
+	for _, n := range nodes {
+		if err := n.update(t.assignments); err != nil { // This fails for the first record or for none.
+			return fail(errInvalid, "%v\n"+incomplete, err, reasons[errInvalid])
 		}
-	}
-	if s.SID, err = t.nextSID(); err != nil {
-		return err
-	}
-	if s.Disks == 0 {
-		s.Disks = s.SID
-		if err := t.startHolder(ctx, s); err != nil {
+		if err := n.save(); err != nil {
 			return err
 		}
-		return t.record(s)
 	}
-	if err := t.record(s); err != nil {
-		return err
-	}
-	return t.rescan(s.Disks) // another portal may lead to more of them
+	return nil
 }
 
-func digest(crc32c bool) string {
-	if crc32c {
-		return "CRC32C"
+// printTree prints nodes as -P 1 shows them, with each line indented by indent.
+func (t *tool) printTree(nodes []*node, indent string, withIface bool) {
+	nodes = slices.Clone(nodes)
+	slices.SortStableFunc(nodes, func(a, b *node) int { return strings.Compare(a.target, b.target) })
+	for i, n := range nodes {
+		if i == 0 || n.target != nodes[i-1].target {
+			t.printf(indent+"Target: %s\n", n.target)
+		}
+		t.printf(indent+"\tPortal: %s:%d,%d\n", bracket(n.host), n.port, n.tag)
+		if withIface {
+			t.printf("\t\tIface Name: default\n")
+		}
 	}
-	return "None"
-}
-
-func yes(b bool) string {
-	if b {
-		return "Yes"
-	}
-	return "No"
 }

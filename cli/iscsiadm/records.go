@@ -1,98 +1,203 @@
 package iscsiadm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/blockhouse-san/blockhouse/iscsi"
+	"time"
 )
 
-// record is a file of "key = value" lines. Its keys are those of a table, in its order.
+// record is a file with one "name = value" line for each setting of a table.
 type record struct {
-	table  []entry
-	values map[string]string
+	table  table
 	path   string
+	values map[string]string
+	// origins has the settings that do not have their built-in default, or that were set to it.
+	origins map[string]origin
+	// unknown has the lines of the file that the table does not describe. Saving preserves them.
+	unknown []line
 }
 
-type entry struct{ key, value string }
+// origin is the source of a value. It is also the start of the comment that lists such settings in
+// the file.
+type origin string
 
-// nodeTable is what a node's record says, with its defaults: what counts here, under open-iscsi's names.
-var nodeTable = []entry{
-	{"node.name", ""}, {"node.tpgt", "-1"}, {"node.startup", "manual"}, {"iface.iscsi_ifacename", "default"}, {"iface.transport_name", "tcp"},
-	{"node.discovery_address", ""}, {"node.discovery_port", "0"}, {"node.discovery_type", "static"},
-	{"node.session.auth.authmethod", "None"}, {"node.session.auth.username", ""}, {"node.session.auth.password", ""},
-	{"node.session.auth.username_in", ""}, {"node.session.auth.password_in", ""},
-	{"node.session.timeo.replacement_timeout", "120"},
-	{"node.conn[0].address", ""}, {"node.conn[0].port", "3260"},
-	{"node.conn[0].timeo.logout_timeout", "15"}, {"node.conn[0].timeo.login_timeout", "15"},
-}
+const (
+	fromConfig origin = "# FROM ISCSID.CONF:"
+	fromUpdate origin = "# FROM UPDATE:"
+)
 
-// foundTable is that of a discovery address.
-func foundTable(kind string) []entry {
-	p := "discovery." + kind
-	if kind == "isns" {
-		return []entry{{"discovery.startup", "manual"}, {"discovery.type", kind}, {p + ".address", ""}, {p + ".port", strconv.Itoa(portISNS)}}
-	}
-	return []entry{{"discovery.startup", "manual"}, {"discovery.type", kind}, {p + ".address", ""}, {p + ".port", strconv.Itoa(portISCSI)},
-		{p + ".auth.authmethod", "None"}, {p + ".auth.username", ""}, {p + ".auth.password", ""}, {p + ".auth.username_in", ""}, {p + ".auth.password_in", ""},
-		{p + ".timeo.login_timeout", "15"}}
-}
+// emptyValue is how iscsiadm prints an empty value.
+const emptyValue = "<empty>"
 
-// newRecord has the defaults of a table, and before them those of the host's iscsid.conf.
-func (t *tool) newRecord(table []entry, path string) record {
-	r := record{table: table, values: map[string]string{}, path: path}
-	for _, e := range table {
-		r.values[e.key] = e.value
-	}
-	for _, f := range []string{filepath.Join(t.Dir, "iscsid.conf"), "/etc/iscsi/iscsid.conf"} {
-		if b, err := os.ReadFile(f); err == nil {
-			r.read(string(b))
-			break
-		}
+func display(value string) string { return cmp.Or(value, emptyValue) }
+
+// defaultRecord returns a record with the built-in defaults.
+func defaultRecord(tab table, path string) *record {
+	r := &record{table: tab, path: path, values: map[string]string{}, origins: map[string]origin{}}
+	for _, s := range tab {
+		r.values[s.name] = s.def
 	}
 	return r
 }
 
-// read takes over the keys that the table has.
-func (r record) read(text string) {
-	for l := range strings.Lines(text) {
-		k, v, ok := strings.Cut(l, "=")
-		if k = strings.TrimSpace(k); !ok || strings.HasPrefix(k, "#") {
-			continue
-		}
-		if _, known := r.values[k]; known {
-			r.values[k] = strings.TrimSpace(v)
+// newRecord returns a record with the settings of iscsid.conf.
+func (t *tool) newRecord(tab table, path string) (*record, error) {
+	conf, err := t.config()
+	if err != nil {
+		return nil, err
+	}
+	r := defaultRecord(tab, path)
+	for _, s := range tab {
+		if v, ok := conf[s.name]; ok {
+			r.values[s.name], r.origins[s.name] = v, fromConfig
 		}
 	}
+	return r, nil
 }
 
-// text is the record as it is shown; secrets only if they are wanted.
-func (r record) text(secrets bool) string {
+// loadRecord reads a record. An invalid value, which earlier releases could store, stays as it is,
+// so that the record can be shown, corrected and deleted. See usable.
+func loadRecord(tab table, path string) (*record, error) {
+	lines, comments, err := readLines(path)
+	if err != nil {
+		return nil, err
+	}
+	r := defaultRecord(tab, path)
+	for _, l := range lines {
+		s := tab.find(l.name)
+		if s == nil || !l.assigns {
+			if !strings.HasSuffix(l.name, "_length") { // open-iscsi's own records have the length of each secret.
+				r.unknown = append(r.unknown, l)
+			}
+			continue
+		}
+		r.values[s.name] = l.value
+		if v, err := s.parse(s.tidy(l.value)); err == nil {
+			r.values[s.name] = v
+		}
+		if r.values[s.name] != s.def && !s.identity {
+			r.origins[s.name] = fromUpdate // An editor or an earlier release wrote it, unless a comment lists it.
+		}
+	}
+	for _, c := range comments {
+		for _, o := range []origin{fromConfig, fromUpdate} {
+			if names, ok := strings.CutPrefix(c, string(o)); ok {
+				for name := range strings.FieldsSeq(names) {
+					r.origins[name] = o
+				}
+			}
+		}
+	}
+	return r, nil
+}
+
+// inherit copies the settings that were changed with -o update from an older record.
+func (r *record) inherit(old *record) {
+	for name, o := range old.origins {
+		if o == fromUpdate {
+			r.values[name], r.origins[name] = old.values[name], o
+		}
+	}
+	r.unknown = append(r.unknown, old.unknown...)
+}
+
+// usable returns a copy of the record in which every value is valid and supported. It replaces any
+// other value with the default and warns, or fails if the setting protects the session.
+func (t *tool) usable(r *record) (*record, error) {
+	for _, l := range r.unknown {
+		if protects(l.name) {
+			return nil, refuse(errInvalid, "correct or remove the line", "%s:%d: unknown setting %.80q", r.path, l.number, l.name)
+		}
+		t.warn("%s:%d: unknown setting %.80q; the line is not applied", r.path, l.number, l.name)
+	}
+	out := defaultRecord(r.table, r.path)
+	for _, s := range r.table {
+		v, err := s.check(r.values[s.name])
+		switch {
+		case err == nil:
+			out.values[s.name] = v
+		case protects(s.name):
+			return nil, refuse(errInvalid, "correct it with -o update -n "+s.name+" -v VALUE, or delete the record", "%s: %v", r.path, err)
+		default:
+			t.warn("%s: %v; using %s", r.path, err, s.def)
+		}
+	}
+	return out, nil
+}
+
+// update applies all assignments, or none if one of them is refused. It does not save the record.
+func (r *record) update(assignments []assignment) error {
+	checked := slices.Clone(assignments)
+	for i, a := range assignments {
+		s := r.table.find(a.name)
+		switch {
+		case s == nil:
+			return fail(errInvalid, "iscsiadm: Cannot modify %s. Invalid param name.", a.name)
+		case s.identity:
+			return fail(errInvalid, "iscsiadm: Cannot modify %s. It is used to look up the record and cannot be changed.", a.name)
+		}
+		var err error
+		if checked[i].value, err = s.check(a.value); err != nil {
+			return refuse(errInvalid, "repeat the command with such a value; no setting was changed", "%v", err)
+		}
+	}
+	for _, a := range checked {
+		r.values[a.name], r.origins[a.name] = a.value, fromUpdate
+	}
+	return nil
+}
+
+// number returns a numeric setting of a usable record.
+func (r *record) number(name string) int {
+	n, _ := strconv.Atoi(r.values[name]) // usable has validated it.
+	return n
+}
+
+// seconds returns a timeout of a usable record. The value 0 selects the default.
+func (r *record) seconds(name string) time.Duration {
+	def, _ := strconv.Atoi(r.table.find(name).def) // The table has a number.
+	return time.Duration(cmp.Or(r.number(name), def)) * time.Second
+}
+
+// text returns the record as iscsiadm prints it. Passwords are masked unless secrets is true.
+func (r *record) text(secrets bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# BEGIN RECORD %s\n", version)
-	for _, e := range r.table {
-		v := r.values[e.key]
-		if v == "" {
-			v = "<empty>"
-		} else if strings.Contains(e.key, ".password") && !secrets {
+	for _, s := range r.table {
+		v := r.values[s.name]
+		if v != "" && strings.Contains(s.name, ".password") && !secrets {
 			v = "********"
 		}
-		fmt.Fprintf(&b, "%s = %s\n", e.key, v)
+		fmt.Fprintf(&b, "%s = %s\n", s.name, display(v))
 	}
 	b.WriteString("# END RECORD\n")
 	return b.String()
 }
 
-func (r record) save() error {
-	return write(r.path, strings.ReplaceAll(r.text(true), " = <empty>\n", " = \n"))
+func (r *record) save() error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "# BEGIN RECORD %s\n", version)
+	names := map[origin]string{}
+	for _, s := range r.table {
+		fmt.Fprintf(&b, "%s = %s\n", s.name, r.values[s.name])
+		names[r.origins[s.name]] += " " + s.name
+	}
+	for _, l := range r.unknown {
+		if l.assigns {
+			fmt.Fprintf(&b, "%s = %s\n", l.name, l.value)
+		} else {
+			fmt.Fprintln(&b, l.name)
+		}
+	}
+	fmt.Fprintf(&b, "# END RECORD\n%s%s\n%s%s\n", fromConfig, names[fromConfig], fromUpdate, names[fromUpdate])
+	return write(r.path, b.String())
 }
 
 // write makes a file that only this user can read, as a whole.
@@ -132,113 +237,4 @@ func (t *tool) lockOf(name string) (unlock func(), err error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return func() { _ = f.Close() }, nil
-}
-
-// update sets a value that the table has.
-func (r record) update(name, value string) error {
-	if _, ok := r.values[name]; !ok {
-		return fail(errInvalid, "iscsiadm: Cannot modify %s. Invalid param name.", name)
-	}
-	if strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c == 0x7f }) {
-		return fail(errInvalid, "iscsiadm: Cannot modify %s. Invalid value.", name)
-	}
-	r.values[name] = value
-	return r.save()
-}
-
-// node is a target at a portal.
-type node struct {
-	record
-	target, host string
-	port, tag    int
-}
-
-// String is the portal as messages have it.
-func (n *node) portal() string { return fmt.Sprintf("%s,%d", n.host, n.port) }
-
-func bracket(host string) string {
-	if strings.Contains(host, ":") {
-		return "[" + host + "]"
-	}
-	return host
-}
-
-func (n *node) address() string { return net.JoinHostPort(n.host, strconv.Itoa(n.port)) }
-
-func (t *tool) nodePath(target, host string, port, tag int) string {
-	return filepath.Join(t.Dir, "nodes", target, fmt.Sprintf("%s,%d,%d", host, port, tag), "default")
-}
-
-// nodes are the records that the command line means, by target and portal. A folder that is none of
-// a record is passed over.
-func (t *tool) nodes() ([]*node, error) {
-	host, port, tag, err := t.at(portISCSI)
-	if err != nil {
-		return nil, err
-	}
-	files, err := filepath.Glob(filepath.Join(t.Dir, "nodes", "*", "*", "default"))
-	if err != nil {
-		return nil, err
-	}
-	var out []*node
-	for _, f := range files {
-		at := strings.Split(filepath.Base(filepath.Dir(f)), ",")
-		n := &node{record: t.newRecord(nodeTable, f), target: filepath.Base(filepath.Dir(filepath.Dir(f)))}
-		b, err := os.ReadFile(f)
-		if err != nil || len(at) != 3 {
-			continue
-		}
-		n.read(string(b))
-		n.host = at[0]
-		var perr, terr error
-		n.port, perr = strconv.Atoi(at[1])
-		n.tag, terr = strconv.Atoi(at[2])
-		if perr != nil || terr != nil || t.target != "" && t.target != n.target || host != "" && (host != n.host || port != n.port || tag >= 0 && tag != n.tag) {
-			continue
-		}
-		out = append(out, n)
-	}
-	slices.SortStableFunc(out, func(a, b *node) int { return strings.Compare(a.target, b.target) })
-	return out, nil
-}
-
-// at is the portal of the command line: HOST[:PORT][,TAG]; no host: all.
-func (t *tool) at(port int) (host string, p, tag int, err error) {
-	if t.portal == "" {
-		return "", 0, -1, nil
-	}
-	s, tags, _ := strings.Cut(t.portal, ",")
-	x, err := iscsi.ParsePortal(s)
-	if err != nil {
-		return "", 0, 0, fail(errInvalid, "iscsiadm: %v", err)
-	}
-	tag = -1
-	if tags != "" {
-		if tag, err = strconv.Atoi(tags); err != nil {
-			return "", 0, 0, fail(errInvalid, "iscsiadm: portal %s: %q is no portal group tag", t.portal, tags)
-		}
-	}
-	if p = int(x.Port); port != portISCSI && !strings.HasSuffix(s, ":"+strconv.Itoa(p)) {
-		p = port
-	}
-	return x.Host, p, tag, nil
-}
-
-// addNode makes the record of a target at a portal; one that is there keeps what was set.
-func (t *tool) addNode(target, host string, port, tag int, how map[string]string) (*node, error) {
-	if iscsi.CheckName(target) != nil || strings.ContainsAny(target+host, "/,") || host == "" { // they name folders
-		return nil, fail(errInvalid, "iscsiadm: target %q at %q is none that can be recorded", target, host)
-	}
-	n := &node{record: t.newRecord(nodeTable, t.nodePath(target, host, port, tag)), target: target, host: host, port: port, tag: tag}
-	if b, err := os.ReadFile(n.path); err == nil {
-		n.read(string(b))
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	n.values["node.name"], n.values["node.tpgt"] = target, strconv.Itoa(tag)
-	n.values["node.conn[0].address"], n.values["node.conn[0].port"] = host, strconv.Itoa(port)
-	for k, v := range how {
-		n.values[k] = v
-	}
-	return n, n.save()
 }

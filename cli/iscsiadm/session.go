@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -28,6 +27,8 @@ type session struct {
 	Recovery  string                 `json:"recovery"` // seconds
 	Params    [][2]string            `json:"params"`   // that were negotiated
 	Disks     int                    `json:"disks"`    // number of the folder that has them
+	// Options is nil in a session that an earlier release started.
+	Options *sessionOptions `json:"options,omitempty"`
 }
 
 func (s *session) String() string {
@@ -35,10 +36,6 @@ func (s *session) String() string {
 }
 
 func (s *session) at() string { return fmt.Sprintf("%s:%d,%d", bracket(s.Host), s.Port, s.Tag) }
-
-func (s *session) config() initiator.Config {
-	return initiator.Config{InitiatorName: s.Initiator, CHAP: s.CHAP}
-}
 
 func (t *tool) sessionPath(sid int) string {
 	return filepath.Join(t.Dir, "sessions", strconv.Itoa(sid))
@@ -90,8 +87,11 @@ func (t *tool) sessions() ([]*session, error) {
 
 // session is -m session.
 func (t *tool) session() error {
-	if t.given['u'] || t.given['R'] || t.given['s'] {
-		return t.sessionsOf(false)
+	if t.has("uRs") {
+		return t.sessionsOf()
+	}
+	if t.op&^opShow != 0 && t.sid < 0 {
+		return refuse(errInvalid, "add -r SID, or use -m node", "session mode: -o %s needs a session", t.given['o'])
 	}
 	all, err := t.sessions()
 	if err != nil {
@@ -103,8 +103,13 @@ func (t *tool) session() error {
 		}
 		t.level = max(t.level, 0)
 	}
-	if len(all) == 0 {
+	switch {
+	case len(all) == 0:
 		return fail(errNone, "iscsiadm: No active sessions.")
+	case t.op == opNew:
+		return refuse(errNotSupp, "log in at another portal for a second path", "-o new: a second session at one portal is not supported")
+	case t.op&^opShow != 0:
+		return t.changeNodes(selection{target: all[0].Target, hosts: []string{all[0].Host}, port: all[0].Port, tag: noTag})
 	}
 	if t.level > 3 {
 		return fail(errInvalid, "iscsiadm: Invalid info level %d. Try 0 - 3.", t.level)
@@ -129,12 +134,12 @@ func only(all []*session, sid int) ([]*session, error) {
 }
 
 // sessionsOf does what the command line says with the sessions that it means.
-func (t *tool) sessionsOf(byNode bool) error {
+func (t *tool) sessionsOf() error {
 	all, err := t.sessions()
 	if err != nil {
 		return err
 	}
-	host, port, _, err := t.at(portISCSI)
+	sel, err := t.selection(true)
 	if err != nil {
 		return err
 	}
@@ -143,34 +148,35 @@ func (t *tool) sessionsOf(byNode bool) error {
 			return err
 		}
 	}
-	startup := map[string]string{}
-	if t.given['U'] && t.startup != "all" {
-		nodes, err := t.nodes()
+	all = slices.DeleteFunc(all, func(s *session) bool { return !sel.matches(s.Target, s.Host, s.Port) })
+	if t.has("U") {
+		nodes, err := t.nodes(everyNode)
 		if err != nil {
 			return err
 		}
-		for _, n := range nodes {
-			startup[n.target+n.portal()] = n.values["node.startup"]
-		}
+		all = slices.DeleteFunc(all, func(s *session) bool {
+			i := slices.IndexFunc(nodes, func(n *node) bool { return n.inUse([]*session{s}) })
+			if i < 0 {
+				return t.startup != "all"
+			}
+			// The host may have booted from an onboot target, so -U leaves its session alone.
+			return nodes[i].values["node.startup"] == "onboot" || !nodes[i].startsWith(t.startup)
+		})
 	}
-	all = slices.DeleteFunc(all, func(s *session) bool {
-		return byNode && (t.target != "" && t.target != s.Target || host != "" && (host != s.Host || port != s.Port)) ||
-			t.given['U'] && t.startup != "all" && startup[fmt.Sprintf("%s%s,%d", s.Target, s.Host, s.Port)] != t.startup
-	})
 	if len(all) == 0 {
-		if t.given['s'] {
+		if t.has("s") {
 			return fail(errNone, "iscsiadm: No session found.")
 		}
 		return fail(errNone, "iscsiadm: No matching sessions found")
 	}
 	switch {
-	case t.given['s']:
+	case t.has("s"):
 		for _, s := range all {
 			c := t.counters(s.Disks)
 			t.printf("Stats for session %s\niSCSI SNMP:\n\ttxdata_octets: %d\n\trxdata_octets: %d\n", s.String(), c.Sent, c.Received)
 		}
 		return nil
-	case t.given['R']:
+	case t.has("R"):
 		for _, s := range all {
 			t.printf("Rescanning session %s\n", s.String())
 			if err := t.rescan(s.Disks); err != nil {
@@ -214,7 +220,7 @@ func (t *tool) end(s *session) error {
 		return err
 	}
 	if !slices.ContainsFunc(all, func(o *session) bool { return o.Disks == s.Disks && o.SID != s.SID }) {
-		if err := t.stopHolder(s.Disks); err != nil {
+		if err := t.stopHolder(s); err != nil {
 			return err
 		}
 	}
@@ -239,12 +245,14 @@ func (t *tool) tree(all []*session) {
 			"\t\tIface IPaddress: %s\n\t\tIface HWaddress: default\n\t\tIface Netdev: default\n\t\tSID: %d\n"+
 			"\t\tiSCSI Connection State: LOGGED IN\n\t\tiSCSI Session State: LOGGED_IN\n\t\tInternal iscsid Session State: NO CHANGE\n", s.Initiator, ip(s.Local), s.SID)
 		if t.level >= 2 {
-			user, in := "<empty>", "<empty>"
-			if s.CHAP != nil {
-				user, in = s.CHAP.User, cmp.Or(s.CHAP.PeerUser, in)
+			chap := cmp.Or(s.CHAP, &iscsi.CHAPCredentials{})
+			password, passwordIn := "********", "********"
+			if t.has("S") {
+				password, passwordIn = display(string(chap.Secret)), display(string(chap.PeerSecret))
 			}
 			t.printf("\t\t*********\n\t\tTimeouts:\n\t\t*********\n\t\tRecovery Timeout: %s\n", s.Recovery)
-			t.printf("\t\t*****\n\t\tCHAP:\n\t\t*****\n\t\tusername: %s\n\t\tpassword: ********\n\t\tusername_in: %s\n\t\tpassword_in: ********\n", user, in)
+			t.printf("\t\t*****\n\t\tCHAP:\n\t\t*****\n\t\tusername: %s\n\t\tpassword: %s\n\t\tusername_in: %s\n\t\tpassword_in: %s\n",
+				display(chap.User), password, display(chap.PeerUser), passwordIn)
 			t.printf(line + "\t\tNegotiated iSCSI params:\n" + line)
 			for _, p := range s.Params {
 				t.printf("\t\t%s: %s\n", p[0], p[1])

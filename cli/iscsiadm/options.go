@@ -1,0 +1,258 @@
+package iscsiadm
+
+import (
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/iscsi"
+)
+
+// operation is a set of values of -o.
+type operation uint8
+
+const (
+	opNew operation = 1 << iota
+	opDelete
+	opUpdate
+	opShow
+	opNonpersistent
+)
+
+var operations = map[string]operation{"new": opNew, "delete": opDelete, "update": opUpdate, "show": opShow, "nonpersistent": opNonpersistent}
+
+// assignment is a pair of -n NAME and -v VALUE.
+type assignment struct{ name, value string }
+
+// options is the parsed command line.
+type options struct {
+	mode, kind, portal, target string
+	op                         operation
+	sid, level                 int             // sid and level are -1 if -r or -P is absent.
+	startup                    string          // startup is the value of -L or -U.
+	ifaces                     []string        // ifaces has the value of each -I.
+	assignments                []assignment    // assignments are in the order of the command line.
+	operands                   []string        // operands are the words that belong to no option.
+	given                      map[byte]string // given has the last value of each option, by its letter.
+}
+
+const (
+	valueOptions  = "mtpTIonvrPdLUHkCaAbcix"
+	flagOptions   = "luRsDShVW"
+	singleOptions = "mtpTrPLU" // These options cannot have two different values.
+)
+
+var longOptions = map[string]byte{"mode": 'm', "type": 't', "portal": 'p', "targetname": 'T', "interface": 'I', "op": 'o', "name": 'n', "value": 'v',
+	"sid": 'r', "print": 'P', "debug": 'd', "login": 'l', "logout": 'u', "loginall": 'L', "logoutall": 'U', "rescan": 'R', "stats": 's',
+	"discover": 'D', "show": 'S', "help": 'h', "version": 'V', "no_wait": 'W', "host": 'H', "killiscsid": 'k',
+	"submode": 'C', "ip": 'a', "packetsize": 'b', "count": 'c', "interval": 'i', "index": 'x', "portal_type": 'A'}
+
+// modeOptions has the options that open-iscsi allows in each mode, in addition to -m and -d.
+var modeOptions = map[string]string{"discovery": "tpIonvlDSP", "discoverydb": "tpIonvlDSP", "node": "TpIonvluLURsSPW",
+	"session": "ronvuRsSPi", "iface": "IonvPHCabci", "host": "HCPotnvxA", "fw": "lnvW"}
+
+// has reports whether the command line has one of the options with these letters.
+func (o *options) has(letters string) bool {
+	return slices.ContainsFunc([]byte(letters), func(c byte) bool { _, ok := o.given[c]; return ok })
+}
+
+// parse reads a command line by the rules of getopt_long.
+func parse(args []string) (options, error) {
+	o := options{sid: -1, level: -1, given: map[byte]string{}}
+	var names, values []string
+	for i := 0; i < len(args) && !o.has("hV"); i++ {
+		word := args[i]
+		switch {
+		case word == "--":
+			o.operands, i = append(o.operands, args[i+1:]...), len(args)
+			continue
+		case len(word) < 2 || word[0] != '-':
+			o.operands = append(o.operands, word)
+			continue
+		}
+		letters, value, attached, err := splitOption(word)
+		if err != nil {
+			return o, err
+		}
+		last := letters[len(letters)-1]
+		if strings.IndexByte(valueOptions, last) >= 0 && !attached {
+			if i++; i == len(args) {
+				return o, fail(errInvalid, "iscsiadm: option requires an argument -- '%c'", last)
+			}
+			value = args[i]
+		}
+		for _, c := range []byte(letters[:len(letters)-1]) {
+			o.given[c] = ""
+		}
+		if err := o.take(last, value); err != nil {
+			return o, err
+		}
+		switch last {
+		case 'n':
+			names = append(names, value)
+		case 'v':
+			values = append(values, value)
+		}
+		if d := len(names) - len(values); d > 1 || d < -1 {
+			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "option -%c is repeated before its pair is complete", last)
+		}
+	}
+	switch {
+	case len(names) == len(values) || o.has("hV"):
+	case o.op == opUpdate && len(names)+len(values) == 1:
+		return o, errIncompleteUpdate
+	default:
+		return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "the last -n or -v is incomplete")
+	}
+	for i := range min(len(names), len(values)) {
+		o.assignments = append(o.assignments, assignment{names[i], values[i]})
+	}
+	return o, nil
+}
+
+var errIncompleteUpdate = fail(errInvalid, "iscsiadm: update requires name and value")
+
+// splitOption returns the letters of the options in one word, and the value that the word attaches
+// to the last of them.
+func splitOption(word string) (letters, value string, attached bool, err error) {
+	if name, long := strings.CutPrefix(word, "--"); long {
+		name, value, attached = strings.Cut(name, "=")
+		c, err := longOption(name)
+		if err == nil && attached && strings.IndexByte(flagOptions, c) >= 0 {
+			err = fail(errInvalid, "iscsiadm: option '--%s' doesn't allow an argument\n%s", name, helpVerbose)
+		}
+		return string(c), value, attached, err
+	}
+	for i := 1; i < len(word); i++ {
+		switch c := word[i]; {
+		case strings.IndexByte(valueOptions, c) >= 0:
+			return word[1 : i+1], word[i+1:], i+1 < len(word), nil
+		case strings.IndexByte(flagOptions, c) < 0:
+			return "", "", false, fail(errInvalid, "iscsiadm: unrecognized character '%c'", c)
+		}
+	}
+	return word[1:], "", false, nil
+}
+
+// longOption returns the letter of a long option, which may be abbreviated to a unique prefix.
+func longOption(name string) (byte, error) {
+	if c, ok := longOptions[name]; ok {
+		return c, nil
+	}
+	matches := slices.DeleteFunc(slices.Sorted(maps.Keys(longOptions)), func(n string) bool { return !strings.HasPrefix(n, name) })
+	switch len(matches) {
+	case 0:
+		return 0, fail(errInvalid, "iscsiadm: unrecognized option '--%s'\n%s", name, helpVerbose)
+	case 1:
+		return longOptions[matches[0]], nil
+	}
+	return 0, refuse(errInvalid, "write one of --"+strings.Join(matches, ", --"), "option '--%s' is ambiguous", name)
+}
+
+// take records one option.
+func (o *options) take(c byte, v string) error {
+	if old, repeated := o.given[c]; repeated && old != v && strings.IndexByte(singleOptions, c) >= 0 {
+		return refuse(errInvalid, "run one command for each value", "option -%c is given twice, as '%s' and '%s'", c, old, v)
+	}
+	o.given[c] = v
+	var err error
+	switch c {
+	case 'm':
+		o.mode = v
+	case 't':
+		o.kind = v
+	case 'p':
+		o.portal = v
+	case 'T':
+		o.target = iscsi.NormalizeName(v)
+	case 'I':
+		o.ifaces = append(o.ifaces, v)
+	case 'o':
+		if operations[v] == 0 {
+			return refuse(errInvalid, "use new, delete, update, show or nonpersistent", "can not recognize operation: '%s'", v)
+		}
+		o.op |= operations[v]
+	case 'L', 'U':
+		o.startup = v
+	case 'r':
+		if o.sid, err = strconv.Atoi(strings.TrimPrefix(filepath.Base(v), "session")); o.sid < 0 {
+			err = strconv.ErrRange
+		}
+	case 'P':
+		o.level, err = strconv.Atoi(v)
+	}
+	if err != nil {
+		return refuse(errInvalid, "give a number", "invalid value '%s' for -%c", v, c)
+	}
+	return nil
+}
+
+// checkOptions refuses a command line if a part of it would have no effect, or if it could select
+// more records or sessions than the caller meant.
+func (t *tool) checkOptions() error {
+	allowed, known := modeOptions[t.mode]
+	if !known {
+		return fail(errInvalid, "iscsiadm: mode %s is not yet supported", t.mode)
+	}
+	for _, c := range slices.Sorted(maps.Keys(t.given)) {
+		if strings.IndexByte("md"+allowed, c) < 0 {
+			return fail(errInvalid, "iscsiadm: %s mode: option '-%c' is not allowed/supported", t.mode, c)
+		}
+	}
+	if t.mode == "host" || t.mode == "fw" {
+		return nil // Every command of these modes fails, because there are no such objects.
+	}
+	if t.has("HCabci") {
+		return refuse(errNotSupp, "use ping(8) to test a route", "options -H, -C, -a, -b, -c and -i need an offload adapter, which is not supported")
+	}
+	changes := t.has("uU") || t.op&(opDelete|opUpdate) != 0 || t.mode == "node" && t.has("lL")
+	switch {
+	case len(t.operands) > 0 && changes:
+		return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "argument '%s' belongs to no option", t.operands[0])
+	case len(t.operands) > 0:
+		t.warn("argument '%s' belongs to no option and is not used", t.operands[0])
+	}
+	if changes && t.target == "" && (t.has("T") || t.has("p") && t.portal == "") {
+		return refuse(errInvalid, "give a value, or leave the option out to select everything", "the value of -T or -p is empty")
+	}
+	if len(t.assignments) > 0 && t.op != opUpdate {
+		return refuse(errInvalid, "run a separate command with -o update", "-n %s has no effect without -o update", t.assignments[0].name)
+	}
+	if t.mode == "node" || t.mode == "session" {
+		if err := t.checkOneAction(); err != nil {
+			return err
+		}
+	}
+	return t.checkIfaces()
+}
+
+// checkOneAction refuses a command line that has several actions, of which only one would run.
+func (t *tool) checkOneAction() error {
+	var actions []string
+	for _, letters := range []string{"lL", "uU", "R", "s"} {
+		for _, c := range letters {
+			if t.has(string(c)) {
+				actions = append(actions, "-"+string(c))
+				break
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(operations)) {
+		if t.op&operations[name] != 0 {
+			actions = append(actions, "-o "+name)
+		}
+	}
+	switch {
+	case len(actions) > 1:
+		return refuse(errInvalid, "run one command for each action", "%s cannot be combined", strings.Join(actions, " and "))
+	case t.op == opNonpersistent:
+		return refuse(errInvalid, "use it with -m discovery", "-o nonpersistent is not supported in %s mode", t.mode)
+	case t.has("L") && !slices.Contains([]string{"all", "manual", "automatic", "onboot"}, t.startup):
+		return refuse(errInvalid, "use all, manual, automatic or onboot", "Invalid loginall option %s.", t.startup)
+	case t.has("U") && !slices.Contains([]string{"all", "manual", "automatic"}, t.startup):
+		return refuse(errInvalid, "use all, manual or automatic", "Invalid logoutall option %s.", t.startup)
+	}
+	return nil
+}
