@@ -75,7 +75,7 @@ func TestUnusableConfigLines(t *testing.T) {
 		"node.session.auth.password hidden": errInvalid, "node.session.auth.password hidden==": errInvalid, "node.session.auth.chap_algs = SHA512": errInvalid,
 		"node.conn[0].iscsi.DataDigest = Yes": errInvalid, "iface.net_ifacename = eth1": errInvalid,
 		"node.startup = auto": 0, "node.session.nr_sessions = 4": 0, "node.session.iscsi.MaxBurstLength = 16777216": 0, "node.nonsense = 1": 0,
-		"iscsid.safe_logout = Yes": 0,
+		"iscsid.safe_logout = Yes": 0, `node.session.auth.password = "hidden"`: 0,
 	} {
 		h := newHost(t)
 		h.write("iscsid.conf", "# first line\n"+line+"\n")

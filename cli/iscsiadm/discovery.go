@@ -89,12 +89,17 @@ func (t *tool) discover(a *discoveryAddress, refresh bool) error {
 		}
 	}
 	if t.has("l") {
-		return t.login(nodes)
+		err = t.login(nodes)
 	}
-	return nil
+	for _, e := range found {
+		if t.op&opNonpersistent == 0 || t.has("l") {
+			err = cmp.Or(err, e.check())
+		}
+	}
+	return err
 }
 
-// recordDiscovery applies the operations of -o to the records, and returns a node for each endpoint.
+// recordDiscovery applies the operations of -o to the records, and returns a node for each valid endpoint.
 // Without -o it adds, refreshes and deletes records, and keeps what -o update has set in them.
 func (t *tool) recordDiscovery(a *discoveryAddress, refresh bool, found []endpoint) ([]*node, error) {
 	unlock, err := t.lock()
@@ -110,6 +115,9 @@ func (t *tool) recordDiscovery(a *discoveryAddress, refresh bool, found []endpoi
 	var nodes []*node
 	var changes []func() error // Nothing is written until every record is known to be valid.
 	for _, e := range found {
+		if e.check() != nil {
+			continue // discover reports it after it has handled the other targets.
+		}
 		older := recordsOf(stored, e)
 		if op&opUpdate == 0 && len(older) == 1 && (older[0].tag == e.tag || older[0].tag == noTag) {
 			nodes = append(nodes, &node{older[0].record, e})

@@ -108,9 +108,13 @@ func (g *generator) command() command {
 		return true
 	}
 	selectNodes := func(percent int) {
-		maybe(percent, "-T", pick(g, drawnTargets))
-		if portal := pick(g, drawnPortals); maybe(percent, "-p", portal) && strings.Contains(portal, ",") {
-			c.ordinary = false // We match the tag, and open-iscsi ignores it.
+		// We match a tag, and open-iscsi ignores it. With one target, that gives its result or a refusal.
+		portal := pick(g, drawnPortals)
+		if !maybe(percent, "-T", pick(g, drawnTargets)) {
+			portal, _, _ = strings.Cut(portal, ",")
+		}
+		if maybe(percent, "-p", portal) && strings.Contains(portal, ",") {
+			c.ordinary = false
 		}
 	}
 	pairs := func(names []string, tab table, common []assignment) {

@@ -69,6 +69,9 @@ func parse(args []string) (options, error) {
 			o.operands, i = append(o.operands, args[i+1:]...), len(args)
 			continue
 		case len(word) < 2 || word[0] != '-':
+			if !o.has("m") { // open-iscsi loses some of the options in this case.
+				return o, errOperand(word)
+			}
 			o.operands = append(o.operands, word)
 			continue
 		}
@@ -113,6 +116,10 @@ func parse(args []string) (options, error) {
 }
 
 var errIncompleteUpdate = fail(errInvalid, "iscsiadm: update requires name and value")
+
+func errOperand(word string) error {
+	return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "argument '%s' belongs to no option", word)
+}
 
 // splitOption returns the letters of the options in one word, and the value that the word attaches
 // to the last of them.
@@ -210,7 +217,7 @@ func (t *tool) checkOptions() error {
 	changes := t.has("uU") || t.op&(opDelete|opUpdate) != 0 || t.mode == "node" && t.has("lL")
 	switch {
 	case len(t.operands) > 0 && changes:
-		return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "argument '%s' belongs to no option", t.operands[0])
+		return errOperand(t.operands[0])
 	case len(t.operands) > 0:
 		t.warn("argument '%s' belongs to no option and is not used", t.operands[0])
 	}

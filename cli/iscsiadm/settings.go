@@ -209,7 +209,7 @@ var nodeTable = slices.Concat(table{
 	identity("node.discovery_address", ""),
 	identity("node.discovery_port", "0"),
 	identity("node.discovery_type", static),
-	variable("node.session.initial_cmdsn", "0", anyNumber),
+	variable("node.session.initial_cmdsn", "0", nonNegative),
 	variable("node.session.initial_login_retry_max", "4", nonNegative),
 	variable("node.session.xmit_thread_priority", "-20", between(-20, 20)),
 	variable("node.session.cmds_max", "128", between(1, 65535)),

@@ -54,7 +54,12 @@ func TestUndecodableRequestIsLogged(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- (&isns.Server{Undecodable: s.logUndecodable}).Serve(ctx, ln) }()
-	defer func() { cancel(); <-done }()
+	defer func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}()
 
 	c, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
