@@ -8,6 +8,7 @@ package lvm
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,10 +20,14 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/lestrrat-go/strftime"
+	"golang.org/x/sys/unix"
+
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/lockd"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
@@ -75,9 +80,12 @@ type run struct {
 	// backups are where they are also with --autobackup n.
 	backups *backup.Files
 	failed  bool
-	removes bool              // the command takes volumes away, with their data
-	instead string            // what to do where the cluster has a volume; empty: look at it
-	given   map[string]string // what devices held that may be lost now
+	input   *bufio.Reader // input buffers the answers to questions.
+	times   *strftime.Strftime
+	// shownIn is the unit of sizes in the display commands.
+	shownIn units
+	removes bool   // the command takes volumes away, with their data
+	instead string // what to do where the cluster has a volume; empty: look at it
 
 	asked  bool     // whether the next one is known
 	stored []stored // volumes of the cluster
@@ -100,6 +108,9 @@ var errSaid = errors.New("failed")
 
 // Run runs a command and returns its exit status.
 func (a *App) Run(ctx context.Context, name string, args []string) int {
+	if name == "lvm" {
+		return a.multiplex(ctx, args)
+	}
 	for i := range faces {
 		if faces[i].Name == name {
 			return a.start(ctx, &faces[i], args)
@@ -108,6 +119,29 @@ func (a *App) Run(ctx context.Context, name string, args []string) int {
 	fmt.Fprintf(a.Err, "  %s: no such command\n", name)
 	return 2
 }
+
+// multiplex is the program lvm, whose first argument names the command.
+func (a *App) multiplex(ctx context.Context, args []string) int {
+	switch {
+	case len(args) > 0 && (args[0] == "version" || args[0] == "--version"):
+		return a.Run(ctx, "vgs", []string{"--version"})
+	case len(args) == 2 && args[0] == "help":
+		return a.Run(ctx, args[1], []string{"--help"})
+	case len(args) > 0 && !among("help --help -h lvm", args[0]):
+		return a.Run(ctx, args[0], args[1:])
+	}
+	for _, f := range faces {
+		fmt.Fprintf(a.Out, "  %-14s %s\n", f.Name, f.Short)
+	}
+	if len(args) == 0 {
+		fmt.Fprintln(a.Err, "  There is no interactive shell: name one of these commands.")
+		return exitUsage
+	}
+	return exitOK
+}
+
+// compatibleVersion is the version of lvm2 whose behavior the commands follow. Programs parse it.
+const compatibleVersion = "2.03.16(2) (2022-05-18)"
 
 func (a *App) start(ctx context.Context, f *Face, args []string) int {
 	b := *a
@@ -129,6 +163,7 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 		return exitOK
 	case r.has("version"):
 		r.printf("Blockhouse version: %s", version.String())
+		r.printf("LVM version:     %s", compatibleVersion)
 		return exitOK
 	default:
 		if err = r.setUp(); err == nil {
@@ -152,7 +187,16 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 
 // printf writes a line as LVM2 does: two blanks before it.
 func (r *run) printf(format string, a ...any) {
-	fmt.Fprintf(r.Out, "  %s\n", printable.Text(fmt.Sprintf(format, a...)))
+	fmt.Fprintln(r.Out, r.indent()+printable.Text(fmt.Sprintf(format, a...)))
+}
+
+func (r *run) indent() string { return r.conf.Str("log/prefix", "  ") }
+
+// notef prints a message about a change, unless -qq or log/silent suppresses it.
+func (r *run) notef(format string, a ...any) {
+	if len(r.opts["quiet"]) < 2 && !r.conf.Bool("log/silent", false) {
+		r.printf(format, a...)
+	}
 }
 
 func (r *run) errorf(format string, a ...any) {
@@ -200,21 +244,48 @@ func (r *run) setUp() (err error) {
 		s := r.opt("devicesfile")
 		l.DevicesFile = &s
 	}
+	l.Profile = cmp.Or(r.opt("commandprofile"), r.opt("profile"), r.Env("LVM_COMMAND_PROFILE"))
 	if r.host, r.conf, err = l.Host(); err != nil {
+		return err
+	}
+	if err := r.applySettings(); err != nil {
 		return err
 	}
 	r.host.Origin = r.origin
 	r.backups = r.host.Backups
-	if yes, err := r.flag("autobackup", true); err != nil || !yes {
-		if err != nil {
-			return err
-		}
+	if !r.flag("autobackup", true) {
 		r.host.Backups = nil
 	}
 	r.host.Command = strings.TrimSpace(r.face.Name + " " + strings.Join(r.words, " "))
 	r.host.Warn = func(err error) { r.warn("%v", err) }
 	return nil
 }
+
+// applySettings refuses the settings of lvm.conf that the command cannot honor, and applies those that need no disk.
+func (r *run) applySettings() (err error) {
+	if r.host.Test = r.host.Test || r.has("test"); r.host.Test {
+		r.errorf("TEST MODE: Metadata will NOT be updated and volumes will not be (de)activated.")
+	}
+	if files, ok := r.host.Locker.(locks.Files); ok {
+		files.NoWait = !r.conf.Bool("global/wait_for_locks", true)
+		r.host.Locker = files
+	}
+	for _, name := range []string{"lockopt", "journal"} {
+		if r.has(name) {
+			r.warn("option --%s has no effect in Blockhouse", name)
+		}
+	}
+	if r.face.changes() {
+		return lvmconf.Check(r.conf, lvmconf.Changes)
+	}
+	format := r.conf.Str("report/time_format", defaultTimeFormat)
+	if r.times, err = strftime.New(format, strftime.WithUnixSeconds('s')); err != nil {
+		return fmt.Errorf("lvm.conf: report/time_format = %q is not supported: %w", format, err)
+	}
+	return lvmconf.Check(r.conf, lvmconf.Reports)
+}
+
+const defaultTimeFormat = "%Y-%m-%d %T %z"
 
 func list(s string) (out []string) {
 	for _, w := range strings.Split(s, ",") {
@@ -248,12 +319,25 @@ func (r *run) confirm(format string, a ...any) bool {
 	return r.has("yes") || r.has("force") || r.ask(format, a...)
 }
 
+// interactive reports whether the standard input is a terminal.
+func (r *run) interactive() bool {
+	f, ok := r.In.(*os.File)
+	if ok {
+		_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
+		ok = err == nil
+	}
+	return ok
+}
+
 func (r *run) ask(format string, a ...any) bool {
 	fmt.Fprintf(r.Err, "%s? [y/n]: ", printable.Line(fmt.Sprintf(format, a...)))
-	line, err := bufio.NewReader(r.In).ReadString('\n')
+	if r.input == nil {
+		r.input = bufio.NewReader(r.In)
+	}
+	answer, err := r.input.ReadSlice('\n')
 	if err != nil {
 		fmt.Fprintln(r.Err, "[n]")
 	}
-	line = strings.ToLower(strings.TrimSpace(line))
+	line := strings.ToLower(strings.TrimSpace(string(answer)))
 	return line == "y" || line == "yes"
 }

@@ -3,6 +3,7 @@ package lvm
 import (
 	"fmt"
 
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
@@ -22,18 +23,18 @@ func pvdisplay(r *run) error {
 	return r.show(ofPV, namesDevice, func(x *row) {
 		if r.has("short") {
 			free := x.pvFree()
-			r.printf("Device %q has a capacity of %s", x.device(), human(free))
+			r.printf("Device %q has a capacity of %s", x.device(), r.shownIn.long(free))
 			return
 		}
 		if x.m == nil {
-			r.printf("%q is a new physical volume of %q", x.pv.Path, human(x.pv.Label.Size))
+			r.printf("%q is a new physical volume of %q", x.pv.Path, r.shownIn.long(x.pv.Label.Size))
 			if r.has("colon") {
 				r.printf("%s::%d:-1:0:0:-1:0:0:0:0:%s", x.pv.Path, x.pv.Size/meta.SectorSize, x.id())
 				return
 			}
 			r.block("NEW Physical volume", 22, [][2]string{{"PV Name", x.pv.Path}, {"VG Name", ""},
-				{"PV Size", human(x.pv.Label.Size)},
-				{"Allocatable", "NO"}, {"PE Size", human(0)}, {"Total PE", "0"}, {"Free PE", "0"},
+				{"PV Size", r.shownIn.long(x.pv.Label.Size)},
+				{"Allocatable", "NO"}, {"PE Size", r.shownIn.long(0)}, {"Total PE", "0"}, {"Free PE", "0"},
 				{"Allocated PE", "0"}, {"PV UUID", x.pv.Label.ID.String()}})
 			if r.has("maps") {
 				r.printf(" ")
@@ -57,9 +58,9 @@ func pvdisplay(r *run) error {
 			}
 		}
 		r.block("Physical volume", 22, [][2]string{{"PV Name", x.device()}, {"VG Name", x.g.Name},
-			{"PV Size", fmt.Sprintf("%s / not usable %s", human(total), human(total-x.m.Extents*x.extent()))},
+			{"PV Size", fmt.Sprintf("%s / not usable %s", r.shownIn.long(total), r.shownIn.long(total-x.m.Extents*x.extent()))},
 			{"Allocatable", allocatable},
-			{"PE Size", human(x.extent())}, {"Total PE", fmt.Sprint(x.m.Extents)},
+			{"PE Size", r.shownIn.long(x.extent())}, {"Total PE", fmt.Sprint(x.m.Extents)},
 			{"Free PE", fmt.Sprint(x.m.Extents - used)},
 			{"Allocated PE", fmt.Sprint(used)}, {"PV UUID", x.m.ID.String()}})
 		if r.has("maps") {
@@ -75,8 +76,8 @@ func vgdisplay(r *run) error {
 	return r.show(ofVG, namesGroup, func(x *row) {
 		all, used := x.g.Extents(), x.use.all
 		if r.has("short") {
-			r.printf("%q %s [%s used / %s free]", x.g.Name, human(all*x.extent()), human(used*x.extent()),
-				human((all-used)*x.extent()))
+			r.printf("%q %s [%s used / %s free]", x.g.Name, r.shownIn.long(all*x.extent()), r.shownIn.long(used*x.extent()),
+				r.shownIn.long((all-used)*x.extent()))
 			return
 		}
 		access, status := "read", "NOT resizable"
@@ -111,10 +112,13 @@ func vgdisplay(r *run) error {
 			{"MAX LV", fmt.Sprint(x.g.MaxLV)}, {"Cur LV", fmt.Sprint(visible(x.g))}, {"Open LV", fmt.Sprint(open)},
 			{"Max PV", fmt.Sprint(x.g.MaxPV)}, {"Cur PV", fmt.Sprint(len(x.g.Group.PVs))},
 			{"Act PV", fmt.Sprint(len(x.g.PVs))},
-			{"VG Size", human(all * x.extent())}, {"PE Size", human(x.extent())}, {"Total PE", fmt.Sprint(all)},
-			{"Alloc PE / Size", fmt.Sprintf("%d / %s", used, human(used*x.extent()))},
-			{"Free  PE / Size", fmt.Sprintf("%d / %s", all-used, human((all-used)*x.extent()))},
+			{"VG Size", r.shownIn.long(all * x.extent())}, {"PE Size", r.shownIn.long(x.extent())}, {"Total PE", fmt.Sprint(all)},
+			{"Alloc PE / Size", fmt.Sprintf("%d / %s", used, r.shownIn.long(used*x.extent()))},
+			{"Free  PE / Size", fmt.Sprintf("%d / %s", all-used, r.shownIn.long((all-used)*x.extent()))},
 			{"VG UUID", x.g.ID.String()}})
+		if r.has("verbose") {
+			x.members()
+		}
 	})
 }
 
@@ -122,45 +126,63 @@ func lvdisplay(r *run) error {
 	if r.has("columns") {
 		return lvs(r)
 	}
-	return r.show(ofLV, namesVolume, func(x *row) {
-		if r.has("colon") {
-			active := r.state(x.lv) == 'a'
-			r.printf("/dev/%s/%s:%s:%d:%d:-1:%d:%d:%d:-1:%d:%d:%s:%s", x.g.Name, x.lv.Name, x.g.Name,
-				bit(x.lv.Is(meta.Read), 1)|bit(x.lv.Is(meta.Write), 2), bit(active, 1),
-				bit(active && r.open(x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
-				bit(x.lv.Policy == meta.Contiguous, 2), x.lv.ReadAhead(),
-				x.kernelNumber(0).text, x.kernelNumber(1).text)
-			return
-		}
-		access, readAhead := "read only", "auto"
-		if x.lv.Is(meta.Write) {
-			access = "read/write"
-		}
-		if n := x.lv.ReadAhead(); n >= 0 {
-			readAhead = fmt.Sprint(n)
-		}
-		lines := [][2]string{{"LV Path", "/dev/" + x.g.Name + "/" + x.lv.Name}, {"LV Name", x.lv.Name},
-			{"VG Name", x.g.Name}, {"LV UUID", x.lv.ID.String()},
-			{"LV Write Access", access}}
-		if x.lv.Created != 0 {
-			f, _ := (&report{run: r, kind: "lv"}).field("lv_time")
-			lines = append(lines, [2]string{"LV Creation host, time", x.lv.Host + ", " + f.get(x).text})
-		}
-		switch x.state(x.lv) {
-		case 'a':
-			open := map[bool]string{true: "1", false: "0"}[x.open(x.lv)]
-			lines = append(lines, [2]string{"LV Status", "available"}, [2]string{"# open", open})
-		case '-':
-			lines = append(lines, [2]string{"LV Status", "NOT available"})
-		}
-		r.block("Logical volume", 23, append(lines,
-			[][2]string{{"LV Size", human(x.lv.Extents() * x.extent())}, {"Current LE", fmt.Sprint(x.lv.Extents())},
-				{"Segments", fmt.Sprint(len(x.lv.Segments))}, {"Allocation", orWord(x.lv.Policy, meta.Inherit)},
-				{"Read ahead sectors", readAhead}}...))
-		if r.has("maps") {
-			x.segments()
-		}
-	})
+	return r.show(ofLV, namesVolume, r.displayVolume)
+}
+
+func (r *run) displayVolume(x *row) {
+	if r.has("colon") {
+		active := r.state(x.lv) == 'a'
+		r.printf("/dev/%s/%s:%s:%d:%d:-1:%d:%d:%d:-1:%d:%d:%s:%s", x.g.Name, x.lv.Name, x.g.Name,
+			bit(x.lv.Is(meta.Read), 1)|bit(x.lv.Is(meta.Write), 2), bit(active, 1),
+			bit(active && r.open(x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
+			bit(x.lv.Policy == meta.Contiguous, 2), x.lv.ReadAhead(),
+			x.kernelNumber(0).text, x.kernelNumber(1).text)
+		return
+	}
+	access, readAhead := "read only", "auto"
+	if x.lv.Is(meta.Write) {
+		access = "read/write"
+	}
+	if n := x.lv.ReadAhead(); n >= 0 {
+		readAhead = fmt.Sprint(n)
+	}
+	lines := [][2]string{{"LV Path", "/dev/" + x.g.Name + "/" + x.lv.Name}, {"LV Name", x.lv.Name},
+		{"VG Name", x.g.Name}, {"LV UUID", x.lv.ID.String()},
+		{"LV Write Access", access}}
+	if x.lv.Created != 0 {
+		f, _ := (&report{run: r, kind: "lv"}).field("lv_time")
+		lines = append(lines, [2]string{"LV Creation host, time", x.lv.Host + ", " + f.get(x).text})
+	}
+	switch x.state(x.lv) {
+	case 'a':
+		open := map[bool]string{true: "1", false: "0"}[x.open(x.lv)]
+		lines = append(lines, [2]string{"LV Status", "available"}, [2]string{"# open", open})
+	case '-':
+		lines = append(lines, [2]string{"LV Status", "NOT available"})
+	}
+	r.block("Logical volume", 23, append(lines,
+		[][2]string{{"LV Size", r.shownIn.long(x.lv.Extents() * x.extent())}, {"Current LE", fmt.Sprint(x.lv.Extents())},
+			{"Segments", fmt.Sprint(len(x.lv.Segments))}, {"Allocation", orWord(x.lv.Policy, meta.Inherit)},
+			{"Read ahead sectors", readAhead}}...))
+	if r.has("maps") {
+		x.segments()
+	}
+}
+
+// members prints the volumes and the physical volumes of a group, as vgdisplay --verbose does.
+func (r *row) members() {
+	p := &report{run: r.run, kind: "lv", of: ofLV, u: r.u}
+	for _, x := range p.rows(&groups.Inventory{Groups: []*groups.Group{r.g}}, func(*row) bool { return true }) {
+		r.displayVolume(x)
+	}
+	r.printf("--- Physical volumes ---")
+	for _, m := range r.g.Group.PVs {
+		r.printf("PV Name               %s     ", r.g.Device(m))
+		r.printf("PV UUID               %s", m.ID)
+		r.printf("PV Status             %sallocatable", map[bool]string{false: "NOT "}[m.Is(meta.Allocatable)])
+		r.printf("Total PE / Free PE    %d / %d", m.Extents, m.Extents-r.use.taken[m])
+		r.printf(" ")
+	}
 }
 
 // bit is n where yes is true: LVM2 prints status words as numbers.
@@ -200,7 +222,7 @@ func (r *row) segments() {
 		indent := "  "
 		if len(s.Stripes) > 1 {
 			r.printf("  Stripes\t\t%d", len(s.Stripes))
-			r.printf("  Stripe size\t\t%s", human(s.StripeSize*meta.SectorSize))
+			r.printf("  Stripe size\t\t%s", r.shownIn.long(s.StripeSize*meta.SectorSize))
 			indent = "    "
 		}
 		for k, a := range s.Stripes {

@@ -31,12 +31,14 @@ type usage struct {
 	taken map[*meta.PV]uint64
 	all   uint64
 	roles map[string]*role
+	// unknown is true if a segment of an unknown type hides which extents are free.
+	unknown bool
 }
 
 func usageOf(g *groups.Group) *usage {
 	u := &usage{taken: map[*meta.PV]uint64{}, roles: rolesOf(g)}
 	l, err := g.Uses()
-	if err != nil { // nobody knows what is free: nothing is
+	if u.unknown = err != nil; u.unknown { // no extent can be allocated
 		for _, p := range g.Group.PVs {
 			u.taken[p] = p.Extents
 			u.all += p.Extents
@@ -154,10 +156,23 @@ func groupWord(f func(*groups.Group) bool, yes string) func(*row) cell {
 	return word(func(r *row) bool { return r.g != nil && f(r.g) }, yes)
 }
 
+// ifCounted wraps a field that depends on which extents are free.
+func ifCounted(get func(*row) cell) func(*row) cell {
+	return func(r *row) cell {
+		if r.use != nil && r.use.unknown {
+			return cell{text: notKnown}
+		}
+		return get(r)
+	}
+}
+
+// unknownDevice is the name of a missing device.
+const unknownDevice = "[unknown]"
+
 // device is the path of a physical volume.
 func (r *row) device() string {
 	if r.pv == nil {
-		return "[unknown]"
+		return unknownDevice
 	}
 	return r.pv.Path
 }
@@ -376,7 +391,7 @@ func (r *row) pvAttr() string {
 	if r.g != nil && r.g.Is(meta.Exported) {
 		b[1] = 'x'
 	}
-	if r.pv == nil {
+	if r.pv == nil || r.m != nil && r.m.Is(meta.Missing) {
 		b[2] = 'm'
 	}
 	return string(b)

@@ -2,6 +2,7 @@ package lvm
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
@@ -101,7 +102,11 @@ var volumeFields = []field{
 		if r.lv.Created == 0 {
 			return cell{}
 		}
-		return cell{time.Unix(r.lv.Created, 0).Format("2006-01-02 15:04:05 -0700"), float64(r.lv.Created)}
+		c := cell{strconv.FormatInt(r.lv.Created, 10), float64(r.lv.Created)}
+		if r.times != nil { // a changing command only compares the number
+			c.text = r.times.FormatString(time.Unix(r.lv.Created, 0))
+		}
+		return c
 	}},
 	{"lv_time_removed", "RTime", ofLV, false, none},
 	{"lv_host", "Host", ofLV, false, str(func(r *row) string { return r.lv.Host })},

@@ -12,7 +12,7 @@ const labelFields = 9
 
 // diskFields are those of physical volumes.
 var diskFields = []field{
-	{"pv_fmt", "Fmt", ofPV, false, str(func(*row) string { return "lvm2" })},
+	{"pv_fmt", "Fmt", ofPV, false, word(func(r *row) bool { return r.id() != "" }, "lvm2")},
 	{"pv_uuid", "PV UUID", ofPV, false, str((*row).id)},
 	{"dev_size", "DevSize", ofPV, true, size(func(r *row) uint64 {
 		if r.pv == nil {
@@ -38,13 +38,13 @@ var diskFields = []field{
 		}
 		return r.m.Extents * r.extent()
 	})},
-	{"pv_free", "PFree", ofPV, true, size((*row).pvFree)},
-	{"pv_used", "Used", ofPV, true, size(func(r *row) uint64 {
+	{"pv_free", "PFree", ofPV, true, ifCounted(size((*row).pvFree))},
+	{"pv_used", "Used", ofPV, true, ifCounted(size(func(r *row) uint64 {
 		if r.m == nil {
 			return 0
 		}
 		return r.use.taken[r.m] * r.extent()
-	})},
+	}))},
 	{"pv_attr", "Attr", ofPV, false, str((*row).pvAttr)},
 	{"pv_allocatable", "Allocatable", ofPV, false,
 		word(func(r *row) bool { return r.m != nil && r.m.Is(meta.Allocatable) }, "allocatable")},
@@ -57,12 +57,12 @@ var diskFields = []field{
 		}
 		return r.m.Extents
 	})},
-	{"pv_pe_alloc_count", "Alloc", ofPV, true, num(func(r *row) uint64 {
+	{"pv_pe_alloc_count", "Alloc", ofPV, true, ifCounted(num(func(r *row) uint64 {
 		if r.m == nil {
 			return 0
 		}
 		return r.use.taken[r.m]
-	})},
+	}))},
 	{"pv_tags", "PV Tags", ofPV, false, str(func(r *row) string {
 		if r.m == nil {
 			return ""
@@ -114,12 +114,12 @@ var groupFields = []field{
 		}
 		return r.g.Extents() * r.extent()
 	})},
-	{"vg_free", "VFree", ofVG, true, size(func(r *row) uint64 {
+	{"vg_free", "VFree", ofVG, true, ifCounted(size(func(r *row) uint64 {
 		if r.g == nil {
 			return 0
 		}
 		return (r.g.Extents() - r.use.all) * r.extent()
-	})},
+	}))},
 	{"vg_sysid", "SYS ID", ofVG, false, textOf(func(g *groups.Group) string { return g.SystemID })},
 	{"vg_systemid", "System ID", ofVG, false, textOf(func(g *groups.Group) string { return g.SystemID })},
 	{"vg_lock_type", "LockType", ofVG, false, textOf(func(g *groups.Group) string { return g.LockType })},
@@ -136,12 +136,12 @@ var groupFields = []field{
 		}
 		return r.g.Extents()
 	})},
-	{"vg_free_count", "Free", ofVG, true, num(func(r *row) uint64 {
+	{"vg_free_count", "Free", ofVG, true, ifCounted(num(func(r *row) uint64 {
 		if r.g == nil {
 			return 0
 		}
 		return r.g.Extents() - r.use.all
-	})},
+	}))},
 	{"max_lv", "MaxLV", ofVG, true, countOf(func(g *groups.Group) int { return int(g.MaxLV) })},
 	{"max_pv", "MaxPV", ofVG, true, countOf(func(g *groups.Group) int { return int(g.MaxPV) })},
 	{"pv_count", "#PV", ofVG, true, countOf(func(g *groups.Group) int { return len(g.Group.PVs) })},

@@ -23,29 +23,29 @@ var parts = []part{
 	{"seg", "lv", true, defaults{ofSeg, "", "seg_all,lv_uuid", "", "lv_uuid,seg_start"}},
 }
 
-// part makes the report of a part: --configreport says which one the options behind it are of.
-func (r *run) part(x part) (*report, error) {
+// forSection returns the command with only those of -o, -O and -S that apply to one section. --configreport names
+// the section of the options after it, and first is that of the options before it.
+func (r *run) forSection(section, first string) *run {
 	own := *r
 	own.opts = map[string][]string{}
-	of := ""
 	for _, o := range r.order {
-		switch o[0] {
-		case "configreport":
-			if of = o[1]; !slices.ContainsFunc(parts, func(x part) bool { return x.name == of }) {
-				return nil, usagef("--configreport %s: vg, pv, lv, pvseg or seg", of)
-			}
-			continue
-		case "options", "sort", "select":
-			if of != x.name {
-				continue
-			}
+		if o[0] == "configreport" {
+			first = o[1]
 		}
-		own.opts[o[0]] = append(own.opts[o[0]], o[1])
+		if first == section || !among("options sort select", o[0]) {
+			own.opts[o[0]] = append(own.opts[o[0]], o[1])
+		}
 	}
+	return &own
+}
+
+// part returns the report of a part.
+func (r *run) part(x part) (*report, error) {
+	own := r.forSection(x.name, "")
 	if x.segments {
 		own.opts["segments"] = []string{""}
 	}
-	p := &report{run: &own, kind: x.kind, of: x.of}
+	p := &report{run: own, kind: x.kind, of: x.of}
 	return p, p.choose(x.defaults)
 }
 
@@ -59,26 +59,15 @@ func fullreport(r *run) error {
 		}
 		reports = append(reports, p)
 	}
-	json, err := reports[0].wantsJSON()
-	if err != nil {
-		return err
-	}
+	json := reports[0].look.isJSON()
 	inv, err := r.scan(false)
 	if err != nil {
 		return err
 	}
 
-	var all []*groups.Group
-	for _, g := range inv.Groups {
+	all := r.namedGroups(inv)
+	for _, g := range all {
 		r.tellState(g)
-		if len(r.args) == 0 || slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) }) {
-			all = append(all, g)
-		}
-	}
-	for _, a := range r.args {
-		if !r.known(inv, "vg", a) {
-			r.failed = true
-		}
 	}
 	if len(r.args) == 0 && slices.ContainsFunc(inv.PVs, func(p *groups.PV) bool { return p.Group == nil }) {
 		all = append(all, nil)

@@ -103,6 +103,16 @@ func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
 	return r.host.Unused(r.ctx, g, v)
 }
 
+// allUnused is unused for every volume of a group.
+func (r *run) allUnused(g *groups.Group, help string) error {
+	for _, v := range g.LVs {
+		if err := r.unused(g, v, help); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Help with volumes that are active.
 const (
 	helpVolume = "lvm2's lvchange -an %s/%s makes it inactive"

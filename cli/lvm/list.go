@@ -1,6 +1,8 @@
 package lvm
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
@@ -22,6 +24,7 @@ const (
 // listing runs a report over what the arguments name.
 func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bool) (err error) {
 	p := &report{run: r, kind: kind, of: d.of}
+	p.run = r.forSection(p.section(), p.section())
 	if slices.ContainsFunc(r.opts["options"], func(s string) bool { return s == "help" || s == "?" }) {
 		p.helpFields()
 		return nil
@@ -40,6 +43,12 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 	}()
 	for _, g := range inv.Groups {
 		r.tellState(g)
+	}
+
+	if kind == "pv" && r.has("all") {
+		if p.others, err = r.unlabeled(inv); err != nil {
+			return err
+		}
 	}
 
 	found := make([]bool, len(r.args))
@@ -61,6 +70,20 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 		}
 	}
 	return p.print(rows)
+}
+
+// unlabeled returns the devices that could become physical volumes. They are closed already.
+func (r *run) unlabeled(inv *groups.Inventory) (others []*groups.PV, err error) {
+	found, err := r.host.Search.Find()
+	for _, f := range found {
+		if f.IDs != nil || inv.PV(f.Path) != nil {
+			continue
+		}
+		if d, unreadable := f.Open(disks.Read); unreadable == nil { // the scan has warned about the others
+			others, err = append(others, &groups.PV{Disk: d}), errors.Join(err, d.Close())
+		}
+	}
+	return others, err
 }
 
 // tellState warns of what a listing cannot show.
@@ -94,30 +117,27 @@ func (r *run) known(inv *groups.Inventory, kind, a string) bool {
 		r.errorf("Failed to find physical volume %q.", a)
 		return false
 	}
-	vg, lv := split(a)
-	g, err := inv.Group(vg)
+	s, err := groupSelector(a)
+	if kind == "lv" {
+		s, err = r.volumeSelector(a)
+	}
+	var g *groups.Group
+	if err == nil {
+		g, err = inv.Group(s.vg)
+	}
 	switch {
 	case err != nil:
 		r.complain(err)
+	case !r.sees(g):
+		r.errorf("Cannot access VG %s with system ID %s with local system ID %q.", g.Name, g.SystemID, r.host.SystemID)
 	case kind == "lv" && g.Is(meta.Exported):
-		r.complain(errExported(vg))
-	case lv != "" && g.LV(lv) == nil:
-		r.errorf("Failed to find logical volume %q", vg+"/"+lv)
+		r.complain(errExported(s.vg))
+	case s.lv != "" && g.LV(s.lv) == nil:
+		r.complain(errNoVolume(s.vg, s.lv))
 	default:
 		return true
 	}
 	return false
-}
-
-// split reads VG/LV, with or without the folder of devices before it.
-func split(s string) (vg, lv string) {
-	if m, ok := strings.CutPrefix(s, "/dev/mapper/"); ok {
-		m = strings.ReplaceAll(m, "--", "\x00")
-		vg, lv, _ = strings.Cut(m, "-")
-		return strings.ReplaceAll(vg, "\x00", "-"), strings.ReplaceAll(lv, "\x00", "-")
-	}
-	vg, lv, _ = strings.Cut(strings.Trim(strings.TrimPrefix(s, "/dev/"), "/"), "/")
-	return vg, lv
 }
 
 func tagged(arg string, tags []string) bool {
@@ -126,21 +146,20 @@ func tagged(arg string, tags []string) bool {
 }
 
 func namesGroup(arg string, x *row) bool {
-	return x.g != nil && (strings.TrimPrefix(arg, "/dev/") == x.g.Name || arg == x.g.ID.String() || tagged(arg,
-		x.g.Tags))
+	s, err := groupSelector(arg)
+	return err == nil && x.g != nil && s.isGroup(x.g)
 }
 
 func namesVolume(arg string, x *row) bool {
-	vg, lv := split(arg)
-	return x.g.Name == vg && (lv == "" || x.lv != nil && lv == x.lv.Name) || tagged(arg, x.g.Tags) || x.lv != nil &&
-		tagged(arg, x.lv.Tags)
+	s, err := x.volumeSelector(arg)
+	return err == nil && (s.isGroup(x.g) && (s.lv == "" || x.lv != nil && s.lv == x.lv.Name) || x.lv != nil && tagged(arg, x.lv.Tags))
 }
 
 func namesDevice(arg string, x *row) bool {
 	if x.m != nil && tagged(arg, x.m.Tags) {
 		return true
 	}
-	return x.pv != nil && (disks.Same(x.pv.Path, arg) || x.pv.Label.ID.String() == arg)
+	return x.pv != nil && (disks.Same(x.pv.Path, arg) || arg != "" && x.pv.Label.ID.String() == arg)
 }
 
 func lvs(r *run) error {
@@ -159,6 +178,15 @@ func pvs(r *run) error {
 
 // show prints things below each other, a block for each.
 func (r *run) show(of level, named func(string, *row) bool, one func(*row)) error {
+	kind := map[level]string{ofPV: "pv", ofVG: "vg", ofLV: "lv"}[of]
+	p := &report{run: r, kind: kind, of: of}
+	if err := cmp.Or(r.requires("options sort separator noheadings nameprefixes rows", "columns"), p.chooseRows()); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(p.selected, func(f *field) bool { return f.of != of && f.of != ofVG }) {
+		return usagef("--select: %s can select only by its own fields, unless --columns is given", r.face.Name)
+	}
+	r.shownIn = p.u
 	inv, err := r.scan(false)
 	if err != nil {
 		return err
@@ -166,8 +194,6 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 	for _, g := range inv.Groups {
 		r.tellState(g)
 	}
-	kind := map[level]string{ofPV: "pv", ofVG: "vg", ofLV: "lv"}[of]
-	p := &report{run: r, kind: kind, of: of, u: units{letter: 'r'}}
 	found := make([]bool, len(r.args))
 	for _, x := range p.rows(inv, func(*row) bool { return true }) {
 		any := len(r.args) == 0
@@ -176,7 +202,7 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 				found[i], any = true, true
 			}
 		}
-		if any {
+		if any && (p.where == nil || p.where(x)) {
 			one(x)
 		}
 	}

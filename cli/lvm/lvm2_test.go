@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -47,6 +48,7 @@ func newPeer(t testing.TB, disks int) *peer {
 		dev := testlvm.Loop(t, img)
 		p.devices, p.files[dev] = append(p.devices, dev), img
 	}
+	slices.Sort(p.devices) // as reports list them: loop10 comes before loop9
 	p.configure()
 	return p
 }

@@ -120,7 +120,8 @@ func TestForeignDisksStay(t *testing.T) {
 	}
 	b.refused("pvcreate -y DIR/gpt", 5, "it has partitions (gpt)")
 	b.refused("pvcreate DIR/xfs", 5, "it holds xfs")
-	b.refused("vgcreate vg0 DIR/disk0 DIR/xfs", 5, "it holds xfs")
+	b.refused("vgcreate vg0 DIR/disk0 DIR/xfs", 5, "not among --devices")
+	b.refused("vgcreate --devices DIR/disk0,DIR/xfs vg0 DIR/disk0 DIR/xfs", 5, "it holds xfs")
 	b.refused("pvcreate DIR/none", 5, "no such file")
 	b.refused("pvcreate DIR", 5, "neither a block device nor a file")
 	if out := b.must("pvs --noheadings -o vg_name"); strings.TrimSpace(out) != "" {
@@ -147,10 +148,10 @@ func TestRefusals(t *testing.T) {
 		{"lvcreate -l 400 -n b vg0", 5, "Not enough free extents: 26 are free, and 400 are needed"},
 		{"lvcreate -n b vg0", 3, "--size 20g"},
 		{"lvcreate -L 1x -n b vg0", 3, `"1x" is not a size`},
-		{"lvcreate -L -1m -n b vg0", 3, "no size to take -1m from"},
+		{"lvcreate -L -1m -n b vg0", 3, "cannot be relative"},
 		{"lvcreate -l 4 -n b none", 5, `Volume group "none" not found`},
 		{"lvcreate -l 4 -n b vg0 DIR/disk7", 5, "is not in volume group"},
-		{"lvcreate --type raid1 -l 4 -n b vg0", 5, "lvm2 makes others"},
+		{"lvcreate --type raid1 -l 4 -n b vg0", 5, "lvm2 creates the others"},
 		{"lvextend -l 2 vg0/a", 5, "not larger than existing size"},
 		{"lvextend -r -l +2 vg0/a", 5, "gfs2_grow"},
 		{"lvreduce -l 2 vg0/a", 5, "NOT reduced"},

@@ -1,9 +1,9 @@
 package lvm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
@@ -11,13 +11,17 @@ import (
 
 // common are options of every command. A row is "name", "name|n" or "name|n=" for one
 // that takes a value.
-const common = "help|h version yes|y force|f quiet|q verbose|v debug|d test|t config= devices= devicesfile= driverloaded= " +
+const common = "help|h longhelp version yes|y force|f quiet|q verbose|v debug|d test|t config= devices= devicesfile= driverloaded= " +
 	"commandprofile= profile= lockopt= journal= nolocking nohints autobackup|A= noudevsync ignorelockingfailure " +
-	"ignoreskippedcluster foreign shared readonly partial|P"
+	"ignoreskippedcluster foreign shared readonly partial|P reportformat="
 
 // reports are options of listings.
 const reports = "options|o= sort|O= select|S= units= separator= reportformat= noheadings nosuffix nameprefixes unquoted rows " +
-	"aligned unbuffered all|a segments binary configreport= logonly ignoreskippedcluster"
+	"aligned unbuffered all|a segments binary configreport= logonly ignoreskippedcluster history|H trustcache"
+
+// synonyms maps further names of options to those that the commands use.
+var synonyms = map[string]string{"metadatacopies": "pvmetadatacopies", "logicalvolume": "maxlogicalvolumes",
+	"resizable": "resizeable", "allocation": "allocatable", "available": "activate", "longhelp": "help"}
 
 type option struct {
 	name  string
@@ -57,7 +61,7 @@ func (r *run) parse(args []string) error {
 		switch {
 		case a == "--":
 			r.args = append(r.args, args[i+1:]...)
-			return nil
+			return r.checkValues()
 		case strings.HasPrefix(a, "--"):
 			name, v, given := strings.Cut(a[2:], "=")
 			o, err := long(t, name)
@@ -77,7 +81,7 @@ func (r *run) parse(args []string) error {
 			for j := 1; j < len(a); j++ {
 				k := slices.IndexFunc(t, func(o option) bool { return o.short == a[j] })
 				if k < 0 {
-					return usagef("there is no option -%c", a[j])
+					return usagef("%s does not support option -%c", r.face.Name, a[j])
 				}
 				if !t[k].value {
 					r.give(t[k].name, "")
@@ -97,13 +101,11 @@ func (r *run) parse(args []string) error {
 			r.args = append(r.args, a)
 		}
 	}
-	if r.has("test") {
-		return usagef("--test: there is no trial run; vgcfgbackup saves what is there")
-	}
-	return nil
+	return r.checkValues()
 }
 
 func (r *run) give(name, value string) {
+	name = cmp.Or(synonyms[name], name)
 	r.opts[name] = append(r.opts[name], value)
 	r.order = append(r.order, [2]string{name, value})
 }
@@ -114,7 +116,8 @@ func long(t []option, name string) (option, error) {
 		if o.name == name {
 			return o, nil
 		}
-		if strings.HasPrefix(o.name, name) {
+		same := func(hit option) bool { return cmp.Or(synonyms[hit.name], hit.name) == cmp.Or(synonyms[o.name], o.name) }
+		if strings.HasPrefix(o.name, name) && !slices.ContainsFunc(hits, same) {
 			hits = append(hits, o)
 		}
 	}
@@ -124,13 +127,13 @@ func long(t []option, name string) (option, error) {
 	if len(hits) > 1 {
 		return option{}, usagef("--%s may be --%s or --%s", name, hits[0].name, hits[1].name)
 	}
-	return option{}, usagef("there is no option --%s", name)
+	return option{}, usagef("option --%s is not supported", name)
 }
 
 func (r *run) has(name string) bool { return len(r.opts[name]) > 0 }
 
-// any tells whether one of the options was given.
-func (r *run) any(names ...string) bool { return slices.ContainsFunc(names, r.has) }
+// any reports whether one of the space-separated options was given.
+func (r *run) any(names string) bool { return slices.ContainsFunc(strings.Fields(names), r.has) }
 
 // opt is the last value of an option, or "".
 func (r *run) opt(name string) string {
@@ -138,31 +141,6 @@ func (r *run) opt(name string) string {
 		return l[len(l)-1]
 	}
 	return ""
-}
-
-// number is the value of an option from 0 up, or missing.
-func (r *run) number(name string, missing uint64) (uint64, error) {
-	if !r.has(name) {
-		return missing, nil
-	}
-	n, err := strconv.ParseUint(r.opt(name), 10, 32)
-	if err != nil {
-		return 0, usagef("--%s %s: a number from 0 up", name, r.opt(name))
-	}
-	return n, nil
-}
-
-// yes reads y or n.
-func (r *run) flag(name string, missing bool) (bool, error) {
-	switch strings.ToLower(r.opt(name)) {
-	case "":
-		return missing, nil
-	case "y", "yes", "1":
-		return true, nil
-	case "n", "no", "0":
-		return false, nil
-	}
-	return false, usagef("--%s %s: y or n", name, r.opt(name))
 }
 
 func (r *run) help() {

@@ -10,131 +10,143 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
+// errAlready ends the change of a physical volume that has the requested state. lvm2 does not count that as a failure.
+var errAlready = errors.New("the physical volume has that state already")
+
 func pvchange(r *run) error {
-	if !r.any("allocatable", "addtag", "deltag", "uuid", "metadataignore") {
+	if !r.any("allocatable addtag deltag uuid metadataignore") {
 		return usagef("say what to change: --allocatable y|n, --addtag, --deltag, --uuid or --metadataignore y|n")
 	}
-	if r.has("all") == (len(r.args) > 0) {
-		return usagef("name physical volumes, or say --all")
-	}
-	allocatable, err := r.flag("allocatable", true)
+	t, err := r.targets(ofPV)
 	if err != nil {
 		return err
 	}
-	var ignore *bool
-	if r.has("metadataignore") {
-		yes, err := r.flag("metadataignore", true)
-		if err != nil {
-			return err
-		}
-		ignore = &yes
+	if r.has("all") != t.empty() {
+		return usagef("name physical volumes, or give --all")
 	}
-	inv, err := r.scan(false)
+	devices, groupOf, err := t.devices()
 	if err != nil {
 		return err
 	}
-	group := map[string]string{}
-	for _, p := range inv.PVs {
-		if r.has("all") {
-			r.args = append(r.args, p.Path)
-		}
-	}
-	for _, a := range r.args {
-		if p := inv.PV(a); p != nil && p.Group != nil {
-			group[a] = p.Group.Name
-		}
-	}
-	if err := inv.Close(); err != nil {
-		return err
-	}
-
 	changed := 0
-	errAlready := errors.New("it is so already") // no failure, as with lvm2
-	err = r.each(func(device string) error {
-		vg, member := group[device]
-		if !member {
-			if r.any("allocatable", "addtag", "deltag") {
-				return fmt.Errorf("physical volume %s not changed: it is not in a volume group", device)
-			}
-			id := ondisk.ID("")
-			if r.has("uuid") {
-				id = newID()
-			}
-			err := r.host.Alter(r.ctx, device, id, ignore)
-			if err == nil {
-				changed++
-				r.printf("Physical volume %q changed", device)
-			}
-			return ignoring(device, vg, err)
+	err = r.each(devices, func(device string) (err error) {
+		vg, member := groupOf[device]
+		if member {
+			err = r.changeMember(vg, device)
+		} else {
+			err = r.changeOrphan(device)
 		}
-		// Where only the use of metadata areas changes, their text does not.
-		w := groups.What{Always: ignore != nil}
-		err := r.host.Edit(r.ctx, vg, w, func(c *groups.Change) error {
-			p := c.All.PV(device)
-			if p == nil || p.Group != c.Group {
-				return fmt.Errorf("physical volume %s has left volume group %s", device, vg)
-			}
-			m := c.Group.Group.PV(string(p.Label.ID))
-			if r.has("allocatable") {
-				if allocatable == m.Is(meta.Allocatable) {
-					r.errorf("Physical volume %q is already %s.", device,
-						map[bool]string{true: "allocatable", false: "unallocatable"}[allocatable])
-					return errAlready
-				}
-				m.Status = slices.DeleteFunc(m.Status, func(s string) bool { return s == meta.Allocatable })
-				if allocatable {
-					m.Status = slices.Insert(m.Status, 0, meta.Allocatable)
-				}
-			}
-			if ignore != nil {
-				if err := c.Ignore(p, *ignore); err != nil {
-					return ignoring(device, vg, err)
-				}
-			}
-			if err := r.retag(&m.Tags); err != nil {
-				return err
-			}
-			if r.has("uuid") {
-				c.Renew(p, newID())
-			}
+		switch {
+		case errors.Is(err, errAlready):
 			return nil
-		})
-		if errors.Is(err, errAlready) {
-			return nil
-		}
-		if err == nil && r.has("uuid") {
-			err = r.host.Renewed(r.ctx, vg)
-		}
-		if err == nil {
+		case err == nil:
 			changed++
-			r.printf("Physical volume %q changed", device)
+			r.notef("Physical volume %q changed", device)
 		}
-		return err
+		return ignoring(device, err)
 	})
-	r.printf("%s changed / %s not changed", physicalVolumes(changed), physicalVolumes(len(r.args)-changed))
+	r.notef("%s changed / %s not changed", physicalVolumes(changed), physicalVolumes(len(devices)-changed))
 	return err
 }
 
-// ignoring says in LVM2's words why metadata areas are not ignored, or not used again.
-func ignoring(device, vg string, err error) error {
+// devices returns the selected physical volumes, and the UUID of the group of each one that has a group.
+func (t *targets) devices() (devices []string, groupOf map[string]string, err error) {
+	inv, err := t.scan(false)
+	if err != nil {
+		return nil, nil, err
+	}
+	candidates := t.args
+	for _, p := range inv.PVs {
+		if len(t.args) == 0 && (p.Group == nil || t.host.Owns(p.Group.Group)) {
+			candidates = append(candidates, p.Path)
+		}
+	}
+	groupOf = map[string]string{}
+	for _, name := range candidates {
+		p := inv.PV(name)
+		x := row{pv: p}
+		if p != nil && p.Group != nil {
+			groupOf[name] = p.Group.ID.String()
+			x.g, x.m, x.use = p.Group, p.Member, usageOf(p.Group)
+		}
+		if p == nil || t.matches(x) {
+			devices = append(devices, name)
+		}
+	}
+	return devices, groupOf, inv.Close()
+}
+
+// ignore returns the value of --metadataignore, or nil.
+func (r *run) ignore() *bool {
+	if !r.has("metadataignore") {
+		return nil
+	}
+	ignore := r.flag("metadataignore", false)
+	return &ignore
+}
+
+func (r *run) changeOrphan(device string) error {
+	if r.any("allocatable addtag deltag") {
+		return fmt.Errorf("physical volume %s not changed: it is not in a volume group", device)
+	}
+	var id ondisk.ID
+	if r.has("uuid") {
+		id = groups.NewID()
+	}
+	return r.host.Alter(r.ctx, device, id, r.ignore())
+}
+
+func (r *run) changeMember(vg, device string) error {
+	// If only the use of metadata areas changes, their text stays the same.
+	err := r.host.Edit(r.ctx, vg, groups.What{Always: r.has("metadataignore")}, func(c *groups.Change) error {
+		p := c.All.PV(device)
+		if p == nil || p.Group != c.Group {
+			return fmt.Errorf("physical volume %s has left volume group %s", device, c.Name)
+		}
+		m := c.PV(string(p.Label.ID))
+		if r.has("allocatable") {
+			allocatable := r.flag("allocatable", true)
+			if allocatable == m.Is(meta.Allocatable) {
+				r.errorf("Physical volume %q is already %s.", device, map[bool]string{true: "allocatable", false: "unallocatable"}[allocatable])
+				if !r.any("addtag deltag uuid metadataignore") {
+					return errAlready
+				}
+			}
+			if meta.SetFlag(&m.Status, meta.Allocatable, false); allocatable {
+				m.Status = slices.Insert(m.Status, 0, meta.Allocatable)
+			}
+		}
+		if ignore := r.ignore(); ignore != nil {
+			if err := c.Ignore(p, *ignore); errors.Is(err, groups.ErrLast) {
+				return fmt.Errorf("cannot disable all metadata areas in volume group %s", c.Name)
+			} else if err != nil {
+				return err
+			}
+		}
+		r.retag(&m.Tags)
+		if !r.has("uuid") {
+			return nil
+		}
+		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.state(v) == 'a' }) {
+			return fmt.Errorf("the volume group of %s has active logical volumes: "+helpGroup, device, c.Name)
+		}
+		c.Renew(p, groups.NewID())
+		return nil
+	})
+	if err == nil && r.has("uuid") {
+		return r.host.Renewed(r.ctx, vg)
+	}
+	return err
+}
+
+// ignoring explains in lvm2's words why metadata areas are not ignored, or not used again.
+func ignoring(device string, err error) error {
 	switch {
 	case errors.Is(err, groups.ErrIgnored):
 		return fmt.Errorf("metadata areas on physical volume %q already ignored", device)
 	case errors.Is(err, groups.ErrUsed):
 		return fmt.Errorf("metadata areas on physical volume %q already marked as in-use", device)
-	case errors.Is(err, groups.ErrLast):
-		return fmt.Errorf("cannot disable all metadata areas in volume group %s", vg)
 	}
-	return err
-}
-
-// vgimportclone says nothing, as LVM2's: scripts ask for the group by its physical volumes.
-func vgimportclone(r *run) error {
-	if len(r.args) == 0 {
-		return usagef("name the physical volumes of the copy")
-	}
-	_, err := r.host.ImportClone(r.ctx, groups.CloneRequest{Devices: r.args, Name: r.opt("basevgname"),
-		Import: r.has("import"), NewID: newID})
 	return err
 }
 
@@ -143,59 +155,4 @@ func physicalVolumes(n int) string {
 		return "1 physical volume"
 	}
 	return fmt.Sprintf("%d physical volumes", n)
-}
-
-// exported makes vgexport and vgimport.
-func exported(yes bool) func(*run) error {
-	return func(r *run) error {
-		if r.has("all") == (len(r.args) > 0) {
-			return usagef("name volume groups, or say --all")
-		}
-		if r.has("all") {
-			inv, err := r.scan(false)
-			if err != nil {
-				return err
-			}
-			for _, g := range inv.Groups {
-				if g.Is(meta.Exported) != yes {
-					r.args = append(r.args, g.Name)
-				}
-			}
-			if err := inv.Close(); err != nil {
-				return err
-			}
-		}
-		return r.each(func(a string) error {
-			vg, _ := split(a)
-			err := r.host.Edit(r.ctx, vg, groups.What{Exported: true}, func(c *groups.Change) error {
-				g := c.Group.Group
-				switch is := g.Is(meta.Exported); {
-				case yes && is:
-					return fmt.Errorf("volume group %q is already exported", vg)
-				case !yes && !is:
-					return fmt.Errorf("volume group %q is not exported", vg)
-				}
-				for _, v := range g.LVs {
-					if err := r.unused(c.Group, v, fmt.Sprintf(helpGroup, vg)); err != nil {
-						return err
-					}
-				}
-				if g.SystemID = ""; !yes {
-					g.SystemID = r.host.SystemID
-				}
-				g.Export(yes)
-				return nil
-			})
-			if err == nil {
-				r.printf("Volume group %q successfully %s", vg,
-					map[bool]string{true: "exported", false: "imported"}[yes])
-			}
-			return err
-		})
-	}
-}
-
-// errExported is a group whose volumes nobody may use now.
-func errExported(vg string) error {
-	return errors.New("Volume group " + vg + " is exported")
 }

@@ -17,13 +17,15 @@ func pvmove(r *run) error {
 	if len(r.args) == 0 {
 		return usagef("name the physical volume to empty, and others for its data if you like")
 	}
-	source, _, _ := strings.Cut(r.args[0], ":")
 	inv, err := r.scan(false)
 	if err != nil {
 		return err
 	}
-	p := inv.PV(source)
-	vg := ""
+	p, _ := splitPlace(inv, r.args[0])
+	source, vg := r.args[0], ""
+	if p != nil {
+		source = p.Path
+	}
 	if p != nil && p.Group != nil {
 		vg = p.Group.Name
 	}
@@ -49,14 +51,18 @@ func pvmove(r *run) error {
 				return nil, nil, to, err
 			}
 			if name := r.opt("name"); name != "" {
-				if _, lv := split(name); lv != "" {
-					name = lv
+				if strings.Contains(name, "/") {
+					var other string
+					if other, name, err = r.volumeName(name); err != nil || other != vg {
+						return nil, nil, to, cmp.Or(err, usagef("--name %s: the volume is not in volume group %s", r.opt("name"), vg))
+					}
 				}
 				if of = c.LV(name); of == nil {
 					return nil, nil, to, fmt.Errorf("logical volume %s not found", name)
 				}
 			}
-			return from, of, to, r.policy(&to.Policy)
+			to.Policy = r.policy()
+			return from, of, to, r.completeRequest(c.Group.Group, &to)
 		},
 		May: func(v *meta.LV) error {
 			at, r.looked = v, false // a move takes hours
@@ -65,7 +71,7 @@ func pvmove(r *run) error {
 			}
 			return nil
 		},
-		Done: func(moved, all uint64) { r.printf("%s: Moved: %.2f%%", source, 100*float64(moved)/float64(all)) },
+		Done: func(moved, all uint64) { r.notef("%s: Moved: %.2f%%", source, 100*float64(moved)/float64(all)) },
 	})
 	if !errors.Is(err, locks.ErrHeld) || at == nil {
 		return err

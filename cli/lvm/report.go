@@ -2,7 +2,6 @@ package lvm
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,6 +20,13 @@ type report struct {
 	cols  []*field
 	sort  []order
 	where condition
+	look  style
+	// compact lists the columns that are left out if they are empty.
+	compact []*field
+	// selected lists the fields of --select.
+	selected []*field
+	// others are the devices without a label, which pvs --all lists.
+	others []*groups.PV
 }
 
 type order struct {
@@ -52,25 +58,34 @@ func usageOfField(name string) error {
 }
 
 // choose reads -o, -O, -S and --units.
-func (p *report) choose(d defaults) error {
-	cols := d.cols
-	switch {
-	case p.has("segments"):
-		cols = d.segs
-	case p.has("verbose") && d.more != "":
-		cols = d.more
+func (p *report) choose(d defaults) (err error) {
+	cols, setting, suffix := d.cols, "report/"+p.section()+"s", ""
+	if p.face.Name == "fullreport" {
+		suffix = "_full"
 	}
-	var err error
-	if p.cols, err = p.columns(cols); err != nil {
+	d.order = p.conf.Str(setting+"_sort"+suffix, d.order)
+	if p.has("verbose") && d.more != "" {
+		cols, suffix = d.more, "_verbose"
+	}
+	if p.has("segments") {
+		cols = d.segs
+	}
+	if p.cols, err = p.columns(p.conf.Str(setting+"_cols"+suffix, cols)); err != nil {
+		return err
+	}
+	if p.compact, err = p.columns(p.conf.Str("report/compact_output_cols", "")); err != nil {
 		return err
 	}
 	for _, o := range p.opts["options"] {
 		rest, more := strings.CutPrefix(o, "+")
 		rest, less := strings.CutPrefix(rest, "-")
+		rest, compact := strings.CutPrefix(rest, "#")
 		l, err := p.columns(rest)
 		switch {
 		case err != nil:
 			return err
+		case compact:
+			p.compact = append(p.compact, l...)
 		case more:
 			p.cols = append(p.cols, l...)
 		case less:
@@ -87,18 +102,26 @@ func (p *report) choose(d defaults) error {
 		}
 		p.sort = append(p.sort, order{f, down})
 	}
+	if p.conf.Bool("report/compact_output", false) {
+		p.compact = p.cols
+	}
+	p.look = p.style()
+	if err := p.chooseRows(); err != nil {
+		return err
+	}
+	return p.deepen()
+}
+
+// chooseRows reads -S and --units, which the display commands take too.
+func (p *report) chooseRows() (err error) {
 	if s := p.opt("select"); s != "" {
-		if p.where, err = p.condition(s); err != nil {
+		if p.where, p.selected, err = p.condition(s); err != nil {
 			return fmt.Errorf("--select %s: %w", s, err)
 		}
 	}
-	unit, _ := p.conf.Get("global/units")
-	if p.u, err = parseUnits(orWord(p.opt("units"), orWord(unit.Str, "r"))); err != nil {
-		return err
-	}
-	suffix, set := p.conf.Get("global/suffix")
-	p.u.bare = p.has("nosuffix") || set && suffix.Int == 0
-	return p.deepen()
+	p.u, err = parseUnits(orWord(p.opt("units"), p.conf.Str("global/units", "r")))
+	p.u.bare = p.has("nosuffix") || !p.conf.Bool("global/suffix", true)
+	return err
 }
 
 func (p *report) columns(s string) (out []*field, err error) {
@@ -151,7 +174,7 @@ func (p *report) every() [][]field {
 func (p *report) deepen() error {
 	has := [ofPVSeg + 1]bool{}
 	has[p.of] = true
-	for _, f := range p.cols {
+	for _, f := range slices.Concat(p.cols, p.selected) {
 		has[f.of] = true
 	}
 	for _, o := range p.sort {
@@ -182,7 +205,7 @@ func (p *report) rows(inv *groups.Inventory, want func(*row) bool) []*row {
 		}
 	}
 	for _, g := range inv.Groups {
-		if g.SystemID != "" && g.SystemID != p.host.SystemID && !p.has("foreign") {
+		if !p.sees(g) {
 			continue
 		}
 		base := row{g: g, use: usageOf(g)}
@@ -212,12 +235,22 @@ func (p *report) rows(inv *groups.Inventory, want func(*row) bool) []*row {
 	if p.kind == "pv" {
 		for _, v := range inv.PVs {
 			if v.Group == nil {
-				add(row{pv: v, lv: &meta.LV{Status: []string{meta.Visible}}, seg: &meta.Segment{Type: freeSegment}})
+				add(orphanRow(v))
 			}
+		}
+		for _, v := range p.others {
+			add(orphanRow(v))
 		}
 	}
 	return out
 }
+
+func orphanRow(p *groups.PV) row {
+	return row{pv: p, lv: &meta.LV{Status: []string{meta.Visible}}, seg: &meta.Segment{Type: freeSegment}}
+}
+
+// sees reports whether a group is listed on this host.
+func (r *run) sees(g *groups.Group) bool { return r.host.Owns(g.Group) || r.has("foreign") }
 
 func (p *report) ofPVs(base row, add func(row)) {
 	var uses []meta.Use
@@ -302,206 +335,26 @@ func (p *report) table(rows []*row) [][]string {
 	table := make([][]string, len(rows))
 	for i, r := range rows {
 		for _, f := range p.cols {
-			text := f.get(r).text
-			if p.has("binary") && yesOrNo(f.name) {
-				text = binary(text)
-			}
-			table[i] = append(table[i], printable.Line(text))
+			table[i] = append(table[i], printable.Line(p.text(f, r)))
 		}
 	}
 	return table
 }
 
-// print writes the report in the format that was asked for.
-func (p *report) print(rows []*row) error {
-	table := p.table(rows)
-	json, err := p.wantsJSON()
+// text returns a cell as the settings want it.
+func (p *report) text(f *field, r *row) string {
+	text := f.get(r).text
 	switch {
-	case err != nil:
-		return err
-	case json:
-		fmt.Fprint(p.Out, jsonHead+"          {\n")
-		if err := p.json(table); err != nil {
-			return err
-		}
-		fmt.Fprint(p.Out, "          }\n"+jsonFoot)
-		return nil
+	case p.look.binary && yesOrNo(f.name):
+		return binary(text)
+	case among(listFields, f.name) && p.look.format != "json_std":
+		return strings.ReplaceAll(text, ",", p.conf.Str("report/list_item_separator", ","))
+	case text == unknownDevice && p.conf.Bool("report/two_word_unknown_device", false):
+		return "unknown device"
+	case among("lv_name data_lv metadata_lv", f.name) && !p.conf.Bool("report/mark_hidden_devices", true):
+		return strings.Trim(text, "[]")
 	}
-	if p.has("nameprefixes") {
-		p.prefixed(table)
-		return nil
-	}
-	p.plain(table)
-	return nil
-}
-
-func (p *report) wantsJSON() (bool, error) {
-	switch format := p.opt("reportformat"); format {
-	case "json", "json_std":
-		return true, nil
-	case "", "basic":
-		return false, nil
-	default:
-		return false, usagef("--reportformat %s: basic or json", format)
-	}
-}
-
-// What stands around the reports of LVM2's document.
-const (
-	jsonHead = "  {\n      \"report\": [\n"
-	jsonFoot = "      ]\n  }\n"
-)
-
-// json writes one list of it: every value is a text.
-func (p *report) json(table [][]string) error {
-	kind := p.kind
-	if p.has("segments") {
-		kind = map[string]string{"vg": "vg", "pv": "pvseg", "lv": "seg"}[kind]
-	}
-	fmt.Fprintf(p.Out, "              %q: [\n", kind)
-	for i, cells := range table {
-		var l []string
-		for k, s := range cells {
-			var b strings.Builder
-			e := json.NewEncoder(&b)
-			e.SetEscapeHTML(false) // sizes have a <
-			if err := e.Encode(s); err != nil {
-				return err
-			}
-			l = append(l, fmt.Sprintf("%q:%s", p.cols[k].name, strings.TrimSpace(b.String())))
-		}
-		comma := ","
-		if i == len(table)-1 {
-			comma = ""
-		}
-		fmt.Fprintf(p.Out, "                  {%s}%s\n", strings.Join(l, ", "), comma)
-	}
-	fmt.Fprint(p.Out, "              ]\n")
-	return nil
-}
-
-// toTheRight tells how a column is aligned.
-func toTheRight(f *field) bool {
-	return f.right && f.name != "pv_major" && f.name != "pv_minor" || yesOrNo(f.name)
-}
-
-// answers are fields that --binary shows as 1, 0 or -1.
-const answers = "lv_initial_image_sync lv_image_synced lv_merging lv_converting lv_allocation_locked lv_fixed_minor " +
-	"lv_skip_activation lv_autoactivation lv_active_locally lv_active_remotely lv_active_exclusively lv_historical lv_suspended " +
-	"lv_live_table lv_inactive_table lv_device_open lv_check_needed lv_merge_failed lv_snapshot_invalid zero " +
-	"vg_extendable vg_exported vg_autoactivation vg_partial vg_clustered vg_shared " +
-	"pv_allocatable pv_exported pv_missing pv_in_use pv_duplicate"
-
-func yesOrNo(field string) bool { return slices.Contains(strings.Fields(answers), field) }
-
-func binary(text string) string {
-	switch text {
-	case "":
-		return "0"
-	case notKnown:
-		return "-1"
-	}
-	return "1"
-}
-
-func (p *report) prefixed(table [][]string) {
-	separator := orWord(p.opt("separator"), " ")
-	if !p.has("noheadings") && len(table) > 0 {
-		var heads []string
-		for _, f := range p.cols {
-			heads = append(heads, f.head)
-		}
-		fmt.Fprintln(p.Out, "  "+strings.Join(heads, separator))
-	}
-	quote := "'"
-	if p.has("unquoted") {
-		quote = ""
-	}
-	for _, cells := range table {
-		var l []string
-		for k, s := range cells {
-			l = append(l, "LVM2_"+strings.ToUpper(p.cols[k].name)+"="+quote+s+quote)
-		}
-		fmt.Fprintln(p.Out, "  "+strings.Join(l, separator))
-	}
-}
-
-// widths are what some columns have also when their values are shorter.
-var widths = map[int]string{
-	3: "pv_pe_count", 4: "lv_name", 6: "data_percent snap_percent metadata_percent", 7: "pe_start vg_shared",
-	8: "lv_permissions",
-	9: "pv_mda_free pv_mda_size vg_mda_free vg_mda_size",
-	10: "pv_name lv_layout lv_role lv_image_synced lv_merging lv_allocation_policy lv_allocation_locked lv_fixed_minor " +
-		"lv_active_locally lv_active_remotely lv_active_exclusively lv_host lv_suspended lv_device_open pv_exported pv_missing " +
-		"vg_permissions vg_exported vg_partial vg_allocation_policy vg_clustered",
-	15: "lv_skip_activation lv_when_full lv_health_status lv_check_needed lv_merge_failed lv_snapshot_invalid",
-	16: "cache_used_blocks cache_read_hits cache_read_misses cache_write_hits",
-	18: "kernel_cache_settings kernel_cache_policy",
-	20: "lv_live_table lv_inactive_table",
-	26: "lv_time lv_time_removed",
-	38: "lv_uuid pv_uuid vg_uuid origin_uuid move_pv_uuid convert_lv_uuid mirror_log_uuid data_lv_uuid metadata_lv_uuid pool_lv_uuid",
-}
-
-func leastWidth(field string) int {
-	for n, names := range widths {
-		if slices.Contains(strings.Fields(names), field) {
-			return n
-		}
-	}
-	return 0
-}
-
-func (p *report) plain(table [][]string) {
-	var heads []string
-	for _, f := range p.cols {
-		heads = append(heads, f.head)
-	}
-	if p.has("rows") {
-		for k, h := range heads {
-			l := []string{h}
-			if p.has("noheadings") {
-				l = nil
-			}
-			for _, cells := range table {
-				l = append(l, cells[k])
-			}
-			fmt.Fprintln(p.Out, "  "+strings.Join(l, orWord(p.opt("separator"), " ")))
-		}
-		return
-	}
-	if len(table) == 0 {
-		return
-	}
-	width := make([]int, len(heads))
-	if !p.has("separator") || p.has("aligned") {
-		for k, f := range p.cols { // headings count also where they are not shown
-			width[k] = max(leastWidth(f.name), len(heads[k]))
-		}
-		for _, cells := range table {
-			for k, s := range cells {
-				width[k] = max(width[k], len([]rune(s)))
-			}
-		}
-	}
-	if !p.has("noheadings") {
-		table = append([][]string{heads}, table...)
-	}
-	for i, cells := range table {
-		var l []string
-		for k, s := range cells {
-			pad := strings.Repeat(" ", max(0, width[k]-len([]rune(s))))
-			if toTheRight(p.cols[k]) && (i > 0 || p.has("noheadings")) {
-				l = append(l, pad+s)
-			} else {
-				l = append(l, s+pad)
-			}
-		}
-		separator := " "
-		if p.has("separator") {
-			separator = p.opt("separator")
-		}
-		fmt.Fprintln(p.Out, "  "+strings.Join(l, separator))
-	}
+	return text
 }
 
 // helpFields answers -o help.

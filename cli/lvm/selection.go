@@ -1,12 +1,14 @@
 package lvm
 
 import (
+	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
 )
 
 // condition tells whether a row is wanted.
@@ -14,17 +16,23 @@ type condition func(*row) bool
 
 // selection reads -S: FIELD OP VALUE, joined by && , || # and grouped by !( ).
 type selection struct {
-	p    *report
-	rest string
+	p     *report
+	rest  string
+	used  []*field
+	depth int
 }
 
-func (p *report) condition(s string) (condition, error) {
-	x := &selection{p, s}
+// maxNesting limits the parentheses of a selection.
+const maxNesting = 32
+
+// condition parses a selection, and also returns the fields that it uses.
+func (p *report) condition(s string) (condition, []*field, error) {
+	x := &selection{p: p, rest: s}
 	c, err := x.any()
 	if err == nil && x.skip() != "" {
 		err = fmt.Errorf("%q is left over", x.rest)
 	}
-	return c, err
+	return c, x.used, err
 }
 
 func (x *selection) skip() string {
@@ -68,7 +76,11 @@ func (x *selection) all() (condition, error) {
 
 func (x *selection) one() (condition, error) {
 	if not := x.take("!(", "("); not != "" {
+		if x.depth++; x.depth > maxNesting {
+			return nil, fmt.Errorf("more than %d parentheses are open", maxNesting)
+		}
 		c, err := x.any()
+		x.depth--
 		if err == nil && x.take(")") == "" {
 			err = fmt.Errorf("a ) is missing")
 		}
@@ -86,7 +98,7 @@ func (x *selection) one() (condition, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.rest = x.rest[end:]
+	x.rest, x.used = x.rest[end:], append(x.used, f)
 	op := x.take("=~", "!~", "!=", ">=", "<=", "=", ">", "<")
 	if op == "" {
 		return nil, fmt.Errorf("%s is followed by no comparison", f.name)
@@ -118,6 +130,9 @@ func (x *selection) value() (string, error) {
 	if end < 0 {
 		end = len(s)
 	}
+	if end == 0 {
+		return "", fmt.Errorf("a value is missing before %q", s)
+	}
 	x.rest = s[end:]
 	return s[:end], nil
 }
@@ -125,7 +140,10 @@ func (x *selection) value() (string, error) {
 // compare makes a condition. Sizes without a unit are in MiB.
 func compare(f *field, op, value string) (condition, error) {
 	if strings.HasSuffix(op, "~") {
-		re, err := regexp.Compile(value)
+		if f.right || value == "" {
+			return nil, fmt.Errorf("%s cannot be compared with the pattern %q", f.name, value)
+		}
+		re, err := disks.CompileRegexp(value)
 		if err != nil {
 			return nil, err
 		}
@@ -141,56 +159,56 @@ func compare(f *field, op, value string) (condition, error) {
 		if op != "=" && op != "!=" {
 			return nil, fmt.Errorf("%s is not a number: use = != =~ or !~", f.name)
 		}
+		if yesOrNo(f.name) && among("0 1 -1", value) {
+			return func(r *row) bool { return (binary(f.get(r).text) == value) == (op == "=") }, nil
+		}
 		return func(r *row) bool { return (f.get(r).text == value) == (op == "=") }, nil
 	}
 
 	want, err := strconv.ParseFloat(value, 64)
-	if isSize(f) {
-		n, perr := parseSize(value, 'm')
-		want, err = float64(n), perr
+	if n, unit, ok := splitSize(value); ok && isSize(f) {
+		base := 1024.0
+		if unit = cmp.Or(unit, 'm'); unit < 'a' { // in a selection, a capital letter means powers of 1000
+			base = 1000
+		}
+		want, err = n*scaleOf(unit|0x20, base), nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s is a number, and %q is not", f.name, value)
 	}
-	return ordered(f, op, want), nil
+	return ordered(f, op, want, want), nil
 }
 
-// ordered compares a field with a number.
-func ordered(f *field, op string, want float64) condition {
+// ordered compares a field with the range of numbers from first to last. An empty cell satisfies only "!=".
+func ordered(f *field, op string, first, last float64) condition {
 	return func(r *row) bool {
-		got := f.get(r).number
-		switch op {
-		case "=":
-			return got == want
-		case "!=":
-			return got != want
-		case ">":
-			return got > want
-		case "<":
-			return got < want
-		case ">=":
-			return got >= want
+		c := f.get(r)
+		below, above := c.number < first, c.number > last
+		if c.text == "" || c.text == notKnown {
+			return op == "!="
 		}
-		return got <= want
+		return map[string]bool{"=": !below && !above, "!=": below || above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
 	}
 }
 
-// since compares a time: @SECONDS, a day, or a day and an hour.
+// since compares a time with @SECONDS, or with the whole of a day, a minute or a second.
 func since(f *field, op, value string) (condition, error) {
-	if n, err := strconv.ParseInt(strings.TrimPrefix(value, "@"), 10, 64); err == nil && value[0] == '@' {
-		return ordered(f, op, float64(n)), nil
+	if seconds, ok := strings.CutPrefix(value, "@"); ok {
+		n, err := strconv.ParseInt(seconds, 10, 64)
+		return ordered(f, op, float64(n), float64(n)), err
 	}
-	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, "2006-01-02 15:04:05 -0700"} {
+	for layout, length := range map[string]time.Duration{time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute,
+		time.DateTime: time.Second, "2006-01-02 15:04:05 -0700": time.Second} {
 		if t, err := time.ParseInLocation(layout, value, time.Local); err == nil {
-			return ordered(f, op, float64(t.Unix())), nil
+			return ordered(f, op, float64(t.Unix()), float64(t.Add(length).Unix()-1)), nil
 		}
 	}
 	return nil, fmt.Errorf("%q is not a time: write \"2026-01-31 12:00\"", value)
 }
 
 func isSize(f *field) bool {
-	return strings.HasSuffix(f.name, "_size") || slices.Contains([]string{"vg_free", "pv_free", "pv_used",
-		"seg_start", "pe_start", "pv_mda_free", "vg_mda_free"}, f.name)
+	return strings.HasSuffix(f.name, "_size") && f.name != "pvseg_size" ||
+		among("vg_free pv_free pv_used seg_start pe_start pv_mda_free vg_mda_free pv_ba_start", f.name)
 }
 
 // tags compares sets: [a,b] are all of them, {a,b} are among them, {a#b} are some of them.
@@ -207,9 +225,11 @@ func tags(f *field, op, value string) (condition, error) {
 		in := func(t string) bool { return slices.Contains(have, t) }
 		match := !slices.ContainsFunc(want, func(t string) bool { return !in(t) })
 		switch {
+		case some && strings.HasPrefix(value, "["):
+			match = len(have) == 1 && slices.ContainsFunc(want, in)
 		case some:
 			match = slices.ContainsFunc(want, in)
-		case strings.HasPrefix(value, "["), inner == "":
+		case strings.HasPrefix(value, "["), len(want) == 0:
 			match = f.get(r).text == strings.Join(want, ",")
 		}
 		return match == (op == "=")

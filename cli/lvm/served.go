@@ -14,7 +14,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
-	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/dlm"
@@ -154,19 +153,10 @@ func splitLUN(lun string) (target, number string) {
 }
 
 // spareDisk returns an error if force would take a device from a logical volume that the cluster needs: it has data
-// of the volume, or the last metadata of its group. Without force no device is taken from a group.
-func (r *run) spareDisk(s *disks.Search, device string, force bool) error {
-	if !force {
-		return nil
-	}
-	found, err := s.Find()
-	if err != nil {
-		return err
-	}
-	inv := groups.Scan(found, false)
-	defer inv.Close()
-	p := inv.PV(device)
-	if p != nil && p.Group == nil && p.Twin != "" { // either may be the one that is served
+// of the volume, or the last metadata of its group.
+func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
+	device := p.Path
+	if p.Group == nil && p.Twin != "" { // either may be the one that is served
 		p = inv.PV(p.Twin)
 	}
 	if p == nil || p.Group == nil {

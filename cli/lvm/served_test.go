@@ -128,8 +128,8 @@ func TestDisksOfALUNStay(t *testing.T) {
 	b.refused("pvremove -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
 	b.refused("pvcreate -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
 	b.refused("pvcreate -ff -y --devices DIR/disk0 DIR/disk1", 5, lun)
-	b.refused("vgcreate -ff -y vg2 DIR/disk1", 5, lun)
-	b.refused("vgextend -ff -y vg1 DIR/disk1", 5, lun)
+	b.refused("vgcreate -ff -y vg2 DIR/disk1", 5, "in use, by volume group vg0")
+	b.refused("vgextend -ff -y vg1 DIR/disk1", 5, "in use, by volume group vg0")
 	if b.content() != before {
 		t.Fatal("a disk was changed")
 	}

@@ -21,22 +21,20 @@ func (r *run) locked(do func(*run) error) error {
 	return do(r)
 }
 
-// shareNew has fill make a new group a shared one of this cluster.
-func (r *run) shareNew(name string, fill func(*meta.Group) error) (func(*meta.Group) error, error) {
+// shareNew makes a new group a shared one of this cluster.
+func (r *run) shareNew(g *meta.Group) error {
 	if r.has("systemid") {
-		return nil, usagef("a shared group belongs to no host: leave out --systemid")
+		return usagef("a shared group belongs to no host: leave out --systemid")
 	}
 	if r.cluster == nil {
-		return nil, groups.ErrShared
+		return groups.ErrShared
 	}
-	of, err := r.cluster.Found(r.ctx, name)
+	of, err := r.cluster.Found(r.ctx, g.Name)
 	if err != nil {
-		return nil, fmt.Errorf("share the new group %s: %w", name, err)
+		return fmt.Errorf("share the new group %s: %w", g.Name, err)
 	}
-	return func(g *meta.Group) error {
-		g.LockType, g.LockArgs, g.SystemID = of.Type, of.Args, ""
-		return fill(g)
-	}, nil
+	g.LockType, g.LockArgs = of.Type, of.Args
+	return nil
 }
 
 // startNew has this host share a group that it has made, where LVM2 would ask for that next. Our own commands need
@@ -54,12 +52,11 @@ func (r *run) startNew(name string, id ondisk.ID) error {
 
 // clusterLocks adds those of the cluster to the machine's.
 func (r *run) clusterLocks() *lockd.Locker {
-	lvm2, _ := r.conf.Get("global/use_lvmlockd")
 	return &lockd.Locker{
 		Machine:  r.host.Locker,
 		Sockets:  []string{lockd.SocketPath(r.Env), filepath.Join(r.runDir(), lockd.OwnSocket)},
 		Shared:   func() (map[string]lockd.SharedGroup, error) { return lvmap.SharedGroups(r.host) },
-		Required: lvm2.Int == 1,
+		Required: r.conf.Bool("global/use_lvmlockd", false),
 		Command:  r.face.Name,
 		Alone:    r.face.Name == "vgremove" || r.face.Name == "vgrename",
 	}

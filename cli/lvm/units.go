@@ -1,8 +1,10 @@
 package lvm
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 )
@@ -11,31 +13,37 @@ import (
 const letters = "kmgtpe"
 
 // parseSize reads a size as LVM2 does: units are powers of 1024 whatever their case,
-// and unit is that of a number without one. The result is in bytes.
+// and unit is that of a number without one. The result is in bytes, rounded down to whole sectors.
 func parseSize(s string, unit byte) (uint64, error) {
-	number := strings.TrimRight(s, "bBsSkKmMgGtTpPeEiI")
-	suffix := strings.ToLower(strings.TrimSuffix(strings.TrimSuffix(s[len(number):], "iB"), "ib"))
-	if len(suffix) == 2 && suffix[1] == 'b' { // "4mb"
-		suffix = suffix[:1]
+	v, suffix, ok := splitSize(s)
+	scale := scaleOf(cmp.Or(suffix, unit)|0x20, 1024)
+	switch {
+	case !ok || v*scale >= 1<<63:
+		return 0, usagef("%.80q is not a size: write 100m or 20g", s)
+	case scale == 1 && uint64(v)%512 != 0:
+		return 0, usagef("the size %s is not a multiple of 512 bytes", s)
 	}
-	if suffix == "" {
-		suffix = string(unit)
+	return uint64(v*scale) &^ 511, nil
+}
+
+var sizeSyntax = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)(?:([bBsS])|([kKmMgGtTpPeE])(?:i?[bB])?)?$`)
+
+// splitSize returns the number of a size and the letter of its unit, which is 0 if there is none.
+func splitSize(s string) (v float64, unit byte, ok bool) {
+	m := sizeSyntax.FindStringSubmatch(s)
+	if m == nil {
+		return 0, 0, false
 	}
-	v, err := strconv.ParseFloat(number, 64)
-	scale := float64(1)
-	switch i := strings.Index(letters, suffix); {
-	case suffix == "s":
-		scale = 512
-	case suffix == "b":
-	case len(suffix) == 1 && i >= 0:
-		scale = math.Pow(1024, float64(i+1))
-	default:
-		err = strconv.ErrSyntax
+	v, err := strconv.ParseFloat(m[1], 64)
+	return v, (m[2] + m[3] + "\x00")[0], err == nil
+}
+
+// scaleOf returns the bytes of the unit with a lowercase letter.
+func scaleOf(unit byte, base float64) float64 {
+	if unit == 's' {
+		return 512
 	}
-	if err != nil || v < 0 || v*scale >= 1<<63 || math.IsNaN(v) {
-		return 0, usagef("%q is not a size: write 100m or 20g", s)
-	}
-	return uint64(math.Round(v * scale)), nil
+	return math.Pow(base, float64(strings.IndexByte(letters, unit)+1))
 }
 
 // units say how sizes are printed: the letter of --units, and the suffix.
@@ -123,10 +131,26 @@ func (u units) suffix(c byte) string {
 }
 
 // human writes bytes for people: "12.00 MiB".
-func human(n uint64) string {
-	s := units{letter: 'r'}.size(n)
-	if n == 0 {
-		return "0   "
+func human(n uint64) string { return units{letter: 'r'}.long(n) }
+
+// long writes a size with the full name of its unit, as the display commands do.
+func (u units) long(n uint64) string {
+	u.bare = false
+	s := u.size(n)
+	number, letter := s[:len(s)-1], s[len(s)-1]
+	switch {
+	case letter == ' ':
+		return number + "   "
+	case letter == 'B':
+		return number + " B"
+	case letter == 'S':
+		return number + " Se"
+	case letter == 'U':
+		return number + " Un"
+	case letter == 'K':
+		return number + " kB"
+	case letter < 'a':
+		return fmt.Sprintf("%s %cB", number, letter)
 	}
-	return fmt.Sprintf("%s %ciB", s[:len(s)-1], s[len(s)-1]&^0x20)
+	return fmt.Sprintf("%s %ciB", number, letter&^0x20)
 }

@@ -2,7 +2,7 @@
 // names of LVM2: the latest version of each group, and an archive of what was there before
 // each change. The disks hold the truth; these files are for people who have lost it.
 //
-// It imports clvm/meta, clvm/text and internal leaves.
+// It imports clvm/lvmconf, clvm/meta, clvm/text and internal leaves.
 package backup
 
 import (
@@ -19,9 +19,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // Files says where the files are, and how many.
@@ -39,7 +41,7 @@ type Files struct {
 func FromConf(conf text.Section, systemDir string) *Files {
 	f := &Files{Keep: 10, Age: 30 * 24 * time.Hour}
 	folder := func(key string) string {
-		if v, set := conf.Get("backup/" + key); set && v.Int == 0 {
+		if !conf.Bool("backup/"+key, true) {
 			return ""
 		}
 		if v, _ := conf.Get("backup/" + key + "_dir"); v.Str != "" {
@@ -203,15 +205,35 @@ func (f *Files) List(group string) ([]Saved, error) {
 	return out, nil
 }
 
+// MaxFile is the size limit of a backup in bytes. That is room for about 100,000 volumes.
+const MaxFile = 64 << 20
+
+func parse(path string) (text.Section, error) {
+	content, err := textfile.ReadFile(path, MaxFile)
+	if err != nil {
+		return nil, err
+	}
+	return lvmconf.Parse(path, content)
+}
+
+// Read returns the group in a backup that Blockhouse or lvm2 has written.
+func Read(path string) (*meta.Group, error) {
+	tree, err := parse(path)
+	if err != nil {
+		return nil, err
+	}
+	g, err := meta.Decode(tree)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return g, nil
+}
+
 // Describe reads what a file says of itself.
 func Describe(path string) (Saved, error) {
-	b, err := os.ReadFile(path)
+	conf, err := parse(path)
 	if err != nil {
 		return Saved{}, err
-	}
-	conf, err := text.Parse(string(b))
-	if err != nil {
-		return Saved{}, fmt.Errorf("%s: %w", path, err)
 	}
 	what, _ := conf.Get("description")
 	when, _ := conf.Get("creation_time")

@@ -169,91 +169,98 @@ func (c *Copy) Writes() bool { return c.Err == nil && !c.Header.Committed.Ignore
 // Write puts g in force on every copy. The caller has raised its sequence number. An
 // ErrUnfinished means that it is in force; any other error that the old group still is.
 func Write(copies []*Copy, g *meta.Group, o meta.Origin) error {
+	s, err := Stage(copies, g, o)
+	if err != nil {
+		return err
+	}
+	return s.Commit()
+}
+
+// Staged is a version of a group that is on the disks but not yet in force.
+type Staged struct {
+	name   string
+	text   []byte
+	copies []*Copy
+	next   []ondisk.Location
+}
+
+// Stage performs the first two phases of Write. The old version stays in force.
+func Stage(copies []*Copy, g *meta.Group, o meta.Origin) (*Staged, error) {
 	if err := g.Check(); err != nil {
-		return fmt.Errorf("group %s is not written: %w", g.Name, err)
+		return nil, fmt.Errorf("group %s is not written: %w", g.Name, err)
 	}
-	text := g.Encode(o)
-	copies = slices.DeleteFunc(slices.Clone(copies), func(c *Copy) bool { return !c.Writes() })
-	if len(copies) == 0 {
-		return ErrNoCopy
+	s := &Staged{name: g.Name, text: g.Encode(o)}
+	s.copies = slices.DeleteFunc(slices.Clone(copies), func(c *Copy) bool { return !c.Writes() })
+	if len(s.copies) == 0 {
+		return nil, ErrNoCopy
 	}
-	next := make([]ondisk.Location, len(copies))
-	for i, c := range copies {
-		var err error
-		if next[i], err = c.Header.Next(text); err != nil {
-			return fmt.Errorf("%s: %w", c.Device, err)
+	for _, c := range s.copies {
+		next, err := c.Header.Next(s.text)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", c.Device, err)
 		}
+		s.next = append(s.next, next)
 	}
 
-	whole := padded(text)
-	err := phase(copies, func(i int, c *Copy) error { return c.writeText(next[i], whole) })
+	whole := padded(s.text)
+	err := phase(s.copies, func(i int, c *Copy) error { return c.writeText(s.next[i], whole) })
 	if err == nil {
-		err = phase(copies, func(i int, c *Copy) error {
+		err = phase(s.copies, func(i int, c *Copy) error {
 			h := c.Header
-			h.Precommitted = next[i]
+			h.Precommitted = s.next[i]
 			return c.writeHeader(&h)
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("the change is not made: %w", err)
+		return nil, NotMade(err)
 	}
+	return s, nil
+}
 
-	var mu sync.Mutex
-	done, now := 0, &Text{Bytes: text}
-	err = phase(copies, func(i int, c *Copy) error {
+// NotMade explains an error that occurred before the commit.
+func NotMade(err error) error { return fmt.Errorf("the change is not made: %w", err) }
+
+// Commit puts the staged version in force.
+func (s *Staged) Commit() error {
+	now := &Text{Bytes: s.text}
+	err := phase(s.copies, func(i int, c *Copy) error {
 		h := c.Header
-		h.Committed, h.Precommitted = next[i], ondisk.Location{}
+		h.Committed, h.Precommitted = s.next[i], ondisk.Location{}
 		if err := c.writeHeader(&h); err != nil {
 			return err
 		}
-		mu.Lock()
-		done++
-		mu.Unlock()
 		c.Header, c.Text = h, now
 		return nil
 	})
 	if err != nil {
-		// Also where no write was acknowledged: one that failed may have reached the disk.
-		return fmt.Errorf("%w (%d of %d): run vgck --updatemetadata %s: %w", ErrUnfinished, done, len(copies), g.Name,
-			err)
+		return s.Unfinished(err)
 	}
 	return nil
 }
 
-// phase does f for each copy, and makes it durable: for all disks at once.
-func phase(copies []*Copy, f func(i int, c *Copy) error) error {
-	var disks [][]int // the copies of each
-	for i, c := range copies {
-		k := slices.IndexFunc(disks, func(l []int) bool { return copies[l[0]].Disk == c.Disk })
-		if k < 0 {
-			k, disks = len(disks), append(disks, nil)
-		}
-		disks[k] = append(disks[k], i)
-	}
-	errs := make([]error, len(disks))
-	each(len(disks), func(k int) {
-		for _, i := range disks[k] {
-			errs[k] = errors.Join(errs[k], f(i, copies[i]))
-		}
-		c := copies[disks[k][0]]
-		if err := c.Disk.Flush(); err != nil {
-			errs[k] = errors.Join(errs[k], fmt.Errorf("%s: flush: %w", c.Device, err))
-		}
-	})
-	return errors.Join(errs...)
+// Unfinished explains an error that occurred during the commit. The result is ErrUnfinished even if no write was
+// acknowledged, because a failed write may have reached the disk.
+func (s *Staged) Unfinished(err error) error {
+	return fmt.Errorf("%w: run vgck --updatemetadata %s: %w", ErrUnfinished, s.name, err)
 }
 
-// each calls f for 0 to n-1 side by side, and returns when all have ended.
-func each(n int, f func(i int)) {
-	if n == 1 {
-		f(0)
-		return
+// phase calls f for each copy and then flushes every disk.
+func phase(copies []*Copy, f func(i int, c *Copy) error) error {
+	var errs []error
+	for i, c := range copies {
+		errs = append(errs, f(i, c))
 	}
-	var wg sync.WaitGroup
-	for i := range n {
-		wg.Go(func() { f(i) })
+	flushed := map[Disk]bool{}
+	for _, c := range copies {
+		if flushed[c.Disk] {
+			continue
+		}
+		flushed[c.Disk] = true
+		if err := c.Disk.Flush(); err != nil {
+			errs = append(errs, fmt.Errorf("%s: flush: %w", c.Device, err))
+		}
 	}
-	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // padded is a text with zeroes up to the end of its last sector.
@@ -281,9 +288,9 @@ func (c *Copy) writeHeader(h *ondisk.Header) error {
 }
 
 // Clear makes an area without a text, as a new physical volume has it; also one whose
-// header was damaged.
+// header was damaged. An ignored area stays ignored.
 func (c *Copy) Clear() error {
-	h := ondisk.Header{Area: c.Area}
+	h := ondisk.Header{Area: c.Area, Committed: ondisk.Location{Ignored: c.Header.Committed.Ignored}}
 	if err := c.writeHeader(&h); err != nil {
 		return err
 	}

@@ -1,7 +1,8 @@
 // Package disks finds and opens what physical volumes lie on: block devices, past the
 // page cache, because other hosts write them, and plain files.
 //
-// It imports clvm/text, for lvm.conf.
+// Every write passes through Disk, which refuses one that would touch the data of a logical volume (Protect) or a
+// component of another device. A Plan validates all writes of a command before it executes the first.
 package disks
 
 import (
@@ -25,6 +26,9 @@ type Disk struct {
 	sector int64 // of the device, 0 for a file
 	how    How
 	medium Medium
+	by     *Search
+	plan   *Plan
+	guard  *guard
 }
 
 // Medium takes writes in the place of a device: tests lose there what was not flushed.
@@ -97,6 +101,9 @@ func (d *Disk) Writable() error {
 	if d.how != Read {
 		return nil
 	}
+	if err := d.by.claimed(d.Path); err != nil {
+		return err
+	}
 	w, err := Open(d.Path, Write)
 	if err != nil {
 		return err
@@ -146,7 +153,16 @@ func (d *Disk) Reach() error {
 	return err
 }
 
+// ReadAt implements io.ReaderAt.
 func (d *Disk) ReadAt(p []byte, off int64) (int, error) {
+	n, err := d.read(p, off)
+	if d.plan != nil {
+		d.plan.overlay(d, p[:n], off)
+	}
+	return n, err
+}
+
+func (d *Disk) read(p []byte, off int64) (int, error) {
 	if d.direct(p, off) {
 		return d.f.ReadAt(p, off)
 	}
@@ -159,29 +175,33 @@ func (d *Disk) ReadAt(p []byte, off int64) (int, error) {
 	return copy(p, b[off-from:]), nil
 }
 
-func (d *Disk) WriteAt(p []byte, off int64) (int, error) {
+func (d *Disk) write(p []byte, off int64) (err error) {
 	if d.medium != nil {
-		return d.medium.WriteAt(p, off)
+		_, err = d.medium.WriteAt(p, off)
+		return err
 	}
 	if d.direct(p, off) {
-		return d.f.WriteAt(p, off)
+		_, err = d.f.WriteAt(p, off)
+		return err
 	}
 	from, to := d.around(off, len(p))
 	b := aligned(to - from)
 	if to-from != int64(len(p)) { // a device with sectors of 4096 bytes
 		if _, err := d.f.ReadAt(b, from); err != nil {
-			return 0, err
+			return err
 		}
 	}
 	copy(b[off-from:], p)
-	if _, err := d.f.WriteAt(b, from); err != nil {
-		return 0, err
-	}
-	return len(p), nil
+	_, err = d.f.WriteAt(b, from)
+	return err
 }
 
 // Flush makes everything durable that was written before.
 func (d *Disk) Flush() error {
+	if d.plan != nil {
+		d.plan.recordFlush(d)
+		return nil
+	}
 	if d.medium != nil {
 		return d.medium.Flush()
 	}

@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -31,19 +31,64 @@ type Search struct {
 	Medium func(path string) Medium
 }
 
-// Open opens a device that need not be one of those that Find lists.
+// Open opens a device that need not be one of those that Find lists. It refuses to open a device for writing if
+// Admits refuses it.
 func (s *Search) Open(path string, how How) (*Disk, error) {
+	if s != nil && how != Read {
+		if err := s.Admits(path); err != nil {
+			return nil, err
+		}
+	}
 	d, err := Open(path, how)
-	if err == nil && s != nil && s.Medium != nil {
+	if err != nil || s == nil {
+		return d, err
+	}
+	if d.by = s; s.Medium != nil {
 		d.medium = s.Medium(path)
 	}
-	return d, err
+	return d, nil
+}
+
+// ErrExcluded reports a device that the configuration excludes.
+var ErrExcluded = errors.New("the device is excluded")
+
+// Admits returns an error if a device must not become a physical volume. The devices file is no obstacle,
+// because a new physical volume is added to it.
+func (s *Search) Admits(path string) error {
+	if err := s.claimed(path); err != nil {
+		return err
+	}
+	name := s.kernelName(path)
+	named := slices.ContainsFunc(s.Named, func(n string) bool { return Same(n, path) })
+	if name != "" {
+		if s.inMultipath(name, s.multipathWWIDs()) {
+			return fmt.Errorf("%w: multipath's wwids file lists it\nnext: use its multipath map, or remove it with multipath -w %s", ErrMember, path)
+		}
+		if why := s.unusable(name, named); why != "" {
+			return fmt.Errorf("%w: %s", ErrExcluded, why)
+		}
+		if len(s.Named) > 0 && !named {
+			return fmt.Errorf("%w: it is not among --devices or $BLOCKHOUSE_LVM_DEVICES", ErrExcluded)
+		}
+		path = s.devPath(name)
+	}
+	if named {
+		return nil
+	}
+	filter, err := s.nameFilter()
+	if err != nil {
+		return err
+	}
+	if key := filter.rejects(path); key != "" {
+		return fmt.Errorf("%w: %s in lvm.conf rejects it", ErrExcluded, key)
+	}
+	return nil
 }
 
 // Found is a device that may be a physical volume.
 type Found struct {
 	Path string
-	// IDs limit it to these physical volumes (of the devices file); nil = any.
+	// IDs limits the device to these physical volumes, which the devices file lists under another name. Nil allows any.
 	IDs []string
 
 	by *Search
@@ -56,25 +101,13 @@ func (f Found) Open(how How) (*Disk, error) { return f.by.Open(f.Path, how) }
 // partitions, paths and parts of others, and what lvm.conf's filters reject.
 func (s *Search) Find() ([]Found, error) {
 	if len(s.Named) > 0 {
-		var out []Found
-		for _, p := range s.Named {
-			if _, err := os.Stat(p); err != nil {
-				if s.MayLack {
-					continue
-				}
-				return nil, fmt.Errorf("%w: leave it out of --devices or $BLOCKHOUSE_LVM_DEVICES", err)
-			}
-			if !slices.ContainsFunc(out, func(f Found) bool { return Same(f.Path, p) }) {
-				out = append(out, Found{Path: p, by: s})
-			}
-		}
-		return out, nil
+		return s.findNamed()
 	}
-	accept, err := s.filters()
+	filter, err := s.nameFilter()
 	if err != nil {
 		return nil, err
 	}
-	ids, err := s.listed()
+	file, err := s.readDevicesFile()
 	if err != nil {
 		return nil, err
 	}
@@ -85,17 +118,59 @@ func (s *Search) Find() ([]Found, error) {
 	if err != nil {
 		return nil, err
 	}
+	var renamed []string
+	if file != nil {
+		renamed = file.renamed()
+	}
+	wwids := s.multipathWWIDs()
 	var out []Found
 	for _, n := range names {
-		path := filepath.Join(s.dev(), strings.ReplaceAll(n.Name(), "!", "/"))
+		name, path := n.Name(), s.devPath(n.Name())
 		if unix.Access(path, unix.F_OK) != nil {
-			continue // in a container: not a device of ours
+			continue // a container has no node for the device
 		}
-		if accept(path) && s.usable(n.Name(), names) {
-			out = append(out, Found{path, ids, s})
+		if filter.rejects(path) != "" || s.unusable(name, file != nil) != "" || s.holder(name) != "" || s.inMultipath(name, wwids) {
+			continue
+		}
+		if file == nil {
+			out = append(out, Found{path, nil, s})
+			continue
+		}
+		// A device with a stable identifier is never taken for a renamed one, because it may be a clone.
+		if id := s.identify(name); file.match(path, id) >= 0 {
+			out = append(out, Found{path, nil, s})
+		} else if len(renamed) > 0 && !s.mapped(name, "LVM-") &&
+			(len(id.names) == 0 || s.Conf.Str("devices/search_for_devnames", "auto") == "all") {
+			out = append(out, Found{path, renamed, s})
 		}
 	}
 	return out, nil
+}
+
+func (s *Search) findNamed() (out []Found, err error) {
+	wwids := s.multipathWWIDs()
+	for _, path := range s.Named {
+		if _, err := os.Stat(path); err != nil {
+			if s.MayLack {
+				continue
+			}
+			return nil, fmt.Errorf("%w: leave it out of --devices or $BLOCKHOUSE_LVM_DEVICES", err)
+		}
+		if name := s.kernelName(path); name != "" && (s.holder(name) != "" || s.inMultipath(name, wwids)) {
+			continue
+		}
+		if !slices.ContainsFunc(out, func(f Found) bool { return Same(f.Path, path) }) {
+			out = append(out, Found{Path: path, by: s})
+		}
+	}
+	return out, nil
+}
+
+// Candidate returns a device for a scan in addition to those of Find. The caller has checked it with Admits.
+func (s *Search) Candidate(path string) Found { return Found{Path: path, by: s} }
+
+func (s *Search) devPath(name string) string {
+	return filepath.Join(s.dev(), strings.ReplaceAll(name, "!", "/"))
 }
 
 // Sees tells why a device would not be looked at as the physical volume with an ID, or nil.
@@ -108,8 +183,8 @@ func (s *Search) Sees(path, id string) error {
 	switch {
 	case i >= 0 && (found[i].IDs == nil || slices.Contains(found[i].IDs, id)):
 		return nil
-	case i >= 0:
-		return fmt.Errorf("%w those in %s: after pvcreate, lvmdevices --adddev %s adds it; or name it with --devices",
+	case len(s.Named) == 0 && s.File != "" && s.kernelName(path) != "" && s.Admits(path) == nil:
+		return fmt.Errorf("%w those in %s: lvmdevices --adddev %s adds it; or name it with --devices",
 			ErrUnseen, s.File, path)
 	case len(s.Named) > 0:
 		return fmt.Errorf("%w --devices or $BLOCKHOUSE_LVM_DEVICES: add it there", ErrUnseen)
@@ -130,7 +205,13 @@ func Same(a, b string) bool {
 		return false
 	}
 	y, err := os.Stat(b)
-	return err == nil && os.SameFile(x, y)
+	if err != nil {
+		return false
+	}
+	if x.Mode().Type() == fs.ModeDevice && y.Mode().Type() == fs.ModeDevice {
+		return x.Sys().(*syscall.Stat_t).Rdev == y.Sys().(*syscall.Stat_t).Rdev
+	}
+	return os.SameFile(x, y)
 }
 
 func (s *Search) sys() string { return or(s.Sys, "/sys") }
@@ -143,27 +224,23 @@ func or(a, b string) string {
 	return a
 }
 
-// usable leaves out what is empty, has partitions, or belongs to another device. all are the
-// names of the machine's devices.
-func (s *Search) usable(name string, all []os.DirEntry) bool {
-	dir := filepath.Join(s.sys(), "class/block", name)
+// unusable returns why a block device cannot be a physical volume, or "". listed is true if the user has listed
+// the device, which allows a logical volume.
+func (s *Search) unusable(name string, listed bool) string {
+	dir := s.sysDir(name)
 	if size := sysfs(dir + "/size"); size == "" || size == "0" {
-		return false
+		return "it is empty"
 	}
-	if slices.ContainsFunc(all, func(e os.DirEntry) bool { // sda1 is in the folder of sda
-		part := e.Name()
-		return len(part) > len(name) && part[:len(name)] == name &&
-			unix.Access(dir+"/"+part+"/partition", unix.F_OK) == nil
+	entries, _ := os.ReadDir(dir)
+	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { // sda1 is in the directory of sda
+		return strings.HasPrefix(e.Name(), name) && unix.Access(dir+"/"+e.Name()+"/partition", unix.F_OK) == nil
 	}) {
-		return false
+		return "it has partitions"
 	}
-	if s.mapped(name, "LVM-") {
-		return false // a logical volume: what is in it is its user's
+	if s.mapped(name, "LVM-") && !listed && !s.Conf.Bool("devices/scan_lvs", false) {
+		return "it is a logical volume, and devices/scan_lvs in lvm.conf is 0"
 	}
-	holders, _ := os.ReadDir(dir + "/holders")
-	return !slices.ContainsFunc(holders, func(h fs.DirEntry) bool {
-		return strings.HasPrefix(h.Name(), "md") || s.mapped(h.Name(), "mpath-")
-	})
+	return ""
 }
 
 // mapped tells whether a device is device-mapper's, and of a kind.
@@ -179,102 +256,10 @@ func sysfs(path string) string {
 	if err != nil {
 		return ""
 	}
-	b := make([]byte, 256)
+	b := make([]byte, 4096)
 	n, err := unix.Read(fd, b)
 	if errors.Join(err, unix.Close(fd)) != nil {
 		return ""
 	}
 	return strings.TrimSpace(string(b[:n]))
-}
-
-// filters reads filter and global_filter. The first pattern that matches a name of the
-// device decides; a device is left out if a name is rejected and none accepted.
-func (s *Search) filters() (func(path string) bool, error) {
-	type pattern struct {
-		accept bool
-		re     *regexp.Regexp
-	}
-	var all [][]pattern
-	for _, key := range []string{"devices/global_filter", "devices/filter"} {
-		v, _ := s.Conf.Get(key)
-		if v.Kind == text.String {
-			v.List = []text.Value{v}
-		}
-		var l []pattern
-		for _, p := range v.List {
-			if len(p.Str) < 3 || p.Str[0] != 'a' && p.Str[0] != 'r' {
-				return nil, fmt.Errorf("lvm.conf: %s: %q is not a pattern such as \"a|^/dev/sd|\"", key, p.Str)
-			}
-			end := p.Str[1]
-			if i := strings.IndexByte("([{", end); i >= 0 {
-				end = ")]}"[i]
-			}
-			body, found := strings.CutSuffix(p.Str[2:], string(end))
-			re, err := regexp.Compile(body)
-			if !found || err != nil {
-				return nil, fmt.Errorf("lvm.conf: %s: %q is not a pattern such as \"a|^/dev/sd|\"", key, p.Str)
-			}
-			l = append(l, pattern{p.Str[0] == 'a', re})
-		}
-		if len(l) > 0 {
-			all = append(all, l)
-		}
-	}
-	if len(all) == 0 {
-		return func(string) bool { return true }, nil
-	}
-	links := s.links()
-	return func(path string) bool {
-		for _, l := range all {
-			accepted, rejected := false, false
-			for _, name := range append([]string{path}, links[path]...) {
-				if i := slices.IndexFunc(l, func(p pattern) bool { return p.re.MatchString(name) }); i >= 0 {
-					accepted, rejected = accepted || l[i].accept, rejected || !l[i].accept
-				}
-			}
-			if rejected && !accepted {
-				return false
-			}
-		}
-		return true
-	}, nil
-}
-
-// links are the other names of devices.
-func (s *Search) links() map[string][]string {
-	out := map[string][]string{}
-	for _, pattern := range []string{"disk/*/*", "mapper/*"} {
-		l, _ := filepath.Glob(filepath.Join(s.dev(), pattern))
-		for _, link := range l {
-			to, err := os.Readlink(link)
-			if err != nil {
-				continue
-			}
-			if !filepath.IsAbs(to) {
-				to = filepath.Join(filepath.Dir(link), to)
-			}
-			out[to] = append(out[to], link)
-		}
-	}
-	return out
-}
-
-// listed gives the physical volumes of the devices file, without dashes.
-func (s *Search) listed() ([]string, error) {
-	if s.File == "" {
-		return nil, nil
-	}
-	b, err := os.ReadFile(s.File)
-	if err != nil {
-		return nil, err
-	}
-	ids := []string{} // an empty file allows none
-	for l := range strings.Lines(string(b)) {
-		for _, w := range strings.Fields(l) {
-			if id, ok := strings.CutPrefix(w, "PVID="); ok && id != "" && id != "." && !strings.HasPrefix(l, "#") {
-				ids = append(ids, strings.ReplaceAll(id, "-", ""))
-			}
-		}
-	}
-	return ids, nil
 }

@@ -1,13 +1,15 @@
 package groups
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"os"
+	"slices"
 
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
-	"github.com/blockhouse-san/blockhouse/clvm/commit"
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
@@ -27,11 +29,20 @@ type Host struct {
 	// Warn hears of a backup that could not be written: it stops no change, since a full disk
 	// may be the reason for one.
 	Warn func(error)
+
+	// ExtraSystemIDs are the system IDs of further groups that this host may use.
+	ExtraSystemIDs []string
+	// NoSystemID is the reason why lvm.conf asks for a system ID and the host has none.
+	NoSystemID error
+	// Test makes every change stop after its validation, so that nothing is written.
+	Test bool
+	// Refusal is returned for every change. It is set if lvm.conf forbids changes or cannot be honored.
+	Refusal error
 }
 
 // saved notes a version of a group in the files. when is before or after a change.
 func (h *Host) saved(g *meta.Group, when string) {
-	if h.Backups == nil {
+	if h.Backups == nil || h.Test {
 		return
 	}
 	o := h.Origin()
@@ -62,6 +73,10 @@ type Change struct {
 	All *Inventory
 	// Behind is done after the change is in force and before the locks are given back.
 	Behind []func() error
+
+	t *transaction
+	// then plans the writes that follow the commit.
+	then []func() error
 }
 
 // What a change may do besides.
@@ -76,13 +91,20 @@ type What struct {
 	Exported bool
 	// Always writes, also where edit has changed nothing.
 	Always bool
+	// Discard releases the freed extents to their devices, if devices/issue_discards in lvm.conf is set.
+	Discard bool
 
 	one bool // see Inventory
 }
 
 // Edit changes the group of a name. edit gets a copy; when it returns nil and has
 // changed something, that is in force before Edit returns.
-func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change) error) (err error) {
+func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change) error) error {
+	return h.EditWith(ctx, name, nil, w, edit)
+}
+
+// EditWith is Edit for a change that adds devices, which the devices file need not list yet.
+func (h *Host) EditWith(ctx context.Context, name string, devices []string, w What, edit func(*Change) error) (err error) {
 	locked, err := h.named(name)
 	if err != nil {
 		return err
@@ -101,7 +123,7 @@ func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change)
 	version := uint64(0)
 	defer func() { err = errors.Join(err, l.Unlock(version)) }()
 
-	found, err := h.Search.Find()
+	found, err := h.find(devices)
 	if err != nil {
 		return err
 	}
@@ -114,55 +136,102 @@ func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change)
 	if err := h.may(g, l, w); err != nil {
 		return err
 	}
-	if err := writable(g.PVs...); err != nil {
-		return err
-	}
-	if w.Repair {
-		for _, c := range g.Damaged {
-			if err := c.Clear(); err != nil {
-				return err
-			}
-		}
-	}
 
-	old := g.Group
-	g.Group = old.Clone()
-	c := &Change{Group: g, All: inv}
-	if err := edit(c); err != nil {
+	c, old := &Change{Group: g, All: inv}, g.Group
+	if err := h.transact(ctx, func(t *transaction) error { return c.plan(t, w, edit) }); err != nil || h.Test {
 		return err
 	}
-	o := h.Origin()
-	if !w.Always && len(old.LVs) == len(g.Group.LVs) && len(old.PVs) == len(g.Group.PVs) &&
-		string(old.Encode(o)) == string(g.Group.Encode(o)) {
+	if g.Group.Seqno == old.Seqno {
 		return nil
 	}
-	var archive sync.WaitGroup
-	archive.Go(func() { h.saved(old, before) })
-	forget(old, g.Group)
-	g.Group.Seqno = old.Seqno + 1
-	err = commit.Write(g.Copies, g.Group, o)
-	archive.Wait()
-	if err != nil {
-		return err
-	}
-	h.saved(g.Group, after)
-	if h.Backups != nil && old.Name != g.Group.Name {
-		h.warn(h.Backups.Forget(old.Name))
-	}
 	version = g.Group.Seqno
-	for _, p := range g.PVs { // a cut may have come between a group and a label
-		if g.Group.PV(string(p.Label.ID)) != nil {
-			if err := p.mark(true); err != nil {
-				return err
-			}
-		}
-	}
 	for _, f := range c.Behind {
+		if err := writable(g.PVs...); err != nil {
+			return err
+		}
 		if err := f(); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// plan records the writes of edit, of the commit, and of the steps that follow the commit.
+func (c *Change) plan(t *transaction, w What, edit func(*Change) error) error {
+	old := c.Group.Group
+	if err := t.include(old, old, c.PVs...); err != nil {
+		return err
+	}
+	if w.Repair {
+		for _, copy := range c.Damaged {
+			if err := copy.Clear(); err != nil {
+				return err
+			}
+		}
+	}
+	next := old.Clone()
+	c.t, c.Group.Group = t, next
+	if err := edit(c); err != nil {
+		return err
+	}
+	o := t.host.Origin()
+	if w.Always || len(old.LVs) != len(next.LVs) || len(old.PVs) != len(next.PVs) || !bytes.Equal(old.Encode(o), next.Encode(o)) {
+		forget(old, next)
+		c.updateMissing()
+		next.Seqno = old.Seqno + 1
+		if err := t.commit(old, next, c.PVs, c.Copies); err != nil {
+			return err
+		}
+	}
+	for _, f := range c.then {
+		if err := f(); err != nil {
+			return err
+		}
+	}
+	if w.Discard {
+		return t.discardFreed(old, next, c.PVs)
+	}
+	return nil
+}
+
+// updateMissing sets the flag MISSING on each absent physical volume, and clears it on each one that has returned
+// and holds no data, as lvm2 does.
+func (c *Change) updateMissing() {
+	for _, absent := range c.Missing {
+		if m := c.PV(string(absent.ID)); m != nil {
+			m.SetMissing(true)
+		}
+	}
+	for _, p := range c.PVs {
+		if m := c.PV(string(p.Label.ID)); m != nil && m.Is(meta.Missing) && !c.holdsData(m) {
+			m.SetMissing(false)
+		}
+	}
+}
+
+// find returns the devices to scan: those of the search, and further ones that it admits.
+func (h *Host) find(further []string) ([]disks.Found, error) {
+	found, err := h.Search.Find()
+	if err != nil {
+		return nil, err
+	}
+	for _, device := range further {
+		if _, err := os.Stat(device); err != nil {
+			if _, notID := ondisk.ParseID(device); notID == nil {
+				continue
+			}
+			return nil, err
+		}
+		if err := h.Search.Admits(device); err != nil {
+			return nil, fmt.Errorf("cannot use %s: %w", device, err)
+		}
+		if i := slices.IndexFunc(found, func(f disks.Found) bool { return disks.Same(f.Path, device) }); i >= 0 {
+			found[i].IDs = nil
+		} else {
+			found = append(found, h.Search.Candidate(device))
+		}
+	}
+	return found, nil
 }
 
 // named gives the name of a group that is called by its UUID: its lock goes by the name.
@@ -217,13 +286,21 @@ func (h *Host) may(g *Group, l locks.Lock, w What) error {
 	return g.Newest(l)
 }
 
-// Newest tells why the disks of this machine do not show the group as it is, or nil. l is the group's lock.
+// Newest returns an error if this host's disks may not show the latest version of the group. l is the group's lock.
+//
+// The version in the lock is only a hint. lvm2 announces a version before it commits it, and vgcfgrestore lowers
+// the version without the lock. If every physical volume is present and readable, the disks are therefore right.
 func (g *Group) Newest(l locks.Lock) error {
-	if v := l.Version(); v > g.Seqno {
+	if v := l.Version(); v > g.Seqno && len(g.Missing)+len(g.Damaged) > 0 {
 		return fmt.Errorf("group %s: the disks show version %d, and another host has written %d: "+
 			"see whether all disks are there (pvs)", g.Name, g.Seqno, v)
 	}
 	return nil
+}
+
+// Owns reports whether the group's system ID allows this host to use it.
+func (h *Host) Owns(g *meta.Group) bool {
+	return g.SystemID == "" || g.SystemID == h.SystemID || slices.Contains(h.ExtraSystemIDs, g.SystemID)
 }
 
 // MayUse tells why this machine must not use the group's volumes, or nil.
@@ -235,7 +312,7 @@ func (h *Host) MayUse(g *Group) error {
 		return fmt.Errorf("%w: %s is exported: vgimport %s", meta.ErrReadOnly, g.Name, g.Name)
 	case g.Shared() && !h.Locker.Cluster():
 		return fmt.Errorf("%w: %s has the lock type %s", ErrShared, g.Name, g.lockType())
-	case g.SystemID != "" && g.SystemID != h.SystemID:
+	case !h.Owns(g.Group):
 		return fmt.Errorf("%w: %s has the system ID %q, and this host has %q", ErrHost, g.Name, g.SystemID, h.SystemID)
 	}
 	return nil
@@ -259,102 +336,6 @@ func (h *Host) Unused(ctx context.Context, g *Group, v *meta.LV) error {
 	return l.Unlock(0)
 }
 
-// Join makes a physical volume that no group has one of c's.
-func (c *Change) Join(p *PV) error {
-	if err := c.Resizeable(); err != nil {
-		return err
-	}
-	switch {
-	case p.Twin != "":
-		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
-	case p.Group != nil:
-		return fmt.Errorf("physical volume %s: %w, by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
-	case p.Outdated == "": // else its group was seen without it
-		if err := p.free(false); err != nil {
-			return err
-		}
-	}
-	for _, copy := range p.Copies {
-		if copy.Err != nil {
-			return fmt.Errorf("%s: %w: label it anew with pvcreate -ff %s", p.Path, copy.Err, p.Path)
-		}
-	}
-	if err := writable(p); err != nil {
-		return err
-	}
-	m, err := c.Group.Group.Add(p.Label, p.Path, p.Size)
-	if err != nil {
-		return err
-	}
-	p.Group, p.Member = c.Group, m
-	c.PVs = append(c.PVs, p)
-	c.Copies = append(c.Copies, p.Copies...)
-	return nil
-}
-
-// Leave takes a physical volume out of c. Its areas lose their texts when the others no
-// longer name it.
-func (c *Change) Leave(p *PV) error {
-	if err := c.Resizeable(); err != nil {
-		return err
-	}
-	m := c.Group.Group.PV(string(p.Label.ID))
-	if err := c.Group.Group.Remove(m); err != nil {
-		return err
-	}
-	c.Copies = without(c.Copies, p)
-	c.Behind = append(c.Behind, func() error { return release(p) })
-	return nil
-}
-
-func without(l []*commit.Copy, p *PV) (out []*commit.Copy) {
-	for _, c := range l {
-		if c.PV != p.Label.ID {
-			out = append(out, c)
-		}
-	}
-	return out
-}
-
-// release makes physical volumes ones that no group has. The texts go last: while there
-// is one, there is the group, and a label that says otherwise is made right with its next
-// change.
-func release(l ...*PV) error {
-	for _, p := range l {
-		if err := p.mark(false); err != nil {
-			return err
-		}
-	}
-	for _, p := range l {
-		for _, c := range p.Copies {
-			if err := c.Clear(); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// mark notes in the label whether a group has the physical volume.
-func (p *PV) mark(inUse bool) error {
-	if p.Label.Version == 0 || p.Label.InUse == inUse {
-		return nil
-	}
-	p.Label.InUse = inUse
-	return p.WriteLabel()
-}
-
-// WriteLabel writes the label.
-func (p *PV) WriteLabel() error {
-	if _, err := p.WriteAt(p.Label.Encode(), int64(p.Label.Sector*ondisk.Sector)); err != nil {
-		return fmt.Errorf("%s: write the label: %w", p.Path, err)
-	}
-	if err := p.Flush(); err != nil {
-		return fmt.Errorf("%s: flush: %w", p.Path, err)
-	}
-	return nil
-}
-
 // Vacant tells that a new group can have a name.
 func (inv *Inventory) Vacant(name string) error {
 	if g, err := inv.Group(name); g != nil || errors.Is(err, ErrTwice) {
@@ -365,22 +346,18 @@ func (inv *Inventory) Vacant(name string) error {
 
 // Create makes a group of physical volumes. fill sets what is not the default.
 func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize uint64, devices []string,
-	fill func(*meta.Group) error) (err error) {
-	return h.global(ctx, name, func(inv *Inventory) error {
-		if err := inv.Vacant(name); err != nil {
-			return err
-		}
-		g, err := meta.New(name, id, extentSize)
-		if err != nil {
-			return err
-		}
-		g.SystemID = h.SystemID
-		c := &Change{Group: &Group{Group: g}, All: inv}
+	fill func(*meta.Group) error) error {
+	g, err := meta.New(name, id, extentSize)
+	if err != nil {
+		return err
+	}
+	g.SystemID = h.SystemID
+	return h.CreateWith(ctx, g, nil, func(c *Change) error {
 		if err := fill(g); err != nil {
 			return err
 		}
 		for _, d := range devices {
-			p := inv.PV(d)
+			p := c.All.PV(d)
 			if p == nil {
 				return fmt.Errorf("%s is not a physical volume: pvcreate %s", d, d)
 			}
@@ -388,17 +365,23 @@ func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize
 				return err
 			}
 		}
-		g.Seqno = 1
-		if err := commit.Write(c.Copies, g, h.Origin()); err != nil {
+		return nil
+	})
+}
+
+// CreateWith writes the new group g after build has added its physical volumes. The devices file need not list
+// the devices yet.
+func (h *Host) CreateWith(ctx context.Context, g *meta.Group, devices []string, build func(*Change) error) error {
+	return h.global(ctx, g.Name, devices, func(inv *Inventory, t *transaction) error {
+		if err := inv.Vacant(g.Name); err != nil {
 			return err
 		}
-		h.saved(g, after)
-		for _, p := range c.PVs {
-			if err := p.mark(true); err != nil {
-				return err
-			}
+		c := &Change{Group: &Group{Group: g}, All: inv, t: t}
+		if err := build(c); err != nil {
+			return err
 		}
-		return nil
+		g.Seqno = 1
+		return t.commit(nil, g, c.PVs, c.Copies)
 	})
 }
 
@@ -408,33 +391,31 @@ func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) 
 	if err != nil {
 		return err
 	}
-	return h.global(ctx, locked, func(inv *Inventory) error {
+	return h.global(ctx, locked, nil, func(inv *Inventory, t *transaction) error {
 		g, err := inv.locked(name, locked)
 		if err != nil {
 			return err
 		}
-		if err := h.may(g, nothing{}, What{}); err != nil {
+		if err := cmp.Or(g.Changeable(false), h.MayUse(g)); err != nil {
 			return err
 		}
 		if err := may(g); err != nil {
 			return err
 		}
-		if err := writable(g.PVs...); err != nil {
+		t.old = g.Group
+		if err := t.include(nil, nil, g.PVs...); err != nil {
 			return err
 		}
-		h.saved(g.Group, before)
-		return release(g.PVs...)
+		if err := release(g.PVs...); err != nil {
+			return err
+		}
+		return t.discardFreed(g.Group, nil, g.PVs)
 	})
 }
 
-// nothing is a lock that says nothing of versions.
-type nothing struct{}
-
-func (nothing) Version() uint64     { return 0 }
-func (nothing) Unlock(uint64) error { return nil }
-
-// global does f with everything locked that has no group, and with the group of a name.
-func (h *Host) global(ctx context.Context, name string, f func(*Inventory) error) (failed error) {
+// global runs a transaction under the global lock and, unless name is empty, under the lock of that group.
+// The inventory includes the further devices.
+func (h *Host) global(ctx context.Context, name string, further []string, plan func(*Inventory, *transaction) error) (failed error) {
 	need := []locks.Resource{{}}
 	if name != "" {
 		need = append(need, locks.Resource{Group: name})
@@ -446,11 +427,11 @@ func (h *Host) global(ctx context.Context, name string, f func(*Inventory) error
 		}
 		defer func() { failed = errors.Join(failed, l.Unlock(0)) }()
 	}
-	found, err := h.Search.Find()
+	found, err := h.find(further)
 	if err != nil {
 		return err
 	}
 	inv := Scan(found, false)
 	defer func() { failed = errors.Join(failed, inv.Close()) }()
-	return f(inv)
+	return h.transact(ctx, func(t *transaction) error { return plan(inv, t) })
 }

@@ -115,6 +115,9 @@ func look(f disks.Found, known *commit.Known) (*PV, error) {
 	if err == nil && f.IDs != nil && !slices.Contains(f.IDs, string(p.Label.ID)) {
 		err = ondisk.ErrNoLabel
 	}
+	if err == nil {
+		err = p.inArray()
+	}
 	if err != nil {
 		if errors.Is(err, ondisk.ErrNoLabel) {
 			err = nil
@@ -122,6 +125,27 @@ func look(f disks.Found, known *commit.Known) (*PV, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	return p, nil
+}
+
+// inArray returns an error if the device is a member of a RAID array that holds the physical volume.
+func (p *PV) inArray() error {
+	if p.Label.Size >= uint64(p.Size) {
+		return nil
+	}
+	// lvm2's pvresize leaves the old size in the label, so the metadata tells how far the extents reach.
+	var extents []disks.Allocation
+	for _, c := range p.Copies {
+		if c.Text == nil {
+			continue
+		}
+		if g, err := c.Text.Group(); err == nil && g.PV(string(p.Label.ID)) != nil {
+			m := g.PV(string(p.Label.ID))
+			off, n := span(g, meta.Run{PV: m, Extents: m.Extents})
+			extents = append(extents, disks.Allocation{Offset: off, Length: n, Volume: g.Name})
+		}
+	}
+	p.Protect(extents, nil)
+	return p.InArray()
 }
 
 // Read reads the label of an open device, and its metadata areas.
@@ -346,5 +370,17 @@ func (g *Group) Changeable(missing bool) error {
 		return fmt.Errorf("%w: %s (%s) of group %s: bring it back, or give it up with vgreduce --removemissing %s",
 			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, g.Name)
 	}
+	for _, p := range g.PVs {
+		if m := g.PV(string(p.Label.ID)); !missing && m.Is(meta.Missing) && g.holdsData(m) {
+			return fmt.Errorf("%w: %s was away while volume group %s changed\nnext: vgextend --restoremissing %s %s",
+				ErrMissing, p.Path, g.Name, g.Name, p.Path)
+		}
+	}
 	return nil
+}
+
+// holdsData reports whether a volume has extents on the physical volume.
+func (g *Group) holdsData(m *meta.PV) bool {
+	n, err := g.Within(nil, []meta.Run{{PV: m, Extents: m.Extents}})
+	return n > 0 || err != nil
 }

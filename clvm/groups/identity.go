@@ -19,7 +19,8 @@ import (
 // Renew gives a physical volume of c another UUID. Renewed is called after the change.
 func (c *Change) Renew(p *PV, id ondisk.ID) {
 	c.Group.Group.PV(string(p.Label.ID)).Next = id
-	c.Behind = append(c.Behind, func() error {
+	c.then = append(c.then, func() error {
+		c.t.relabeled = append(c.t.relabeled, relabeling{p.Path, p.Label.ID, id})
 		p.Label.ID = id
 		return p.WriteLabel()
 	})
@@ -79,7 +80,7 @@ func (c *Change) Ignore(p *PV, yes bool) error {
 			x.Header.Committed.Ignored = false // the change is written there, too
 			continue
 		}
-		c.Behind = append(c.Behind, func() error { return x.Ignore(true) })
+		c.then = append(c.then, func() error { return x.Ignore(true) })
 	}
 	return nil
 }
@@ -106,17 +107,17 @@ func (p *PV) canIgnore(yes bool) error {
 // Alter changes a physical volume that no group has: it gets another UUID, unless id is empty, and its metadata areas
 // are ignored or not, unless that is nil.
 func (h *Host) Alter(ctx context.Context, device string, id ondisk.ID, ignore *bool) error {
-	return h.global(ctx, "", func(inv *Inventory) error {
+	return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 		p := inv.PV(device)
 		if p == nil {
-			return fmt.Errorf("no physical volume found on %s", device)
+			return h.notFound(device)
 		}
 		err := p.free(false)
 		if err == nil && ignore != nil {
 			err = p.canIgnore(*ignore)
 		}
 		if err == nil {
-			err = writable(p)
+			err = t.include(nil, nil, p)
 		}
 		if err != nil {
 			return err
@@ -131,6 +132,7 @@ func (h *Host) Alter(ctx context.Context, device string, id ondisk.ID, ignore *b
 		if id == "" {
 			return nil
 		}
+		t.relabeled = append(t.relabeled, relabeling{p.Path, p.Label.ID, id})
 		p.Label.ID = id
 		return p.WriteLabel()
 	})
@@ -142,6 +144,8 @@ type CloneRequest struct {
 	Name    string   // of the group from then on, with a number if it is taken; empty: that of before, with one
 	Import  bool     // also one that is exported
 	NewID   func() ondisk.ID
+	// AddDevices adds the devices to the devices file. Those that it lists already are always updated.
+	AddDevices bool
 }
 
 // ImportClone makes a copy of a volume group, such as a snapshot of its disks, a group of its own. After a failure
@@ -151,13 +155,21 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	search.Named = q.Devices
 	clone := *h
 	clone.Search, clone.Backups = &search, nil // those that there are belong to the original
+	var listed []string
 	for i, d := range q.Devices {
 		if slices.ContainsFunc(q.Devices[:i], func(o string) bool { return disks.Same(o, d) }) {
 			return "", fmt.Errorf("%s is named twice", d)
 		}
-		err := h.Search.Sees(d, "")
+		unseen := h.Search.Sees(d, "")
+		if unseen != nil && !h.Search.Lists(d) {
+			return "", fmt.Errorf("cannot use %s: %w", d, unseen)
+		}
+		if unseen == nil || q.AddDevices {
+			listed = append(listed, d)
+		}
+		unused, err := h.Search.Open(d, disks.Alone)
 		if err == nil {
-			err = h.alone(d, func(*disks.Disk) error { return nil })
+			err = unused.Close()
 		}
 		if err != nil {
 			return "", fmt.Errorf("cannot use %s: %w", d, err)
@@ -171,6 +183,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	if name, err = h.freeName(old, q); err != nil {
 		return "", err
 	}
+	var renewed []relabeling
 	err = clone.Edit(ctx, old, What{Global: true, Exported: q.Import, Always: true, one: true}, func(c *Change) error {
 		if c.Group.Shared() {
 			return fmt.Errorf("%w: lvm2 imports a copy of %s", ErrShared, old)
@@ -178,19 +191,26 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 		if c.Is(meta.Exported) {
 			c.Export(false)
 		}
-		c.Group.Group.ID, c.Group.Group.Name = q.NewID(), name
-		return nil
+		c.Group.Group.ID = q.NewID()
+		return c.Group.Group.SetName(name)
 	})
-	if err != nil {
-		return "", err
+	if err != nil || h.Test {
+		return name, err
 	}
 	clone.Backups = h.Backups
 	err = clone.Edit(ctx, name, What{Global: true}, func(c *Change) error {
 		for _, p := range c.PVs {
-			c.Renew(p, q.NewID())
+			id := q.NewID()
+			if slices.Contains(listed, p.Path) {
+				renewed = append(renewed, relabeling{p.Path, p.Label.ID, id})
+			}
+			c.Renew(p, id)
 		}
 		return nil
 	})
+	if err == nil {
+		err = h.record(ctx, renewed)
+	}
 	if err == nil {
 		err = clone.Renewed(ctx, name)
 	}

@@ -1,8 +1,8 @@
 package groups
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
@@ -28,6 +28,7 @@ type Local struct {
 	// DevicesFile replaces the devices file that lvm.conf names; "" in it switches that off.
 	DevicesFile *string
 	Locker      locks.Locker // nil: this machine's
+	Profile     string       // Profile is the name of a command profile, or empty.
 }
 
 // EnvDevices names a variable with the devices and files to look at, separated by commas.
@@ -50,39 +51,20 @@ func (l Local) Host() (*Host, text.Section, error) {
 	if dir == "" {
 		dir = DefaultSystemDir
 	}
-	var conf text.Section
-	add := func(name string, b []byte) error {
-		t, err := textfile.Decode(b)
-		if err == nil {
-			var s text.Section
-			if s, err = text.Parse(t); err == nil {
-				conf = append(conf, s...)
-				return nil
-			}
-		}
-		return fmt.Errorf("%s: %w", name, err)
+	conf, err := lvmconf.Load(lvmconf.Source{Dir: dir, Hostname: HostName(), Profile: l.Profile, Overrides: l.Settings})
+	if err != nil {
+		return nil, nil, err
 	}
-	for _, name := range []string{"lvm.conf", "lvmlocal.conf"} {
-		path := filepath.Join(dir, name)
-		b, err := os.ReadFile(path)
-		if err == nil {
-			err = add(path, b)
-		}
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return nil, nil, err
-		}
-	}
-	for _, s := range l.Settings {
-		if err := add("--config", []byte(s)); err != nil {
-			return nil, nil, err
-		}
-	}
-
 	s := &disks.Search{Conf: conf, Named: l.Devices}
 	if err := l.devicesFile(s, filepath.Join(dir, "devices")); err != nil {
 		return nil, nil, err
 	}
-	h := &Host{Locker: l.Locker, Search: s, SystemID: systemID(conf), Backups: backup.FromConf(conf, dir)}
+	h := &Host{Locker: l.Locker, Search: s, Backups: backup.FromConf(conf, dir), Test: conf.Bool("global/test", false),
+		Refusal: lvmconf.Check(conf, lvmconf.Changes)}
+	if conf.Bool("global/metadata_read_only", false) {
+		h.Refusal = errors.New("lvm.conf: global/metadata_read_only forbids changes")
+	}
+	h.identify(conf)
 	if h.Locker == nil {
 		v, _ := conf.Get("global/locking_dir")
 		h.Locker = locks.Files{Dir: v.Str}
@@ -95,13 +77,10 @@ func (l Local) Host() (*Host, text.Section, error) {
 
 // devicesFile finds LVM2's devices file. One that lvm.conf names need not be there.
 func (l Local) devicesFile(s *disks.Search, dir string) error {
-	if v, ok := s.Conf.Get("devices/use_devicesfile"); ok && v.Int == 0 && l.DevicesFile == nil {
+	if !s.Conf.Bool("devices/use_devicesfile", true) && l.DevicesFile == nil {
 		return nil
 	}
-	name := "system.devices"
-	if v, ok := s.Conf.Get("devices/devicesfile"); ok && v.Str != "" {
-		name = v.Str
-	}
+	name := cmp.Or(s.Conf.Str("devices/devicesfile", ""), "system.devices")
 	if l.DevicesFile != nil {
 		name = *l.DevicesFile
 	}
@@ -128,35 +107,13 @@ func HostName() string {
 	return s
 }
 
-// systemID is this machine's, by global/system_id_source.
-func systemID(conf text.Section) string {
-	source, _ := conf.Get("global/system_id_source")
-	switch source.Str {
-	case "uname":
-		return HostName()
-	case "lvmlocal":
-		v, _ := conf.Get("local/system_id")
-		return v.Str
-	case "machineid":
-		b, _ := os.ReadFile("/etc/machine-id")
-		return strings.TrimSpace(string(b))
+// identify sets the host's system IDs.
+func (h *Host) identify(conf text.Section) {
+	source, err := lvmconf.SystemIDSource(conf, HostName())
+	if h.NoSystemID = err; source == "" {
+		return
 	}
-	return ""
-}
-
-// Active lists the volumes that device-mapper has on this machine: their folders in
-// /sys, by UUID. ok is false where there is no device-mapper.
-func Active() (folders map[string]string, ok bool) {
-	if _, err := os.Stat("/sys/class/misc/device-mapper"); err != nil {
-		return nil, false
-	}
-	folders = map[string]string{}
-	l, _ := filepath.Glob("/sys/block/dm-*/dm/uuid")
-	for _, p := range l {
-		b, _ := os.ReadFile(p)
-		if id, is := strings.CutPrefix(strings.TrimSpace(string(b)), "LVM-"); is && len(id) >= 64 {
-			folders[id[32:64]] = filepath.Dir(filepath.Dir(p))
-		}
-	}
-	return folders, true
+	h.SystemID, h.NoSystemID = lvmconf.CleanSystemID(source)
+	// Earlier releases wrote the source into groups without cleaning it.
+	h.ExtraSystemIDs = append(conf.Strings("local/extra_system_ids"), source)
 }

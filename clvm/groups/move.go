@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
-	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
@@ -55,6 +56,9 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				if all == 0 {
 					return fmt.Errorf("%w for %s", ErrNothing, c.Name)
 				}
+				if err := rehearse(c.Group.Group, from, of, to, q.May); err != nil {
+					return err
+				}
 				h.saved(c.Group.Group, before)
 			}
 			m, err := c.Group.Group.Move(of, from, max(1, moveStep/(c.ExtentSize*meta.SectorSize)), to)
@@ -90,7 +94,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 			}
 			return nil
 		})
-		if err != nil {
+		if err != nil || h.Test {
 			return err
 		}
 		q.Done(moved, all)
@@ -98,38 +102,44 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 	return nil
 }
 
-// copy copies extents, and makes the copy durable.
+// rehearse moves all extents in a copy of the group, so that a move which cannot be completed does not begin.
+func rehearse(g *meta.Group, from []meta.Run, of *meta.LV, to meta.Request, may func(*meta.LV) error) error {
+	g = g.Clone()
+	inClone := func(runs []meta.Run) []meta.Run {
+		runs = slices.Clone(runs)
+		for i := range runs {
+			runs[i].PV = g.PV(runs[i].PV.Key)
+		}
+		return runs
+	}
+	from, to.On = inClone(from), inClone(to.On)
+	if of != nil {
+		of = g.LV(of.Name)
+	}
+	for {
+		m, err := g.Move(of, from, math.MaxUint64, to)
+		if m == nil || err != nil {
+			return err
+		}
+		if err := may(m.LV); err != nil {
+			return err
+		}
+	}
+}
+
+// copy plans to copy extents and to make the copy durable before the commit.
 func (c *Change) copy(from, to meta.Run) error {
-	unit := int64(c.ExtentSize * meta.SectorSize)
-	place := func(r meta.Run) (*disks.Disk, int64, error) {
-		for _, p := range c.PVs {
-			if p.Label.ID == r.PV.ID {
-				return p.Disk, int64(r.PV.Start)*meta.SectorSize + int64(r.Start)*unit, nil
-			}
-		}
-		return nil, 0, fmt.Errorf("%w: %s", ErrMissing, r.PV.Device)
-	}
-	src, at, err := place(from)
+	src, at, err := c.locate(from)
 	if err != nil {
 		return err
 	}
-	dst, there, err := place(to)
+	dst, there, err := c.locate(to)
 	if err != nil {
 		return err
 	}
-	b := make([]byte, 1<<20)
-	for end := at + int64(from.Extents)*unit; at < end; {
-		part := b[:min(int64(len(b)), end-at)]
-		if _, err := src.ReadAt(part, at); err != nil {
-			return fmt.Errorf("%s: read at %d: %w", src.Path, at, err)
-		}
-		if _, err := dst.WriteAt(part, there); err != nil {
-			return fmt.Errorf("%s: write at %d: %w", dst.Path, there, err)
-		}
-		at, there = at+int64(len(part)), there+int64(len(part))
+	if dst.Sector() > src.Sector() {
+		return fmt.Errorf("%s has larger sectors than %s, so the volume's content might no longer be readable", dst.Path, src.Path)
 	}
-	if err := dst.Flush(); err != nil {
-		return fmt.Errorf("%s: flush: %w", dst.Path, err)
-	}
-	return nil
+	_, n := span(c.Group.Group, from)
+	return errors.Join(dst.CopyFrom(src, at, there, n), dst.Flush())
 }

@@ -10,7 +10,9 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // Whether clusterd gives LVM2 its locks stands in lvm.conf, which LVM2 obeys as well: so the two agree. The line
@@ -96,7 +98,7 @@ func SocketPath(getenv func(string) string) string {
 
 // Local is what of use_lvmlockd stands in lvmlocal.conf, which counts more than lvm.conf; empty: nothing.
 func Local(dir string) string {
-	b, err := os.ReadFile(filepath.Join(dir, "lvmlocal.conf"))
+	b, err := textfile.ReadFile(filepath.Join(dir, "lvmlocal.conf"), lvmconf.MaxFile)
 	if err != nil {
 		return ""
 	}
@@ -119,7 +121,7 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 	if st, err := os.Stat(path); err == nil {
 		perm = st.Mode().Perm()
 	}
-	b, err := os.ReadFile(path)
+	b, err := textfile.ReadFile(path, lvmconf.MaxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("change the configuration of LVM2: %w", err)
 	}

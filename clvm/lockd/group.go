@@ -31,7 +31,9 @@ type group struct {
 	ready   chan struct{} // closed when at is there
 	volumes map[string]*dlm.Lock
 	held    map[*held]struct{} // locks of commands
-	free    map[string]bool    // owners of locks that were given back while the lock manager was away
+	// relying lists the volumes whose lock each running command has requested.
+	relying map[*session][]string
+	free    map[string]bool // owners of locks that were given back while the lock manager was away
 }
 
 // Started is what is kept of a started group.
@@ -52,6 +54,7 @@ func (s *Server) newGroup(of Started) *group {
 	g := &group{
 		Started: of, s: s, space: GlobalSpace, ended: make(chan struct{}), turn: make(chan struct{}, 1),
 		ready: make(chan struct{}), volumes: map[string]*dlm.Lock{}, held: map[*held]struct{}{}, free: map[string]bool{},
+		relying: map[*session][]string{},
 	}
 	if of.Name != "" {
 		g.space = Space(of.Name)
@@ -296,6 +299,32 @@ func (g *group) setVolume(uuid string, l *dlm.Lock) {
 		return
 	}
 	g.volumes[uuid] = l
+}
+
+// rely notes that a command requests the lock of a volume. The command may find that the host has the lock already.
+func (g *group) rely(se *session, uuid string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.relying[se] = append(g.relying[se], uuid)
+}
+
+// stopRelying notes that a command has ended.
+func (g *group) stopRelying(se *session) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.relying, se)
+}
+
+// reliedOn reports whether a running command has requested the lock of a volume.
+func (g *group) reliedOn(uuid string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, uuids := range g.relying {
+		if slices.Contains(uuids, uuid) {
+			return true
+		}
+	}
+	return false
 }
 
 // active tells whether this host uses volumes: it has their locks, or device-mapper has them. One that was evicted has

@@ -55,6 +55,7 @@ func init() { // a table that its own functions use
 		"rename_vg_final":  {op: 17, do: nothing},
 		"busy_vg":          {op: 22, do: (*session).busyGroup},
 
+		"vg_status":      {op: 25, do: (*session).status},
 		"running_lm":     {op: 18, do: refuse(dlmManager)},
 		"query_lock_vg":  {op: 23, do: (*session).query},
 		"query_lock_lv":  {op: 23, do: (*session).query},
@@ -120,13 +121,20 @@ func ours(args, cluster string) bool {
 	return version == "1" && args[strings.LastIndexByte(args, ':')+1:] == cluster
 }
 
-func (se *session) initGroup(_ context.Context, m message) answer {
+func (se *session) initGroup(ctx context.Context, m message) answer {
 	name := m.text("vg_name")
 	if name == "" {
 		return answer{result: invalid}
 	}
 	if _, err := se.s.group(name); err == nil {
 		return answer{result: exists}
+	}
+	if may := se.s.o.MayShare; may != nil && se.name != "vgcreate" { // vgchange --locktype converts an existing group
+		if err := may(ctx, name); err != nil {
+			se.blocked = err.Error()
+			se.s.o.Log.Warn("refusing to make a volume group shared", zap.String("group", name), zap.Error(err))
+			return answer{result: inUse}
+		}
 	}
 	return answer{more: []field{{"vg_lock_args", se.s.args()}, {"lv_lock_args", "none"}}}
 }
@@ -149,6 +157,14 @@ func (se *session) startGroup(ctx context.Context, m message) answer {
 		}
 	}
 	return answer{result: resultOf(err)}
+}
+
+// status reports whether a group is started on this host.
+func (se *session) status(_ context.Context, m message) answer {
+	if _, err := se.s.group(m.text("vg_name")); err != nil {
+		return answer{result: notFound}
+	}
+	return answer{}
 }
 
 // awaitStarts returns when every group has its locks.

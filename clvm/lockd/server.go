@@ -41,7 +41,12 @@ type Options struct {
 	// Active names the volumes of a group that device-mapper has active on this host: while the lock manager is away
 	// their locks do not tell. nil: there is no device-mapper.
 	Active func(Started) ([]string, error)
-	Log    *zap.Logger
+	// Inactive reports whether device-mapper certainly does not have the volume with that UUID on this host. Nil means
+	// that this is never known.
+	Inactive func(uuid string) bool
+	// MayShare returns an error if the existing local group of that name must not become a shared one. Nil allows it.
+	MayShare func(ctx context.Context, group string) error
+	Log      *zap.Logger
 }
 
 // Server answers LVM2.

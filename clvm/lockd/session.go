@@ -21,8 +21,9 @@ type session struct {
 	name string // of the command
 	held map[place]*held
 
-	borrowed map[*group]bool
-	blocked  string // who is in the way of the request, for people
+	activated []activation
+	borrowed  map[*group]bool
+	blocked   string // who is in the way of the request, for people
 }
 
 // place is what a lock is on.
@@ -198,10 +199,27 @@ func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
 	g.hold(h)
 	if mode != dlm.EX && se.refreshes(g) {
 		if err := se.uses(ctx, g, j, true); err != nil {
-			return errors.Join(err, se.unlock(g, resource))
+			return se.delayRefresh(ctx, g, errors.Join(err, se.unlock(g, resource)))
 		}
 	}
 	return nil
+}
+
+// delayRefresh handles a refused shared lock. lvm2 would print a warning and refresh the volumes without the lock,
+// so a refresh gets no response until the lock can be granted. Other commands, such as a deactivation, get the refusal.
+func (se *session) delayRefresh(ctx context.Context, g *group, refusal error) error {
+	if !hasRefresh(se.peer.arguments()) {
+		return refusal
+	}
+	for refusal != nil {
+		select {
+		case <-ctx.Done():
+			return refusal
+		case <-time.After(patience):
+		}
+		refusal = se.s.o.Uses(ctx, g.Name, true)
+	}
+	return se.lock(ctx, g, dlm.PR)
 }
 
 // refreshes tells whether the command may have active volumes follow what another host has made of them: "--refresh" asks
@@ -276,6 +294,17 @@ func (se *session) unlock(g *group, resource string) error {
 func (se *session) end() {
 	if se.s.ctx.Err() != nil && len(se.held) > 0 {
 		return
+	}
+	for _, g := range se.s.all() {
+		g.stopRelying(se)
+	}
+	for _, a := range se.activated {
+		if se.s.o.Inactive == nil || se.s.ctx.Err() != nil {
+			break
+		}
+		if err := a.undoFailed(); err != nil {
+			se.s.o.Log.Warn("cannot release the lock of a failed activation", zap.String("volume", a.name), zap.Error(err))
+		}
 	}
 	for at, h := range se.held {
 		if err := se.unlock(h.g, at.resource); err != nil {

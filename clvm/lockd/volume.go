@@ -35,6 +35,9 @@ func (se *session) lockVolume(ctx context.Context, m message) answer {
 		return answer{result: resultOf(err)}
 	}
 	defer ready()
+	if mode != dlm.None {
+		g.rely(se, v.uuid)
+	}
 
 	switch {
 	case mode == dlm.None && m.has("persistent"):
@@ -80,11 +83,34 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
 		return answer{result: v.outcome(err)}
 	}
 	v.g.setVolume(v.uuid, l)
+	v.se.activated = append(v.se.activated, activation{*v, l})
 	return answer{undo: func() { // the command is gone: it activates nothing
 		short, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		_ = v.deactivate(short)
 	}}
+}
+
+// activation is the lock that a command has taken to activate a volume.
+type activation struct {
+	volume
+	lock *dlm.Lock
+}
+
+// undoFailed releases the lock if the command has ended without activating the volume. lvm2 keeps it in that case,
+// which would block the volume on every other host.
+func (a activation) undoFailed() error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	ready, err := a.g.work(ctx)
+	if err != nil {
+		return err
+	}
+	defer ready()
+	if a.g.volume(a.uuid) != a.lock || a.g.reliedOn(a.uuid) || !a.se.s.o.Inactive(a.uuid) {
+		return nil
+	}
+	return a.deactivate(ctx)
 }
 
 // deactivate gives it back.
@@ -121,7 +147,7 @@ func (v *volume) change(ctx context.Context, mode dlm.Mode) answer {
 	var err error
 	h.lock, err = v.j.space.Lock(ctx, v.uuid, mode, dlm.Persistent(h.owner), dlm.NoQueue(), dlm.Note(v.note()))
 	switch {
-	case errors.Is(err, dlm.ErrWouldWait) && v.se.name == "lvextend" && v.served(ctx):
+	case errors.Is(err, dlm.ErrWouldWait) && onlyGrows(v.se.name, v.se.peer.arguments()) && v.served(ctx):
 		return answer{} // it adds extents, and whoever serves the volume takes them
 	case err != nil:
 		return answer{result: v.outcome(err)}

@@ -76,6 +76,8 @@ const DefaultDir = "/run/lock/lvm"
 // Files are the locks of one machine.
 type Files struct {
 	Dir string // empty: DefaultDir
+	// NoWait makes Lock fail at once if another process holds the lock.
+	NoWait bool
 }
 
 // Cluster is false.
@@ -83,27 +85,45 @@ func (f Files) Cluster() bool { return false }
 
 // Lock takes the lock file of a resource.
 func (f Files) Lock(ctx context.Context, r Resource, m Mode) (Lock, error) {
-	dir := cmp.Or(f.Dir, DefaultDir)
-	name := "P_global"
-	switch {
-	case r.Volume != "":
-		name = "L_" + r.Volume
-	case r.Group != "":
-		name = "V_" + r.Group
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("lock %s: %w", r, err)
-	}
-	l, err := flock(ctx, filepath.Join(dir, name), m, r.Volume != "")
+	l, err := f.lock(ctx, fileName(r), m, r.Volume != "" || f.NoWait)
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", r, err)
 	}
 	return l, nil
 }
 
+// LockDevicesFile takes the lock under which lvm2 changes the devices file with the given base name.
+func (f Files) LockDevicesFile(ctx context.Context, name string) (Lock, error) {
+	l, err := f.lock(ctx, "D_"+name, Exclusive, false)
+	if err != nil {
+		return nil, fmt.Errorf("lock the devices file %s: %w", name, err)
+	}
+	l.keep = true
+	return l, nil
+}
+
+func fileName(r Resource) string {
+	switch {
+	case r.Volume != "":
+		return "L_" + r.Volume
+	case r.Group != "":
+		return "V_" + r.Group
+	}
+	return "P_global"
+}
+
+func (f Files) lock(ctx context.Context, name string, m Mode, once bool) (*fileLock, error) {
+	dir := cmp.Or(f.Dir, DefaultDir)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	return flock(ctx, filepath.Join(dir, name), m, once)
+}
+
 // Changes names the process that changes a group on this machine: it has the group's lock for itself. "": none does.
+// An empty group name selects the global lock.
 func (f Files) Changes(group string) (string, error) {
-	path := filepath.Join(cmp.Or(f.Dir, DefaultDir), "V_"+group)
+	path := filepath.Join(cmp.Or(f.Dir, DefaultDir), fileName(Resource{Group: group}))
 	l, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -122,7 +142,10 @@ func (f Files) Changes(group string) (string, error) {
 // pause is between two tries: flock(2) cannot be waited for and given up.
 const pause = 5 * time.Millisecond
 
-type fileLock struct{ f *os.File }
+type fileLock struct {
+	f    *os.File
+	keep bool // keep is true for a file that lvm2 never removes and never checks for replacement.
+}
 
 func flock(ctx context.Context, path string, m Mode, once bool) (*fileLock, error) {
 	how := unix.LOCK_SH
@@ -136,7 +159,7 @@ func flock(ctx context.Context, path string, m Mode, once bool) (*fileLock, erro
 		}
 		err = unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
 		if err == nil && same(f, path) {
-			return &fileLock{f}, nil
+			return &fileLock{f: f}, nil
 		}
 		if cerr := f.Close(); err == nil && cerr == nil {
 			continue // the last holder has removed the file
@@ -188,7 +211,7 @@ func (l *fileLock) Version() uint64 { return 0 }
 
 // Unlock removes the file where nobody else has it, as LVM2 does.
 func (l *fileLock) Unlock(uint64) error {
-	if unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && same(l.f, l.f.Name()) {
+	if !l.keep && unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && same(l.f, l.f.Name()) {
 		_ = os.Remove(l.f.Name()) // one that stays harms nobody
 	}
 	return l.f.Close()

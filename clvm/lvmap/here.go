@@ -21,6 +21,9 @@ type Here struct {
 	ID string
 	// Owner and Note are of its lock (lockd.Direct).
 	Owner, Note string
+	// Size is the number of bytes that must be served, or 0 for the whole volume. The rest may be left out if it lies
+	// on a disk whose sectors are too large.
+	Size int64
 }
 
 // thisHost is this machine for a daemon: a listed device that is not there is a missing disk, not a mistyped name.
@@ -43,7 +46,7 @@ func (x Here) OpenVolume(ctx context.Context, group, volume string, blockSize in
 		h.Locker = &lockd.Direct{Machine: h.Locker, DLM: x.DLM, Name: x.Cluster, Owner: x.Owner, Note: x.Note,
 			Shared: func() (map[string]lockd.SharedGroup, error) { return SharedGroups(h) }}
 	}
-	d, err := open(ctx, h, group, volume, x.ID, blockSize)
+	d, err := open(ctx, h, group, volume, x, blockSize)
 	if err != nil {
 		return nil, err // not a nil *Device in an interface
 	}
@@ -75,6 +78,8 @@ func SharedGroups(h *groups.Host) (map[string]lockd.SharedGroup, error) {
 // Seen is a volume as the disks have it now.
 type Seen struct {
 	Size int64 // bytes
+	// SmallSectors is the number of bytes before the first extent on a disk with sectors of more than 512 bytes.
+	SmallSectors int64
 	// Shared is the UUID of a volume that several hosts can have, since they share its group.
 	Shared string
 	// Lacks is why it could not be opened here: a disk is not there.
@@ -110,7 +115,7 @@ func Look(ctx context.Context, h *groups.Host, group, volume string) (s Seen, er
 			s.Shared = v.ID.String()
 		}
 		runs, err := layout(g, v)
-		s.Lacks = err
+		s.Lacks, s.SmallSectors = err, sizeOf(fitting(g, runs, 512))
 		for _, r := range runs {
 			for _, p := range r.on {
 				if _, err := under(g, p.pv); err != nil {

@@ -2,7 +2,8 @@
 // out on which physical volumes each byte lies, and reads and writes there.
 //
 // A volume is open once: under its exclusive lock, and only while device-mapper does not
-// have it. Linear and striped ones can be opened.
+// have it. Linear and striped ones can be opened, unless they are part of a snapshot or of another
+// volume. Watch stops an open volume when one of these conditions no longer holds.
 package lvmap
 
 import (
@@ -44,6 +45,9 @@ type Device struct {
 	lock          locks.Lock
 	vg, lv        ondisk.ID    // the volume that is open, and its group then
 	has           atomic.Int64 // see Has
+	shared        bool         // shared is whether the group was a shared one then.
+	autoactivates bool         // autoactivates is whether lvm2 would have activated the volume at boot.
+	usedBefore    atomic.Bool  // see stopIfUsed
 	lost          atomic.Pointer[error]
 	taken         atomic.Pointer[error]
 	near          atomic.Pointer[[]string] // the disks of its group, when that was seen last
@@ -74,14 +78,14 @@ var ErrActive = errors.New("device-mapper has the volume on this host")
 // Open opens a volume. blockSize is 512 or 4096, and no smaller than the sectors of the
 // disks.
 func Open(ctx context.Context, h *groups.Host, group, volume string, blockSize int) (*Device, error) {
-	return open(ctx, h, group, volume, "", blockSize)
+	return open(ctx, h, group, volume, Here{}, blockSize)
 }
 
-func open(ctx context.Context, h *groups.Host, group, volume, id string, blockSize int) (_ *Device, err error) {
+func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blockSize int) (_ *Device, err error) {
 	if blockSize == 0 {
 		blockSize = 512
 	}
-	d := &Device{host: h, group: group, volume: volume, id: id}
+	d := &Device{host: h, group: group, volume: volume, id: x.ID}
 	d.mu.info = block.Info{BlockSize: blockSize, PhysBlock: max(blockSize, 4096), Caps: block.Caps{WriteCache: true}}
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
 	err = d.look(ctx, func(g *groups.Group, v *meta.LV) error {
@@ -93,9 +97,10 @@ func open(ctx context.Context, h *groups.Host, group, volume, id string, blockSi
 		if err != nil {
 			return err
 		}
-		d.lock, d.vg, d.lv = l, g.ID, v.ID
+		d.lock, d.vg, d.lv, d.shared = l, g.ID, v.ID, g.Shared()
+		d.autoactivates = !d.shared && !v.Is(meta.NoAutoActivate)
 		d.mu.info.Caps.ReadOnly = !v.Is(meta.Write) || !g.Is(meta.Write)
-		if err := d.add(g, v); err != nil {
+		if err := d.add(g, v, x.Size); err != nil {
 			return err
 		}
 		d.mu.info.Size = sizeOf(d.mu.runs)
@@ -157,6 +162,9 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 	if !v.Plain() {
 		return fmt.Errorf("it is of type %s: only linear and striped volumes can be served", v.Segments[0].Type)
 	}
+	if err := g.Mappable(v); err != nil {
+		return fmt.Errorf("it cannot be served without device-mapper: %w", err)
+	}
 	return f(g, v)
 }
 
@@ -184,11 +192,15 @@ func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 	return runs, nil
 }
 
-// add makes the map of v, and opens the disks that it needs.
-func (d *Device) add(g *groups.Group, v *meta.LV) error {
+// add makes the map of v, and opens the disks that it needs. If needed is not 0, the map may end early at a disk
+// whose sectors are too large, provided that it covers so many bytes.
+func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 	runs, err := layout(g, v)
 	if err != nil {
 		return err
+	}
+	if part := fitting(g, runs, d.mu.info.BlockSize); needed > 0 && sizeOf(part) >= needed {
+		runs = part
 	}
 	for _, r := range runs {
 		for _, p := range r.on {
@@ -231,11 +243,11 @@ func (d *Device) openDisk(id ondisk.ID, path string) error {
 	if err != nil {
 		return err
 	}
-	d.mu.disks[id] = disk
 	if disk.Sector() > int64(d.mu.info.BlockSize) {
-		return fmt.Errorf("%s has sectors of %d bytes: make the volume with --block-size %d", path, disk.Sector(),
-			disk.Sector())
+		return errors.Join(fmt.Errorf("%s has sectors of %d bytes: make the volume with --block-size %d", path,
+			disk.Sector(), disk.Sector()), disk.Close())
 	}
+	d.mu.disks[id] = disk
 	return nil
 }
 
@@ -438,7 +450,7 @@ func (d *Device) Resize(size int64) error {
 				d.group, d.volume)
 		}
 		old := d.mu.runs
-		if err := d.add(g, v); err != nil {
+		if err := d.add(g, v, size); err != nil {
 			d.mu.runs = old
 			return err
 		}

@@ -201,7 +201,7 @@ func TestTheVolumeThatWasMeant(t *testing.T) {
 		id, c.LockType = c.LV("v").ID.String(), "dlm"
 		return nil
 	}
-	_, err := open(t.Context(), h, "vg0", "v", "other", 512)
+	_, err := open(t.Context(), h, "vg0", "v", Here{ID: "other"}, 512)
 	if err == nil || !strings.Contains(err.Error(), "not shared any more") {
 		t.Error(err)
 	}
@@ -210,10 +210,10 @@ func TestTheVolumeThatWasMeant(t *testing.T) {
 	}
 	r := *h
 	r.Locker = reader{h.Locker}
-	if _, err := open(t.Context(), &r, "vg0", "v", "other", 512); err == nil || !strings.Contains(err.Error(), "is "+id+" now") {
+	if _, err := open(t.Context(), &r, "vg0", "v", Here{ID: "other"}, 512); err == nil || !strings.Contains(err.Error(), "is "+id+" now") {
 		t.Error(err)
 	}
-	d, err := open(t.Context(), &r, "vg0", "v", id, 512)
+	d, err := open(t.Context(), &r, "vg0", "v", Here{ID: id}, 512)
 	if err != nil {
 		t.Fatal(err)
 	}

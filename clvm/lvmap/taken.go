@@ -2,7 +2,6 @@ package lvmap
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sort"
 
@@ -14,7 +13,7 @@ import (
 // lvm2 does not see who has a volume of a local group open: it removes it, makes it smaller or moves it elsewhere. What the
 // volume had is free then, and another one gets it.
 
-// ErrTaken is a volume that lies elsewhere by now, or nowhere. It has to be opened anew.
+// ErrTaken reports an open volume that has lost its extents or may no longer be served. It has to be opened again.
 var ErrTaken = errors.New("it was removed, made smaller or moved while it was open")
 
 // Taken tells whether Look has found that the extents of the volume are not its own any more: nothing is read or written.
@@ -34,8 +33,9 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 	if d.mu.closed || own != nil && own.Err != nil {
 		return nil
 	}
-	if own != nil && own.Seqno <= d.mu.seqno {
-		return own // nothing is newer than the map
+	// vgcfgrestore lowers the sequence number, so a lower one is only ignored if a newer copy may be out of sight.
+	if own != nil && own.Seqno < d.mu.seqno && len(own.Missing)+len(own.Damaged) > 0 {
+		return own
 	}
 	for _, g := range inv.Groups { // vgsplit gives it to another group, with its disks; a copy has others
 		i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.ID == d.lv })
@@ -43,15 +43,18 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 			continue
 		}
 		if runs, err := layout(g, g.LVs[i]); err == nil && d.covers(g, runs) {
+			if err := d.stillValid(g, g.LVs[i]); err != nil {
+				d.stop(invalidError{err})
+				return nil
+			}
 			if g.Name == d.group && g.LVs[i].Name == d.volume { // by which Resize finds it
-				d.has.Store(sizeOf(runs))
+				d.has.Store(sizeOf(fitting(g, runs, d.mu.info.BlockSize)))
 			}
 			return g
 		}
 	}
 	if own != nil || d.disowned(inv) {
-		err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, ErrTaken)
-		d.taken.CompareAndSwap(nil, &err)
+		d.stop(ErrTaken)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
@@ -70,6 +71,10 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 		}
 	}
 	Reach(open)
+	active, _ := groups.Active()
+	for _, d := range open {
+		d.stopIfUsed(active, groups.OpenCount)
+	}
 	tell() // before the metadata are looked for, which may be on every disk of the machine
 	g.Look(ctx, open)
 	tell()

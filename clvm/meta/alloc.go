@@ -85,7 +85,19 @@ func (g *Group) pool(r *Request) (pool, error) {
 		}
 		out = append(out, some.once()...)
 	}
+	// The physical volumes are tried in the order of the request.
+	rank := func(f Run) int { return slices.IndexFunc(r.On, func(on Run) bool { return on.PV == f.PV }) }
+	slices.SortStableFunc(out, func(a, b Run) int { return cmp.Compare(rank(a), rank(b)) })
 	return out, nil
+}
+
+// Allocatable returns the number of extents within the runs that a volume can get.
+func (g *Group) Allocatable(runs []Run) (n uint64, err error) {
+	free, err := g.pool(&Request{On: runs})
+	for _, f := range free {
+		n += f.Extents
+	}
+	return n, err
 }
 
 // once joins runs of one physical volume that overlap.
@@ -128,20 +140,14 @@ func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 	for _, f := range free {
 		have += f.Extents
 	}
-	policy := r.Policy
-	for _, p := range []string{v.Policy, g.Policy, Normal} {
-		if policy == "" || policy == Inherit {
-			policy = p
-		}
-	}
-
+	policy := g.policy(v, r)
 	a := allocation{free: free, policy: policy, each: r.Extents / n, n: int(n), size: r.StripeSize,
 		out: slices.Clone(v.Segments)}
 	if a.n == 1 {
 		a.size = 0
 	}
-	for _, s := range v.Segments {
-		for _, on := range s.Stripes {
+	if len(v.Segments) > 0 {
+		for _, on := range v.Segments[len(v.Segments)-1].Stripes {
 			a.has = append(a.has, on.On)
 		}
 	}
@@ -154,7 +160,22 @@ func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 			return nil, noSpace(have, r, policy)
 		}
 	}
-	return a.out, nil
+	return a.out, g.checkStripes(v.Name, a.out)
+}
+
+// policy returns the allocation policy in effect. A policy of lvm2 that depends on tags counts as Cling, which
+// is stricter.
+func (g *Group) policy(v *LV, r Request) string {
+	for _, p := range []string{r.Policy, v.Policy, g.Policy} {
+		switch p {
+		case "", Inherit:
+		case Normal, Contiguous, Anywhere:
+			return p
+		default:
+			return Cling
+		}
+	}
+	return Normal
 }
 
 func noSpace(have uint64, r Request, policy string) error {
@@ -175,7 +196,7 @@ type allocation struct {
 	each   uint64
 	n      int
 	size   uint64
-	has    []string // keys of the physical volumes that the volume is on
+	has    []string // keys of the physical volumes of the last segment
 	out    []Segment
 }
 

@@ -13,7 +13,8 @@ var (
 	groupStatus = []string{Exported, Resizeable, "PVMOVE", Read, Write, Clustered, "SHARED"}
 	pvStatus    = []string{Allocatable, Exported, Missing}
 	lvStatus    = []string{Read, Write, "FIXED_MINOR", Visible, "PVMOVE", "LOCKED", "NOTSYNCED", "REBUILD",
-		"RESHAPE", "RESHAPE_DELTA_DISKS_PLUS", "RESHAPE_DELTA_DISKS_MINUS", "PARTIAL", "CACHE_VOL", "LV_NOSCAN"}
+		"RESHAPE", "RESHAPE_DELTA_DISKS_PLUS", "RESHAPE_DELTA_DISKS_MINUS", "REMOVE_AFTER_RESHAPE", "WRITEMOSTLY",
+		"PARTIAL", "CACHE_VOL", "LV_NOSCAN"}
 )
 
 // nonPower is what other extent sizes than powers of 2 are a multiple of: 128 KiB.
@@ -67,6 +68,14 @@ func CheckVolumeName(s string) error {
 		if strings.Contains(s, p) {
 			return fmt.Errorf("%w: %q: names with %q are LVM2's own", ErrName, s, p)
 		}
+	}
+	return nil
+}
+
+// CheckPathLength returns an error if a volume's name is too long for device-mapper in a group of that name.
+func CheckPathLength(group, volume string) error {
+	if most := maxName - 3; len(group)+len(volume) > most {
+		return fmt.Errorf("the names of volume group %s and of its volume %s have more than %d characters together", group, volume, most)
 	}
 	return nil
 }

@@ -2,7 +2,9 @@ package meta
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 	"github.com/blockhouse-san/blockhouse/clvm/text"
@@ -267,6 +269,7 @@ func decodeSegment(r *reader, node *text.Node) Segment {
 			r.num(n, &s.Extents)
 		case "type":
 			r.str(n, &s.Type)
+			s.Type, s.typeFlags = splitType(s.Type)
 		case "tags":
 			r.list(n, &s.Tags)
 		default:
@@ -299,4 +302,18 @@ func decodeSegment(r *reader, node *text.Node) Segment {
 			len(s.Stripes))
 	}
 	return s
+}
+
+// segmentFlags are the flags that lvm2 appends to the type of a segment.
+var segmentFlags = []string{"RESHAPE", "RESHAPE_DATA_OFFSET", "RESHAPE_DELTA_DISKS_PLUS", "RESHAPE_DELTA_DISKS_MINUS",
+	"REMOVE_AFTER_RESHAPE", "METADATA_FORMAT", "CROP_METADATA", "CACHE_USES_CACHEVOL"}
+
+// splitType separates the type of a segment from its flags. A type with an unknown flag stays whole, and so is
+// an unknown type.
+func splitType(s string) (kind, flags string) {
+	words := strings.Split(s, "+")
+	if slices.ContainsFunc(words[1:], func(w string) bool { return !slices.Contains(segmentFlags, w) }) {
+		return s, ""
+	}
+	return words[0], s[len(words[0]):]
 }

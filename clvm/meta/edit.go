@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
 // New makes a group without physical volumes. extentSize is in sectors.
@@ -16,6 +17,20 @@ func New(name string, id ondisk.ID, extentSize uint64) (*Group, error) {
 	}
 	return &Group{Name: name, ID: id, Format: "lvm2", Status: []string{Resizeable, Read, Write},
 		ExtentSize: extentSize}, nil
+}
+
+// SetName renames the group.
+func (g *Group) SetName(name string) error {
+	if err := CheckName(name); err != nil {
+		return err
+	}
+	for _, v := range g.LVs {
+		if err := CheckPathLength(name, v.Name); err != nil {
+			return err
+		}
+	}
+	g.Name = name
+	return nil
 }
 
 // Add makes a labelled device a part of the group. size is the device's in bytes.
@@ -57,7 +72,7 @@ func Room(l ondisk.Label, sectors uint64) uint64 {
 		end = min(end, start+l.Data[0].Size)
 	}
 	for _, a := range l.Metadata {
-		if a.Offset > start {
+		if a.Offset >= start {
 			end = min(end, a.Offset)
 		}
 	}
@@ -79,6 +94,9 @@ func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 		if u.PV == p && u.Start+u.Extents > n {
 			return fmt.Errorf("%w: volume %s has extents behind the first %d of %s", ErrInUse, u.LV.Name, n, p.Device)
 		}
+	}
+	if n == 0 {
+		return fmt.Errorf("%w: %s would not have one extent of %d KiB", ErrNoSpace, p.Device, g.ExtentSize/2)
 	}
 	p.Extents, p.DevSize = n, sectors
 	return nil
@@ -124,9 +142,12 @@ func (g *Group) Create(v *LV, r Request) error {
 	switch {
 	case g.LV(v.Name) != nil:
 		return fmt.Errorf("volume %s: %w in group %s", v.Name, ErrExists, g.Name)
-	case g.MaxLV != 0 && uint64(len(g.LVs)) >= g.MaxLV:
+	case g.MaxLV != 0 && uint64(g.VisibleVolumes()) >= g.MaxLV:
 		return fmt.Errorf("group %s has %d volumes, and no more are allowed: vgchange --logicalvolume", g.Name,
-			len(g.LVs))
+			g.VisibleVolumes())
+	}
+	if err := CheckPathLength(g.Name, v.Name); err != nil {
+		return err
 	}
 	segments, err := g.Allocate(v, r)
 	if err != nil {
@@ -141,15 +162,61 @@ func (g *Group) Create(v *LV, r Request) error {
 	return nil
 }
 
-// mutable tells why a volume cannot be changed, or nil.
-func (g *Group) mutable(v *LV) error {
-	if by := g.UsedBy(v); by != "" {
-		return fmt.Errorf("volume %s: %w by volume %s", v.Name, ErrInUse, by)
+// mutable returns an error if only lvm2 can resize, move, rename or remove the volume.
+func (g *Group) mutable(v *LV) error { return g.standalone(v, "") }
+
+// standalone returns an error unless v is an ordinary volume that lies directly on physical volumes and that no
+// other volume refers to, except by the setting named except.
+func (g *Group) standalone(v *LV, except string) error {
+	if by, setting := g.reference(v, except); by != "" {
+		return fmt.Errorf("volume %s: %w by volume %s, as its %s", v.Name, ErrInUse, by, setting)
 	}
-	if !v.Plain() {
-		return fmt.Errorf("volume %s is of type %s: %w; lvm2 does", v.Name, v.Segments[0].Type, ErrForeign)
+	for _, s := range v.Segments {
+		if s.Type != Striped {
+			return fmt.Errorf("volume %s is of type %s: %w; lvm2 does", v.Name, s.Type, ErrForeign)
+		}
+		if slices.ContainsFunc(s.Stripes, func(a Stripe) bool { return g.PV(a.On) == nil }) || v.Is("LOCKED") {
+			return fmt.Errorf("volume %s: %w by an unfinished pvmove or lvconvert of lvm2", v.Name, ErrInUse)
+		}
+	}
+	if !v.Is(Visible) {
+		return fmt.Errorf("volume %s is internal to lvm2: %w", v.Name, ErrForeign)
 	}
 	return nil
+}
+
+// Mappable returns an error unless the volume's extents hold exactly its data, so that it can be read and written
+// without device-mapper. That is not so for a snapshot, its origin or a part of another volume.
+func (g *Group) Mappable(v *LV) error {
+	except := ""
+	if !v.Is(Write) {
+		except = "external_origin" // thin volumes only read it
+	}
+	if err := g.standalone(v, except); err != nil {
+		return err
+	}
+	return g.checkStripes(v.Name, v.Segments)
+}
+
+// checkStripes returns an error if the last chunk of a stripe would reach past the stripe's extents.
+func (g *Group) checkStripes(volume string, segments []Segment) error {
+	for _, s := range segments {
+		if length := s.each() * g.ExtentSize; len(s.Stripes) > 1 && (s.StripeSize == 0 || length%s.StripeSize != 0) {
+			return fmt.Errorf("volume %s: a stripe of %d KiB is not a multiple of the stripe size of %d KiB", volume,
+				length/2, s.StripeSize/2)
+		}
+	}
+	return nil
+}
+
+// VisibleVolumes returns the number of volumes that count toward MaxLV.
+func (g *Group) VisibleVolumes() (n int) {
+	for _, v := range g.LVs {
+		if v.Is(Visible) {
+			n++
+		}
+	}
+	return n
 }
 
 // Extend makes a volume larger. A request without stripes has those of the last segment.
@@ -184,6 +251,9 @@ func (g *Group) Reduce(v *LV, n uint64) error {
 	if k := uint64(len(last.Stripes)); last.Extents%k != 0 {
 		return fmt.Errorf("volume %s has %d stripes there: it cannot end at extent %d", v.Name, k, n)
 	}
+	if err := g.checkStripes(v.Name, left); err != nil {
+		return err
+	}
 	v.Segments = left
 	return nil
 }
@@ -203,9 +273,45 @@ func (v *LV) ReadOnly() {
 	v.Status, v.Flags = slices.DeleteFunc(v.Status, writes), slices.DeleteFunc(v.Flags, writes)
 }
 
+// MakeWritable undoes ReadOnly.
+func (g *Group) MakeWritable(v *LV) {
+	v.ReadOnly()
+	if g.Shared() {
+		v.Flags = append(v.Flags, WriteLocked)
+	} else {
+		v.Status = slices.Insert(v.Status, min(1, len(v.Status)), Write)
+	}
+}
+
+// SetFlag adds a word to a list of flags, or removes it.
+func SetFlag(flags *[]string, word string, on bool) {
+	if !on {
+		*flags = slices.DeleteFunc(*flags, func(s string) bool { return s == word })
+	} else if !slices.Contains(*flags, word) {
+		*flags = append(*flags, word)
+	}
+}
+
+// SetMissing marks the physical volume as one that was away during a change, or clears the mark.
+func (v *PV) SetMissing(missing bool) {
+	SetFlag(&v.Status, Missing, false)
+	SetFlag(&v.Flags, Missing, missing)
+}
+
+// SetReadAhead sets the volume's read-ahead in sectors. A negative value means auto.
+func (v *LV) SetReadAhead(sectors int64) {
+	v.rest = slices.DeleteFunc(slices.Clone(v.rest), func(n text.Node) bool { return n.Name == "read_ahead" })
+	switch {
+	case sectors == 0: // the metadata writes none as -1, and leaves auto out
+		v.rest = append(v.rest, text.Node{Name: "read_ahead", Value: text.Number(-1)})
+	case sectors > 0:
+		v.rest = append(v.rest, text.Node{Name: "read_ahead", Value: text.Number(sectors)})
+	}
+}
+
 // Rename gives a volume another name.
 func (g *Group) Rename(v *LV, name string) error {
-	if err := errors.Join(g.mutable(v), CheckVolumeName(name)); err != nil {
+	if err := errors.Join(g.mutable(v), CheckVolumeName(name), CheckPathLength(g.Name, name)); err != nil {
 		return err
 	}
 	if g.LV(name) != nil {

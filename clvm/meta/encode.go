@@ -143,7 +143,7 @@ func (s *Segment) section() text.Section {
 	var w writer
 	w.num("start_extent", s.Start)
 	w.num("extent_count", s.Extents)
-	w.str("type", s.Type)
+	w.str("type", s.Type+s.typeFlags)
 	if len(s.Tags) > 0 {
 		w.put("tags", text.Texts(s.Tags))
 	}

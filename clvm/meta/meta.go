@@ -96,6 +96,8 @@ type Segment struct {
 	StripeSize     uint64 // sectors; of one with several stripes
 	Stripes        []Stripe
 
+	// typeFlags follow the type in the metadata, as in "cache-pool+METADATA_FORMAT".
+	typeFlags string
 	// rest is everything else, and of other types than striped all that they have.
 	rest text.Section
 }
@@ -120,6 +122,10 @@ const (
 	Missing     = "MISSING"
 	WriteLocked = "WRITE_LOCKED" // of shared groups, in the place of WRITE
 	Clustered   = "CLUSTERED"    // of clvmd
+	// NoAutoActivate keeps "vgchange -aay", which runs at boot, from activating a volume or a group.
+	NoAutoActivate = "NOAUTOACTIVATE"
+	// ActivationSkip keeps lvm2 from activating a volume without --ignoreactivationskip.
+	ActivationSkip = "ACTIVATION_SKIP"
 )
 
 // Shared tells that several hosts use the group and a lock manager orders them.
@@ -301,27 +307,43 @@ func stripes(v text.Value) (out []Stripe, ok bool) {
 
 // UsedBy names a volume that is made of v, or "".
 func (g *Group) UsedBy(v *LV) string {
+	user, _ := g.reference(v, "")
+	return user
+}
+
+// reference returns another volume that refers to v, and the setting that holds the reference. It skips the
+// setting named except.
+func (g *Group) reference(v *LV, except string) (user, setting string) {
+	isPV := slices.ContainsFunc(g.PVs, func(p *PV) bool { return p.Key == v.Name }) // a stripe then means the PV
 	for _, other := range g.LVs {
 		if other == v {
 			continue
 		}
 		for i := range other.Segments {
 			s := &other.Segments[i]
-			if slices.ContainsFunc(s.Stripes, func(a Stripe) bool { return a.On == v.Name }) || names(s.rest, v.Name) {
-				return other.Name
+			if !isPV && slices.ContainsFunc(s.Stripes, func(a Stripe) bool { return a.On == v.Name }) {
+				return other.Name, "stripes"
+			}
+			for _, n := range s.rest {
+				if n.Name != except && !slices.Contains(keywordSettings, n.Name) && names(n, v.Name) {
+					return other.Name, n.Name
+				}
 			}
 		}
 	}
-	return ""
+	return "", ""
 }
 
-// names tells whether a string anywhere in the section is name.
-func names(s text.Section, name string) bool {
+// keywordSettings are the settings of segments whose strings are not names of volumes.
+var keywordSettings = []string{"discards", "policy", "policy_settings", "cache_mode", "mode", "internal_hash", "write_policy"}
+
+// names reports whether name occurs as a string anywhere in the node.
+func names(n text.Node, name string) bool {
 	var in func(v text.Value) bool
 	in = func(v text.Value) bool {
 		return v.Kind == text.String && v.Str == name || slices.ContainsFunc(v.List, in)
 	}
-	return slices.ContainsFunc(s, func(n text.Node) bool { return in(n.Value) || names(n.Nodes, name) })
+	return in(n.Value) || slices.ContainsFunc(n.Nodes, func(n text.Node) bool { return names(n, name) })
 }
 
 // Setting is a value of a segment that has no field of its own, as a number or a text.
@@ -334,8 +356,8 @@ func (s *Segment) Setting(name string) (text.Value, bool) {
 
 // ReadAhead is the volume's setting in sectors, -1 for auto.
 func (v *LV) ReadAhead() int64 {
-	if n := v.rest.Find("read_ahead"); n != nil && n.Value.Kind == text.Int {
-		return n.Value.Int
+	if n := v.rest.Find("read_ahead"); n != nil && n.Value.Kind == text.Int && n.Value.Int != 0 {
+		return max(n.Value.Int, 0) // the metadata writes none as -1
 	}
 	return -1
 }

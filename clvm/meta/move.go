@@ -31,12 +31,10 @@ func (g *Group) Move(of *LV, from []Run, most uint64, r Request) (*Moved, error)
 	if err != nil {
 		return nil, err
 	}
-	policy := r.Policy
-	for _, p := range []string{u.LV.Policy, g.Policy, Normal} {
-		if policy == "" || policy == Inherit {
-			policy = p
-		}
+	if len(s.Stripes) > 1 && g.ExtentSize%s.StripeSize != 0 { // splitting the segment would reorder its data
+		return nil, fmt.Errorf("volume %s: the extent size is not a multiple of its stripe size: %w; lvm2 does", u.LV.Name, ErrForeign)
 	}
+	policy := g.policy(u.LV, r)
 	free = slices.DeleteFunc(free, func(f Run) bool {
 		if f.PV == u.PV {
 			return len(r.On) == 0 || slices.ContainsFunc(from, func(x Run) bool { return x.overlaps(f) })

@@ -1,7 +1,7 @@
 // Package text reads and writes the text of LVM2: its metadata, its backups and
 // its configuration have one grammar.
 //
-//	name = VALUE                 a number, "text", 'text' or [VALUE, …]
+//	name = VALUE                 a number, a word, "text", 'text' or [VALUE, …]
 //	name { … }                   a section
 //	# …                          a comment, to the end of the line
 //
@@ -216,8 +216,11 @@ func (p *parser) value(depth int) (Value, error) {
 		return p.number()
 	case c == 0:
 		return Value{}, p.fail("the text ends where a value should be")
-	default:
+	case endsName[c] || c < ' ' || c >= 0x7f:
 		return Value{}, p.fail("%q where a value should be", c)
+	default:
+		word, err := p.name(c)
+		return Text(word), err
 	}
 }
 
@@ -236,7 +239,7 @@ func (p *parser) list(depth int) (Value, error) {
 		switch p.next() {
 		case ',':
 			p.at++
-		case ']':
+		case ']', '"', '\'': // lvm2 does not need a comma before a string
 		default:
 			return Value{}, p.fail("a list has no end: a ] is missing")
 		}
@@ -286,7 +289,7 @@ func (p *parser) number() (Value, error) {
 		p.at++
 	}
 	s := p.s[from:p.at]
-	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
+	if n, err := strconv.ParseInt(s, 0, 64); err == nil { // a leading zero means octal, as in umask = 077
 		return Value{Kind: Int, Int: n}, nil
 	}
 	if _, err := strconv.ParseFloat(s, 64); err != nil || !strings.Contains(s, ".") {

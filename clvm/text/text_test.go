@@ -63,7 +63,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		"a = \"x\n":                "line 1: a string has no end",
 		"\na = [1, 2":              "line 2: a list has no end",
 		"a = 1\n\n}":               "line 3: '}' where a name should be",
-		"a = b":                    "line 1: 'b' where a value should be",
+		"a = }":                    "line 1: '}' where a value should be",
 		"a = 1-2":                  `line 1: "1-2" is not a number`,
 		"a = 99999999999999999999": "line 1: \"99999999999999999999\" is not a number",
 		"a =":                      "line 1: the text ends",

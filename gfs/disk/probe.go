@@ -3,8 +3,6 @@ package disk
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
-	"io"
 )
 
 // Content is what Probe found on a device.
@@ -47,49 +45,18 @@ var signatures = []struct {
 	{"swsuspend", []sign{{4096 - 10, "S1SUSPEND"}, {4096 - 10, "S2SUSPEND"}, {4096 - 10, "ULSUSPEND"}}},
 	{"crypto_LUKS", []sign{{0, "LUKS\xba\xbe"}, {0, "SKUL\xba\xbe"}}},
 	{"LVM2_member", []sign{{24, "LVM2 001"}, {512 + 24, "LVM2 001"}, {1024 + 24, "LVM2 001"}, {1536 + 24, "LVM2 001"}}},
-	{"linux_raid_member", []sign{{0, "\xfc\x4e\x2b\xa9"}, {4096, "\xfc\x4e\x2b\xa9"}}},
 	{"ceph_bluestore", []sign{{0, "bluestore block device"}}},
 	{"VMFS_volume_member", []sign{{1048576, "\x0d\xd0\x01\xc0"}}},
-	{"zfs_member", []sign{{128 << 10, "\x0c\xb1\xba\x00\x00\x00\x00\x00"}, {128 << 10, "\x00\x00\x00\x00\x00\xba\xb1\x0c"}, {132 << 10, "\x0c\xb1\xba\x00\x00\x00\x00\x00"}}},
 }
 
 // Probe looks for a filesystem, a volume manager's mark or a partition table.
 // A zero Content means that it knows none; the error is the device's.
 func Probe(d Device) (Content, error) {
-	// Two MiB hold every mark but those at the end of the device.
-	head := make([]byte, min(d.Size(), 2<<20)&^511)
-	if _, err := d.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+	found, err := Signatures(d, d.Size())
+	if len(found) == 0 {
 		return Content{}, err
 	}
-	if t := probeExt(head); t != "" {
-		return Content{Type: t}, nil
-	}
-	for _, s := range signatures {
-		for _, m := range s.signs {
-			if hasAt(head, m.off, m.magic) {
-				return Content{Type: s.name}, nil
-			}
-		}
-	}
-	for _, off := range []int64{512, 4096} {
-		if hasAt(head, off, "EFI PART") {
-			return Content{Table: true, Type: "gpt"}, nil
-		}
-	}
-	// The backup of a GPT survives a dd over the start of the disk.
-	if d.Size() >= 1<<20 {
-		tail := make([]byte, 4096)
-		if _, err := d.ReadAt(tail, d.Size()&^511-4096); err != nil && !errors.Is(err, io.EOF) {
-			return Content{}, err
-		}
-		if hasAt(tail, 4096-512, "EFI PART") || hasAt(tail, 0, "EFI PART") {
-			return Content{Table: true, Type: "gpt"}, nil
-		}
-	}
-	if probeMBR(head) {
-		return Content{Table: true, Type: "dos"}, nil
-	}
-	return Content{}, nil
+	return found[0].Content, nil
 }
 
 func hasAt(b []byte, off int64, magic string) bool {

@@ -59,10 +59,10 @@ func Disk(t testing.TB, size int64) string {
 	return Loop(t, f)
 }
 
-// Loop makes a file a loop device, which ends with the test.
-func Loop(t testing.TB, file string) string {
+// Loop makes a file a loop device, which ends with the test. The options are those of losetup.
+func Loop(t testing.TB, file string, options ...string) string {
 	t.Helper()
-	out, err := exec.Command("losetup", "--find", "--show", file).CombinedOutput()
+	out, err := exec.Command("losetup", append(options, "--find", "--show", file)...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("there are no loop devices: %v %s", err, out)
 	}

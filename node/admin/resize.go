@@ -122,6 +122,9 @@ func lookAt(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) 
 		if err = cmp.Or(err, s.Lacks); err != nil {
 			return 0, api.Errorf(api.CodeRefused, "clusteradm lv list", "look at %s: %v", u, err)
 		}
+		if blockSize < 4096 && s.SmallSectors > 0 {
+			return s.SmallSectors, nil
+		}
 		return s.Size, nil
 	case storeurl.NBD, storeurl.NBDUnix:
 		o := nbd.Options{Network: "tcp", Addr: u.Addr, Export: u.Export, BlockSize: blockSize, ReadOnly: true}

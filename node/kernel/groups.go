@@ -26,12 +26,13 @@ func volumes(root, dataDir string) (out []string, err error) {
 	}
 	dirs := lockDirs(root)
 	for _, g := range started {
-		if g.Name == "" { // the place of the global lock
-			continue
-		}
-		names, err := activeIn(root, g)
-		if err != nil {
-			return nil, err
+		var names []string
+		what := "the set of physical volumes and volume groups" // the entry without a name is the global lock
+		if g.Name != "" {
+			what = "shared group " + g.Name
+			if names, err = activeIn(root, g); err != nil {
+				return nil, err
+			}
 		}
 		for _, name := range names {
 			out = append(out, fmt.Sprintf("volume %s of shared group %s is active: vgchange -an %s", name, g.Name, g.Name))
@@ -42,7 +43,7 @@ func volumes(root, dataDir string) (out []string, err error) {
 				return nil, err
 			}
 			if who != "" {
-				out = append(out, who+" changes shared group "+g.Name+": wait until it has ended")
+				out = append(out, who+" changes "+what+": wait until it has ended")
 				break
 			}
 		}

@@ -47,6 +47,22 @@ func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 	return nil
 }
 
+// keepInactive keeps lvm2 from activating a served logical volume at the next boot. A failure does not affect the LUN
+// until then, so it is only logged.
+func (w *worker) keepInactive(ctx context.Context, v *fsmstorage.Volume, d block.Device) {
+	lv := lvOf(d)
+	if lv == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // a command of lvm2 may hold the group's lock
+	defer cancel()
+	if err := lv.DisableAutoactivation(ctx); err != nil {
+		w.log.Warn("cannot disable the autoactivation of a logical volume; it will not be served after a reboot",
+			zap.String("volume", v.Name), zap.String("store", v.Store), zap.Error(err),
+			zap.String("next", "lvchange --setautoactivation n VG/LV"))
+	}
+}
+
 // lookLVs is how often open logical volumes are looked at: lvm2 may have made them larger, and disks may be gone.
 const lookLVs = 3 * time.Second
 

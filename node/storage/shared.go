@@ -198,14 +198,14 @@ const openShared = 15 * time.Second
 // logical are the logical volumes that a volume may lie on.
 func (w *worker) logical(v *fsmstorage.Volume) lvmap.Here {
 	if !v.Reaches() {
-		return lvmap.Here{}
+		return lvmap.Here{Size: v.Config.Size}
 	}
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
-		return lvmap.Here{}
+		return lvmap.Here{Size: v.Config.Size}
 	}
 	return lvmap.Here{DLM: filepath.Join(w.cfg.RunDir, dlm.SocketName), Cluster: w.reps.members().Name, ID: v.LV,
-		Owner: lockd.ServedOwner, Note: u.Base().Volume + ": clusterd, for volume " + v.Name}
+		Size: v.Config.Size, Owner: lockd.ServedOwner, Note: u.Base().Volume + ": clusterd, for volume " + v.Name}
 }
 
 // outOfReach is why this node cannot read the disks of a shared volume, open or not; nil: that is not what keeps it

@@ -71,6 +71,7 @@ func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volum
 	if err := w.sameLV(v, d); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
+	w.keepInactive(ctx, v, d)
 	if v.Integrity {
 		s, err := w.withSums(ctx, v, d, making)
 		if err != nil {

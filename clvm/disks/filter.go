@@ -1,0 +1,141 @@
+package disks
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// nameFilter applies devices/scan, devices/global_filter and devices/filter to the names of a device.
+type nameFilter struct {
+	lists   map[string][]pattern // lists holds the patterns of each setting.
+	aliases map[string][]string  // aliases holds the further names of each device.
+	scan    []string             // scan lists the directories of devices/scan, unless it is the default.
+}
+
+type pattern struct {
+	accept bool
+	re     *regexp.Regexp
+}
+
+var filterKeys = []string{"devices/global_filter", "devices/filter"}
+
+func (s *Search) nameFilter() (*nameFilter, error) {
+	f := &nameFilter{lists: map[string][]pattern{}}
+	for _, key := range filterKeys {
+		for _, text := range s.Conf.Strings(key) {
+			p, err := parsePattern(text)
+			if err != nil {
+				return nil, fmt.Errorf("lvm.conf: %s: %w", key, err)
+			}
+			f.lists[key] = append(f.lists[key], p)
+		}
+	}
+	dirs := []string{"disk", "mapper", "md", "block"}
+	for i := range dirs {
+		dirs[i] = filepath.Join(s.dev(), dirs[i])
+	}
+	if scan := s.Conf.Strings("devices/scan"); !slices.ContainsFunc(scan, func(d string) bool { return filepath.Clean(d) == "/dev" }) {
+		f.scan, dirs = scan, append(dirs, scan...)
+	}
+	if len(f.lists) > 0 || f.scan != nil {
+		f.aliases = symlinksIn(dirs)
+	}
+	return f, nil
+}
+
+// rejects returns the setting that excludes a device, or "". The first pattern that matches a name decides for
+// that name. A list rejects a device if it rejects one of the device's names and accepts none.
+func (f *nameFilter) rejects(path string) string {
+	names := append([]string{path}, f.aliases[path]...)
+	if f.scan != nil {
+		names = slices.DeleteFunc(names, func(name string) bool {
+			return !slices.ContainsFunc(f.scan, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
+		})
+		if len(names) == 0 {
+			return "devices/scan"
+		}
+	}
+	for _, key := range filterKeys {
+		patterns, accepted, rejected := f.lists[key], false, false
+		for _, name := range names {
+			if i := slices.IndexFunc(patterns, func(p pattern) bool { return p.re.MatchString(name) }); i >= 0 {
+				accepted, rejected = accepted || patterns[i].accept, rejected || !patterns[i].accept
+			}
+		}
+		if rejected && !accepted {
+			return key
+		}
+	}
+	return ""
+}
+
+// symlinksIn returns the symbolic links below the directories, by their targets.
+func symlinksIn(dirs []string) map[string][]string {
+	links := map[string][]string{}
+	for _, dir := range dirs {
+		_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a directory may be missing
+			if err == nil && e.Type() == fs.ModeSymlink {
+				if target, err := filepath.EvalSymlinks(path); err == nil {
+					links[target] = append(links[target], path)
+				}
+			}
+			return nil
+		})
+	}
+	return links
+}
+
+func parsePattern(text string) (pattern, error) {
+	invalid := fmt.Errorf("%q is not a pattern such as \"a|^/dev/sd|\"", text)
+	if len(text) < 3 || text[0] != 'a' && text[0] != 'r' {
+		return pattern{}, invalid
+	}
+	end := text[1]
+	if i := strings.IndexByte("([{", end); i >= 0 {
+		end = ")]}"[i]
+	}
+	body, closed := strings.CutSuffix(text[2:], string(end))
+	re, err := CompileRegexp(body)
+	if !closed || err != nil {
+		return pattern{}, invalid
+	}
+	return pattern{text[0] == 'a', re}, nil
+}
+
+// CompileRegexp compiles a regular expression of lvm2. That dialect has no repetition counts and no named classes,
+// and a backslash only quotes the next character: `\d` matches "d", and `{2}` matches itself.
+func CompileRegexp(expr string) (*regexp.Regexp, error) {
+	var out strings.Builder
+	literal := func(c byte) { fmt.Fprintf(&out, `\x{%x}`, c) }
+	class := -1 // class is the position of the first member of an open character class.
+	for i := 0; i < len(expr); i++ {
+		switch c := expr[i]; {
+		case c == '\\' && i+1 < len(expr):
+			i++
+			if k := strings.IndexByte("nrt", expr[i]); k >= 0 {
+				literal("\n\r\t"[k])
+			} else {
+				literal(expr[i])
+			}
+		case class < 0 && c == '[':
+			out.WriteByte(c)
+			if strings.HasPrefix(expr[i+1:], "^") {
+				out.WriteByte('^')
+				i++
+			}
+			class = i + 1
+		case class >= 0 && c == ']':
+			out.WriteByte(c)
+			class = -1
+		case class >= 0 && c == '-' && i > class, class < 0 && strings.IndexByte(`()*+?|^$.\`, c) >= 0:
+			out.WriteByte(c)
+		default:
+			literal(c)
+		}
+	}
+	return regexp.Compile(out.String())
+}

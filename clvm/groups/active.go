@@ -1,0 +1,47 @@
+package groups
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Active lists the volumes that device-mapper has on this machine: their folders in
+// /sys, by UUID. ok is false where there is no device-mapper.
+func Active() (folders map[string]string, ok bool) {
+	if _, err := os.Stat("/sys/class/misc/device-mapper"); err != nil {
+		return nil, false
+	}
+	folders = map[string]string{}
+	l, _ := filepath.Glob("/sys/block/dm-*/dm/uuid")
+	for _, p := range l {
+		b, _ := os.ReadFile(p)
+		if id, is := strings.CutPrefix(strings.TrimSpace(string(b)), "LVM-"); is && len(id) >= 64 {
+			folders[id[32:64]] = filepath.Dir(filepath.Dir(p))
+		}
+	}
+	return folders, true
+}
+
+// OpenCount returns how often the device with a directory from Active is open. A mount counts as one.
+func OpenCount(dir string) (int, error) {
+	name, err := os.ReadFile(filepath.Join(dir, "dm/name"))
+	if err != nil {
+		return 0, err
+	}
+	control, err := os.OpenFile("/dev/mapper/control", os.O_RDWR, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer control.Close()
+	request := unix.DmIoctl{Version: [3]uint32{unix.DM_VERSION_MAJOR}, Data_size: unix.SizeofDmIoctl}
+	copy(request.Name[:len(request.Name)-1], strings.TrimSpace(string(name)))
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, control.Fd(), unix.DM_DEV_STATUS, uintptr(unsafe.Pointer(&request))); errno != 0 {
+		return 0, fmt.Errorf("query device-mapper about %s: %w", dir, errno)
+	}
+	return int(request.Open_count), nil
+}

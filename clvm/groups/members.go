@@ -1,0 +1,154 @@
+package groups
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/commit"
+	"github.com/blockhouse-san/blockhouse/clvm/disks"
+	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+)
+
+// NewID returns a random UUID.
+func NewID() ondisk.ID {
+	var b [32]byte
+	_, _ = rand.Read(b[:]) // crypto/rand never fails
+	return ondisk.NewID(b)
+}
+
+// Admit adds devices to the group. A device that is not yet a physical volume is labeled as n describes, after wipe
+// has seen it, and is returned in fresh. The change comes from EditWith or CreateWith.
+func (c *Change) Admit(devices []string, n NewPV, wipe func(*disks.Disk) error) (fresh []string, err error) {
+	for i, device := range devices {
+		if slices.ContainsFunc(devices[:i], func(other string) bool { return disks.Same(other, device) }) {
+			return nil, fmt.Errorf("%s is named twice", device)
+		}
+		p := c.All.PV(device)
+		if p == nil {
+			// Without an entry in the devices file, the next scan would not find a plain file.
+			if err := c.t.host.Search.Sees(device, ""); err != nil && !c.t.host.Search.Lists(device) {
+				return nil, fmt.Errorf("cannot use %s: %w", device, err)
+			}
+			n.ID = NewID()
+			if p, err = c.t.label(c.All, device, n, wipe); err != nil {
+				return nil, err
+			}
+			fresh = append(fresh, device)
+		} else {
+			if err := c.t.host.Search.Sees(p.Path, string(p.Label.ID)); err != nil && !c.t.host.Search.Lists(p.Path) {
+				return nil, fmt.Errorf("cannot use %s: %w", device, err)
+			}
+			c.t.relabeled = append(c.t.relabeled, relabeling{p.Path, p.Label.ID, p.Label.ID})
+		}
+		if err := c.Join(p); err != nil {
+			return nil, err
+		}
+	}
+	return fresh, nil
+}
+
+// Trial returns an error if the devices could not join g, and otherwise those that would be labeled. It writes nothing.
+//
+// Deprecated: Change.Admit validates all devices before anything is written.
+func (h *Host) Trial(inv *Inventory, g *Group, devices []string, n NewPV,
+	look func(string, *disks.Disk) error) (fresh []string, err error) {
+	t := &transaction{host: h}
+	fresh, err = (&Change{Group: g, All: inv, t: t}).Admit(devices, n, func(d *disks.Disk) error { return look(d.Path, d) })
+	return fresh, errors.Join(err, t.close())
+}
+
+// Join makes a physical volume that no group has one of c's.
+func (c *Change) Join(p *PV) error {
+	if err := c.Resizeable(); err != nil {
+		return err
+	}
+	switch {
+	case p.Twin != "":
+		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
+	case p.Group != nil:
+		return fmt.Errorf("physical volume %s: %w, by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
+	case p.Outdated == "": // else its group was seen without it
+		if err := p.free(false); err != nil {
+			return err
+		}
+	}
+	for _, copy := range p.Copies {
+		if copy.Err != nil {
+			return fmt.Errorf("%s: %w: label it again with pvcreate -ff %s", p.Path, copy.Err, p.Path)
+		}
+	}
+	if err := c.checkSectors(p); err != nil {
+		return err
+	}
+	// The label may limit the physical volume to the start of its device.
+	size := p.Size
+	if p.Label.Size != 0 {
+		size = min(size, int64(p.Label.Size))
+	}
+	m, err := c.Group.Group.Add(p.Label, p.Path, size)
+	if err != nil {
+		return err
+	}
+	p.Group, p.Member = c.Group, m
+	c.PVs = append(c.PVs, p)
+	c.Copies = append(c.Copies, p.Copies...)
+	return nil
+}
+
+// checkSectors returns an error if the sector size of p does not suit the group. A volume that grew onto larger
+// sectors could no longer be read by its filesystem or served as the same LUN.
+func (c *Change) checkSectors(p *PV) error {
+	if c.ExtentSize*meta.SectorSize < uint64(p.Sector()) {
+		return fmt.Errorf("the extent size of volume group %s is smaller than the %d-byte sectors of %s", c.Name, p.Sector(), p.Path)
+	}
+	if len(c.PVs) == 0 || c.t != nil && c.t.host.Search.Conf.Bool("devices/allow_mixed_block_sizes", false) ||
+		slices.ContainsFunc(c.PVs, func(member *PV) bool { return member.Sector() == p.Sector() }) {
+		return nil
+	}
+	return fmt.Errorf("devices have inconsistent logical block sizes: %s has %d bytes, and %s has %d\n"+
+		"next: use another volume group, or set devices/allow_mixed_block_sizes in lvm.conf", c.PVs[0].Path, c.PVs[0].Sector(), p.Path, p.Sector())
+}
+
+// Leave takes a physical volume out of c. Its areas lose their texts when the others no
+// longer name it.
+func (c *Change) Leave(p *PV) error {
+	if err := c.Resizeable(); err != nil {
+		return err
+	}
+	m := c.Group.Group.PV(string(p.Label.ID))
+	if m == nil {
+		return fmt.Errorf("physical volume %s is not in volume group %s", p.Path, c.Name)
+	}
+	others := slices.DeleteFunc(slices.Clone(c.Copies), func(x *commit.Copy) bool { return x.PV == p.Label.ID })
+	if len(c.Group.Group.PVs) > 1 && !slices.ContainsFunc(others, (*commit.Copy).Writes) {
+		return fmt.Errorf("%w: %s has the last metadata area of volume group %s", meta.ErrInUse, p.Path, c.Name)
+	}
+	if err := c.Group.Group.Remove(m); err != nil {
+		return err
+	}
+	c.Copies = others
+	c.then = append(c.then, func() error { return release(p) })
+	return nil
+}
+
+// release makes physical volumes ones that no group has. The texts go last: while there
+// is one, there is the group, and a label that says otherwise is made right with its next
+// change.
+func release(l ...*PV) error {
+	for _, p := range l {
+		if err := p.mark(false); err != nil {
+			return err
+		}
+	}
+	for _, p := range l {
+		for _, c := range p.Copies {
+			if err := c.Clear(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

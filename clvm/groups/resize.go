@@ -1,0 +1,117 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
+)
+
+// Resize gives a physical volume the size of its device, or that of size in bytes.
+func (h *Host) Resize(ctx context.Context, device string, size int64) error {
+	found, err := h.Search.Find()
+	if err != nil {
+		return err
+	}
+	inv := Scan(found, false)
+	p := inv.PV(device)
+	if err := inv.Close(); err != nil {
+		return err
+	}
+	if p == nil {
+		return h.notFound(device)
+	}
+
+	if p.Group == nil {
+		return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
+			p, to, err := h.resized(inv, device, size)
+			if err != nil {
+				return err
+			}
+			if err := cmp.Or(p.free(false), t.include(nil, nil, p)); err != nil {
+				return err
+			}
+			return p.relabel(to)
+		})
+	}
+	return h.Edit(ctx, p.Group.ID.String(), What{Global: true}, func(c *Change) error {
+		p, to, err := h.resized(c.All, device, size)
+		if err != nil {
+			return err
+		}
+		if p.Group != c.Group {
+			return fmt.Errorf("%s has left volume group %s", device, c.Name)
+		}
+		m := c.Group.Group.PV(string(p.Label.ID))
+		had := m.Extents
+		if err := c.Group.Group.Resize(m, to, int64(to.Size)); err != nil {
+			return err
+		}
+		// The second metadata area and the extents never overlap, not even after a power cut.
+		if m.Extents >= had {
+			return p.relabel(to)
+		}
+		c.then = append(c.then, func() error { return p.relabel(to) })
+		return nil
+	})
+}
+
+// resized returns a physical volume and the label that it has with a new size. A size of 0 is that of the device.
+func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.Label, error) {
+	p := inv.PV(device)
+	if p == nil {
+		return nil, ondisk.Label{}, h.notFound(device)
+	}
+	l := p.Label
+	l.Size, l.Metadata = uint64(cmp.Or(size, p.Size))&^(ondisk.Sector-1), slices.Clone(l.Metadata)
+	switch {
+	case l.Size > uint64(p.Size):
+		return nil, l, fmt.Errorf("%s has %d bytes: it cannot have %d", device, p.Size, l.Size)
+	case len(l.Data) == 0:
+		return nil, l, fmt.Errorf("%s: %w: it has no data area", device, ondisk.ErrLabel)
+	}
+	least := l.Data[0].Offset
+	for i := range l.Metadata {
+		if a := &l.Metadata[i]; a.Offset >= l.Data[0].Offset { // the second area ends where the physical volume ends
+			least += a.Size
+			a.Offset = l.Size - min(a.Size, l.Size)
+		}
+	}
+	if l.Size <= least {
+		return nil, l, fmt.Errorf("%s: %d bytes are too few for this physical volume: it needs more than %d", device, l.Size, least)
+	}
+	return p, l, h.checkMinSize(l.Size)
+}
+
+// relabel gives a physical volume another label, and moves its metadata to the areas of that label.
+func (p *PV) relabel(l ondisk.Label) error {
+	for i, c := range p.Copies {
+		to := l.Metadata[i]
+		if c.Area == to {
+			continue
+		}
+		// If the move overwrites the area, the label must stop naming the area first.
+		if to.Offset < c.Area.Offset+c.Area.Size && c.Area.Offset < to.Offset+to.Size {
+			if i == 0 || p.Copies[0].Err != nil {
+				return fmt.Errorf("%s: the only readable metadata area would overlap its old position", p.Path)
+			}
+			p.Label.Metadata = p.Label.Metadata[:i]
+			if err := p.WriteLabel(); err != nil {
+				return err
+			}
+		}
+		// An area that cannot be read, for example because the device has shrunk, is written again by the next change.
+		if err := c.Move(to); err != nil {
+			return err
+		}
+		c.Err = nil
+	}
+	l.InUse = p.Label.InUse
+	if slices.Equal(l.Encode(), p.Label.Encode()) {
+		return nil
+	}
+	p.Label = l
+	return p.WriteLabel()
+}

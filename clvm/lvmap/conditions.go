@@ -1,0 +1,83 @@
+package lvmap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/clvm/meta"
+)
+
+// stillValid returns an error if a condition under which the volume was opened no longer holds. The caller holds d.mu.
+func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
+	switch {
+	case g.Shared() != d.shared:
+		return fmt.Errorf("the lock type of volume group %s has changed", g.Name)
+	case g.Is(meta.Exported):
+		return fmt.Errorf("volume group %s was exported", g.Name)
+	case !d.host.Owns(g.Group):
+		return fmt.Errorf("%w: its system ID is %q now", groups.ErrHost, g.SystemID)
+	case !d.mu.info.Caps.ReadOnly && (!v.Is(meta.Write) || !g.Is(meta.Write)):
+		return errors.New("it was made read-only")
+	}
+	return g.Mappable(v)
+}
+
+// stop makes all further I/O fail with the cause.
+func (d *Device) stop(cause error) {
+	err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, cause)
+	d.taken.CompareAndSwap(nil, &err)
+}
+
+// invalidError is an ErrTaken with a more specific message.
+type invalidError struct{ cause error }
+
+func (e invalidError) Error() string   { return "it can no longer be served: " + e.cause.Error() }
+func (e invalidError) Unwrap() []error { return []error{ErrTaken, e.cause} }
+
+// stopIfUsed stops a volume that a program on this host uses through device-mapper. lvm2 does not see that a volume
+// of a local group is served, and activates it on request. That alone is harmless, and udev opens each new device
+// briefly, so the device must be open in two consecutive calls.
+func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (int, error)) {
+	used := false
+	if dir := active[string(d.lv)]; dir != "" {
+		n, err := openCount(dir)
+		used = n > 0 || err != nil
+	}
+	if d.usedBefore.Swap(used) && used {
+		d.stop(invalidError{fmt.Errorf("%w, and a program uses it there", ErrActive)})
+	}
+}
+
+// fitting returns the runs before the first one that lies on a disk with sectors larger than blockSize.
+func fitting(g *groups.Group, runs []run, blockSize int) []run {
+	i := slices.IndexFunc(runs, func(r run) bool {
+		return slices.ContainsFunc(g.PVs, func(p *groups.PV) bool {
+			return p.Sector() > int64(blockSize) && slices.ContainsFunc(r.on, func(at place) bool { return at.pv == p.Label.ID })
+		})
+	})
+	if i < 0 {
+		return runs
+	}
+	return runs[:i]
+}
+
+// DisableAutoactivation marks the volume so that lvm2 does not activate it at boot, which would keep it from being
+// opened again. It does nothing for a volume that has the mark, or for one of a shared group, which has a lock.
+func (d *Device) DisableAutoactivation(ctx context.Context) error {
+	if !d.autoactivates {
+		return nil
+	}
+	h := *d.host
+	h.Command = "clusterd"
+	return h.Edit(ctx, d.vg.String(), groups.What{}, func(c *groups.Change) error {
+		for _, v := range c.LVs {
+			if v.ID == d.lv {
+				meta.SetFlag(&v.Flags, meta.NoAutoActivate, true)
+			}
+		}
+		return nil
+	})
+}
