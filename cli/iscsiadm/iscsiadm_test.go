@@ -139,7 +139,7 @@ func TestRecords(t *testing.T) {
 		{"-m node -P 1", "Target: iqn.2026-01.x:t\n\tPortal: 127.0.0.1:3260,1\n\t\tIface Name: default\nTarget: iqn.2026-01.x:u\n\tPortal: [::1]:3261,4\n\t\tIface Name: default\n"},
 		{"-m node -T iqn.2026-01.x:t -o update -n node.nonsense -v joe",
 			"iscsiadm: Cannot modify node.nonsense. Invalid param name.\niscsiadm: Could not execute operation on all records: invalid parameter\n(exit status 7)\n"},
-		{"-m node -T iqn.2026-01.x:t -o update -n node.startup", "iscsiadm: update requires name and value\n(exit status 7)\n"},
+		{"-m node -T iqn.2026-01.x:t -o update -n node.startup", "iscsiadm: update requires name and value\nnext: give each setting as -n NAME -v VALUE\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1 -o update -n node.startup -v automatic", ""},
 		{"-m node -T iqn.2026-01.x:zz -o delete", none},
 		{"-m discoverydb -t isns -p 127.0.0.1 -o new", "New discovery record for [127.0.0.1,3205] added.\n"},

@@ -102,12 +102,8 @@ func parse(args []string) (options, error) {
 			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "option -%c is repeated before its pair is complete", last)
 		}
 	}
-	switch {
-	case len(names) == len(values) || o.has("hV"):
-	case o.op == opUpdate && len(names)+len(values) == 1:
+	if len(names) != len(values) && !o.has("hV") {
 		return o, errIncompleteUpdate
-	default:
-		return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "the last -n or -v is incomplete")
 	}
 	for i := range min(len(names), len(values)) {
 		o.assignments = append(o.assignments, assignment{names[i], values[i]})
@@ -115,7 +111,7 @@ func parse(args []string) (options, error) {
 	return o, nil
 }
 
-var errIncompleteUpdate = fail(errInvalid, "iscsiadm: update requires name and value")
+var errIncompleteUpdate = refuse(errInvalid, "give each setting as -n NAME -v VALUE", "update requires name and value")
 
 func errOperand(word string) error {
 	return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "argument '%s' belongs to no option", word)

@@ -34,7 +34,7 @@ func TestRefusedCommandLines(t *testing.T) {
 		{"-m node --log", errInvalid, "--login, --loginall, --logout"},
 		{"-m node -n node.startup -v automatic", errInvalid, "without -o update"},
 		{"-m node -o update -n node.startup -n node.conn[0].startup -v automatic", errInvalid, "-n is repeated"},
-		{"-m node -o update -n node.startup -v automatic -n node.session.scan", errInvalid, "incomplete"},
+		{"-m node -o update -n node.startup -v automatic -n node.session.scan", errInvalid, "requires name and value"},
 		{"-m node -o update -n node.startup -v automatic -n node.session.scan -v off", errInvalid, `"off" for node.session.scan`},
 		{"-m node -o update -n node.startup -v auto", errInvalid, "manual or automatic or onboot"},
 		{"-m node -o update -n node.session.auth.authmethod -v chap", errInvalid, "None or CHAP"},
