@@ -7,7 +7,8 @@
 //	meta    a group: its volumes, its checks, its free extents
 //	commit  replaces the copies of a group's text, so that a power cut leaves the old or the new
 //	backup  files with the metadata of groups, as they are and as they were
-//	disks   finds and opens devices and files
+//	lvmconf reads lvm.conf, and finds the settings that cannot be honored
+//	disks   finds and opens devices and files, and validates every write
 //	locks   which locks a change takes; those of one machine are LVM2's files
 //	groups  what groups a machine's disks hold, and changes of them
 //	lvmap   a logical volume as a block device, without device-mapper

@@ -50,7 +50,7 @@ type App struct {
 	// Locker takes the locks of groups; nil = this machine's, and for shared groups those of its clusterd.
 	Locker locks.Locker
 
-	look func() (map[string]string, bool) // at device-mapper; nil = groups.Active
+	look func() (map[string]string, bool) // at device-mapper; nil = groups.Mapped
 }
 
 // Face is a command.
@@ -152,7 +152,7 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 		b.Now = time.Now
 	}
 	if b.look == nil {
-		b.look = groups.Active
+		b.look = groups.Mapped
 	}
 	r := &run{App: &b, ctx: ctx, face: f, words: args}
 	err := r.parse(args)
@@ -274,6 +274,9 @@ func (r *run) applySettings() (err error) {
 		if r.has(name) {
 			r.warn("option --%s has no effect in Blockhouse", name)
 		}
+	}
+	for _, w := range r.host.Search.FilterWarnings() {
+		r.warn("%s", w)
 	}
 	if r.face.changes() {
 		return lvmconf.Check(r.conf, lvmconf.Changes)

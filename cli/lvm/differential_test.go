@@ -73,11 +73,20 @@ func TestDifferential(t *testing.T) {
 func acceptedEarlier(args []string, refusal string) bool {
 	switch args[0] {
 	case "lvrename": // lvm2 does not take this kind of path here
-		return slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "/dev/mapper/") })
+		if slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "/dev/mapper/") }) {
+			return true
+		}
 	case "vgimport", "vgexport": // lvm2 changes the other groups, and fails for each one that needs no change
-		return slices.Contains(args, "--all") && strings.Contains(refusal, "exported")
+		if slices.Contains(args, "--all") && (strings.Contains(refusal, "exported") || strings.Contains(refusal, "PVs are missing")) {
+			return true
+		}
+	case "vgcreate", "vgextend": // in test mode, lvm2 fails to read the label that it has not written
+		if strings.Contains(refusal, "TEST MODE") && strings.Contains(refusal, "wrong magic number in mda header") {
+			return true
+		}
 	}
-	return strings.Contains(refusal, "Overlapping PE ranges") // the extents count once
+	zeroForNo := regexp.MustCompile(`Invalid argument for --(\w+): 0\n`).FindStringSubmatch(refusal)
+	return zeroForNo != nil && among(switches, zeroForNo[1]) || strings.Contains(refusal, "Overlapping PE ranges")
 }
 
 type score struct {
@@ -183,10 +192,10 @@ func (r *rig) run(d *drawer, s *score) {
 }
 
 // blockhouse runs our command, which finds the disks through lvm.conf as lvm2 does.
-func (r *rig) blockhouse(args []string) (output string, code int) {
+func (p *peer) blockhouse(args []string) (output string, code int) {
 	var out bytes.Buffer
-	a := &App{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &out, Env: alone(r.dir, nil)}
-	code = a.Run(r.t.Context(), args[0], args[1:])
+	a := &App{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &out, Env: alone(p.dir, nil)}
+	code = a.Run(p.t.Context(), args[0], args[1:])
 	return out.String(), code
 }
 

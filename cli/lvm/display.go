@@ -92,7 +92,7 @@ func vgdisplay(r *run) error {
 		}
 		open := 0
 		for _, v := range x.g.LVs {
-			if r.state(v) == 'a' && r.open(v) {
+			if r.state(x.g.Group, v) == 'a' && r.open(x.g.Group, v) {
 				open++
 			}
 		}
@@ -131,10 +131,10 @@ func lvdisplay(r *run) error {
 
 func (r *run) displayVolume(x *row) {
 	if r.has("colon") {
-		active := r.state(x.lv) == 'a'
+		active := r.state(x.vg(), x.lv) == 'a'
 		r.printf("/dev/%s/%s:%s:%d:%d:-1:%d:%d:%d:-1:%d:%d:%s:%s", x.g.Name, x.lv.Name, x.g.Name,
 			bit(x.lv.Is(meta.Read), 1)|bit(x.lv.Is(meta.Write), 2), bit(active, 1),
-			bit(active && r.open(x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
+			bit(active && r.open(x.vg(), x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
 			bit(x.lv.Policy == meta.Contiguous, 2), x.lv.ReadAhead(),
 			x.kernelNumber(0).text, x.kernelNumber(1).text)
 		return
@@ -153,9 +153,9 @@ func (r *run) displayVolume(x *row) {
 		f, _ := (&report{run: r, kind: "lv"}).field("lv_time")
 		lines = append(lines, [2]string{"LV Creation host, time", x.lv.Host + ", " + f.get(x).text})
 	}
-	switch x.state(x.lv) {
+	switch x.state(x.vg(), x.lv) {
 	case 'a':
-		open := map[bool]string{true: "1", false: "0"}[x.open(x.lv)]
+		open := map[bool]string{true: "1", false: "0"}[x.open(x.vg(), x.lv)]
 		lines = append(lines, [2]string{"LV Status", "available"}, [2]string{"# open", open})
 	case '-':
 		lines = append(lines, [2]string{"LV Status", "NOT available"})

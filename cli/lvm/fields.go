@@ -108,6 +108,14 @@ func sorted(l []string) string {
 	return strings.Join(l, ",")
 }
 
+// vg returns the row's group, which is empty for a physical volume without one.
+func (r *row) vg() *meta.Group {
+	if r.g == nil {
+		return &meta.Group{}
+	}
+	return r.g.Group
+}
+
 func (r *row) extent() uint64 {
 	if r.g == nil {
 		return 0
@@ -404,7 +412,7 @@ func (r *row) lvAttr() string {
 	switch {
 	case x.letter != 0:
 		b[0] = x.letter
-	case t == "cache" || t == "cache-pool" || t == "writecache":
+	case t == "writecache":
 		b[0] = 'C'
 	case !r.lv.Is(meta.Visible):
 		b[0] = 'e'
@@ -415,7 +423,7 @@ func (r *row) lvAttr() string {
 	if r.pool().zero {
 		b[7] = 'z'
 	}
-	if x.target == 'r' && r.state(r.lv) == 'X' {
+	if x.target == 'r' && r.state(r.vg(), r.lv) == 'X' {
 		b[8] = 'X' // its health
 	}
 	b[1] = 'r'
@@ -426,10 +434,10 @@ func (r *row) lvAttr() string {
 	if r.lv.Is("FIXED_MINOR") {
 		b[3] = 'm'
 	}
-	b[4] = r.state(r.lv)
+	b[4] = r.state(r.vg(), r.lv)
 	if b[4] == 'X' {
 		b[5] = 'X'
-	} else if b[4] == 'a' && r.open(r.lv) {
+	} else if b[4] == 'a' && r.open(r.vg(), r.lv) {
 		b[5] = 'o'
 	}
 	if slices.ContainsFunc(r.lv.Segments, func(s meta.Segment) bool {

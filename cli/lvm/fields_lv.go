@@ -17,20 +17,20 @@ var volumeFields = []field{
 		}
 		return r.lv.Name
 	})},
-	{"lv_full_name", "LV", ofLV, false, str(func(r *row) string { return r.g.Name + "/" + r.lv.Name })},
+	{"lv_full_name", "LV", ofLV, false, str(func(r *row) string { return r.vg().Name + "/" + r.lv.Name })},
 	{"lv_path", "Path", ofLV, false, str(func(r *row) string {
 		if r.inner() {
 			return ""
 		}
-		return "/dev/" + r.g.Name + "/" + r.lv.Name
+		return "/dev/" + r.vg().Name + "/" + r.lv.Name
 	})},
 	{"lv_dm_path", "DMPath", ofLV, false,
-		str(func(r *row) string { return "/dev/mapper/" + mapperName(r.g.Name, r.lv.Name) })},
+		str(func(r *row) string { return "/dev/mapper/" + mapperName(r.vg().Name, r.lv.Name) })},
 	{"lv_parent", "Parent", ofLV, false, str(func(r *row) string {
-		if !r.inner() {
+		if !r.inner() || r.role().letter == 'o' { // lvm2 gives the origin of a cache no parent
 			return ""
 		}
-		return r.g.UsedBy(r.lv)
+		return r.marked(r.g.UsedBy(r.lv))
 	})},
 	{"lv_layout", "Layout", ofLV, false, str(func(r *row) string { return orWord(r.role().layout, segType(r.lv)) })},
 	{"lv_role", "Role", ofLV, false, str(func(r *row) string {
@@ -67,7 +67,7 @@ var volumeFields = []field{
 	{"lv_metadata_size", "MSize", ofLV, true, none},
 	{"seg_count", "#Seg", ofLV, true, num(func(r *row) uint64 { return uint64(len(r.lv.Segments)) })},
 	{"origin", "Origin", ofLV, false,
-		str(func(r *row) string { return orWord(r.role().origin, r.setting("origin", "external_origin")) })},
+		str(func(r *row) string { return orWord(r.role().origin, r.marked(r.setting("origin", "external_origin"))) })},
 	{"origin_uuid", "Origin UUID", ofLV, false, none},
 	{"origin_size", "OSize", ofLV, true, none},
 	{"lv_ancestors", "Ancestors", ofLV, false, none},
@@ -88,12 +88,12 @@ var volumeFields = []field{
 	{"convert_lv_uuid", "Convert UUID", ofLV, false, none},
 	{"mirror_log", "Log", ofLV, false, str(func(r *row) string { return r.setting("mirror_log") })},
 	{"mirror_log_uuid", "Log UUID", ofLV, false, none},
-	{"data_lv", "Data", ofLV, false, str(func(r *row) string { return r.bracketed("pool") })},
+	{"data_lv", "Data", ofLV, false, str(func(r *row) string { return r.poolPart("pool", "data") })},
 	{"data_lv_uuid", "Data UUID", ofLV, false, none},
-	{"metadata_lv", "Meta", ofLV, false, str(func(r *row) string { return r.bracketed("metadata") })},
+	{"metadata_lv", "Meta", ofLV, false, str(func(r *row) string { return r.poolPart("metadata") })},
 	{"metadata_lv_uuid", "Meta UUID", ofLV, false, none},
 	{"pool_lv", "Pool", ofLV, false,
-		str(func(r *row) string { return r.setting("thin_pool", "cache_pool", "vdo_pool") })},
+		str(func(r *row) string { return r.marked(r.setting("thin_pool", "cache_pool", "vdo_pool")) })},
 	{"pool_lv_uuid", "Pool UUID", ofLV, false, none},
 	{"lv_tags", "LV Tags", ofLV, false, str(func(r *row) string { return sorted(r.lv.Tags) })},
 	{"lv_profile", "LProfile", ofLV, false, str(func(r *row) string { return r.lv.Profile })},
@@ -131,7 +131,7 @@ var volumeFields = []field{
 	{"lv_inactive_table", "InactiveTable", ofLV, false,
 		str(func(r *row) string { return r.kernel(func(string) bool { return false }, "inactive table present") })},
 	{"lv_device_open", "DevOpen", ofLV, false,
-		str(func(r *row) string { return r.kernel(func(string) bool { return r.open(r.lv) }, "open") })},
+		str(func(r *row) string { return r.kernel(func(string) bool { return r.open(r.vg(), r.lv) }, "open") })},
 	{"data_percent", "Data%", ofLV, true, none},
 	{"snap_percent", "Snap%", ofLV, true, none},
 	{"metadata_percent", "Meta%", ofLV, true, none},
@@ -192,6 +192,12 @@ var segmentFields = []field{
 		if x := r.role(); x.snapshot {
 			v, _ := x.segment.Setting("chunk_size")
 			return uint64(max(0, v.Int)) * meta.SectorSize
+		}
+		for _, pool := range listed(r.seg, "cache_pool") {
+			if x := r.use.roles[pool]; x != nil && x.segment != nil {
+				v, _ := x.segment.Setting("chunk_size")
+				return uint64(max(0, v.Int)) * meta.SectorSize
+			}
 		}
 		return r.amount("chunk_size") * meta.SectorSize
 	})},

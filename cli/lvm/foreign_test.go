@@ -93,7 +93,7 @@ func TestForeignTypesAsLVM2(t *testing.T) {
 		want, _, _ := p.theirs(args...)
 		got, errs, code := p.ours(args...)
 		if got != want || code != 0 {
-			t.Errorf("%s: exit %d %s\nours\n%slvm2\n%s", line, code, errs, got, want)
+			t.Errorf("%s: exit %d %s\n%s", line, code, errs, differ(got, want))
 		}
 	}
 }

@@ -15,7 +15,7 @@ const notKnown = "unknown"
 
 // state is 'a' for a volume that device-mapper has, '-' for another, and 'X' where this
 // machine has no device-mapper.
-func (r *run) state(v *meta.LV) byte {
+func (r *run) state(g *meta.Group, v *meta.LV) byte {
 	if !r.looked {
 		r.active, r.mapper = r.look()
 		r.looked = true
@@ -23,15 +23,15 @@ func (r *run) state(v *meta.LV) byte {
 	switch {
 	case !r.mapper:
 		return 'X'
-	case r.active[string(v.ID)] != "":
+	case r.active[groups.MapperID(g.ID, v.ID)] != "":
 		return 'a'
 	}
 	return '-'
 }
 
 // open tells whether an active volume is mounted or held by another device.
-func (r *run) open(v *meta.LV) bool {
-	dir := r.active[string(v.ID)]
+func (r *run) open(g *meta.Group, v *meta.LV) bool {
+	dir := r.active[groups.MapperID(g.ID, v.ID)]
 	if l, _ := os.ReadDir(filepath.Join(dir, "holders")); len(l) > 0 {
 		return true
 	}
@@ -48,7 +48,7 @@ func sysfs(dir, name string) string {
 
 // running is yes for an active volume.
 func (r *row) running(yes string) string {
-	switch r.state(r.lv) {
+	switch r.state(r.vg(), r.lv) {
 	case 'a':
 		return yes
 	case 'X':
@@ -60,9 +60,9 @@ func (r *row) running(yes string) string {
 // kernel is yes for an active volume of which f is true.
 func (r *row) kernel(f func(dir string) bool, yes string) string {
 	switch {
-	case r.state(r.lv) != 'a':
+	case r.state(r.vg(), r.lv) != 'a':
 		return notKnown
-	case f(r.active[string(r.lv.ID)]):
+	case f(r.active[groups.MapperID(r.vg().ID, r.lv.ID)]):
 		return yes
 	}
 	return ""
@@ -70,8 +70,8 @@ func (r *row) kernel(f func(dir string) bool, yes string) string {
 
 // kernelNumber is the major (0) or minor (1) number of an active volume.
 func (r *row) kernelNumber(part int) cell {
-	if r.state(r.lv) == 'a' {
-		if l := strings.Split(sysfs(r.active[string(r.lv.ID)], "dev"), ":"); len(l) == 2 {
+	if r.state(r.vg(), r.lv) == 'a' {
+		if l := strings.Split(sysfs(r.active[groups.MapperID(r.vg().ID, r.lv.ID)], "dev"), ":"); len(l) == 2 {
 			n, err := strconv.ParseInt(l[part], 10, 64)
 			if err == nil {
 				return signed(n)
@@ -82,8 +82,8 @@ func (r *row) kernelNumber(part int) cell {
 }
 
 func (r *row) kernelReadAhead() cell {
-	if r.state(r.lv) == 'a' {
-		n, err := strconv.ParseUint(sysfs(r.active[string(r.lv.ID)], "queue/read_ahead_kb"), 10, 53)
+	if r.state(r.vg(), r.lv) == 'a' {
+		n, err := strconv.ParseUint(sysfs(r.active[groups.MapperID(r.vg().ID, r.lv.ID)], "queue/read_ahead_kb"), 10, 53)
 		if err == nil {
 			return cell{r.u.size(n << 10), float64(n << 10)}
 		}
@@ -94,7 +94,7 @@ func (r *row) kernelReadAhead() cell {
 // unused returns an error if this host's device-mapper has a volume, which help says what to do about, or if
 // anybody else uses it.
 func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
-	if r.state(v) == 'a' {
+	if r.state(g.Group, v) == 'a' {
 		return fmt.Errorf("volume %s/%s is active on this host: %s", g.Name, v.Name, help)
 	}
 	if err := r.spare(g, v); err != nil {

@@ -228,7 +228,7 @@ func lvscan(r *run) error {
 	}
 	return r.show(ofLV, namesVolume, func(x *row) {
 		state := "inactive"
-		if x.state(x.lv) == 'a' {
+		if x.state(x.vg(), x.lv) == 'a' {
 			state = "ACTIVE  "
 		}
 		r.printf("%-17s '/dev/%s/%s' [%s] %s", state, x.g.Name, x.lv.Name, human(x.lv.Extents()*x.extent()),
@@ -268,11 +268,11 @@ func pvscan(r *run) error {
 		r.warn("only considering physical volumes of exported volume group(s)")
 	}
 	err := r.show(ofPV, namesDevice, func(x *row) {
+		name := x.device()
+		width = max(width, len(name))
 		if r.has("novolumegroup") && x.m != nil || r.has("exported") && (x.m == nil || !x.g.Is(meta.Exported)) {
 			return
 		}
-		name := x.device()
-		width = max(width, len(name))
 		ids = append(ids, x.id())
 		if x.m == nil {
 			free.n, free.bytes = free.n+1, free.bytes+x.pv.Label.Size

@@ -133,10 +133,15 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 			return err
 		case sectors == v.ReadAhead():
 			return fmt.Errorf("read ahead is already %s for %s", r.opt("readahead"), name)
-		case r.state(v) == 'a':
+		case r.state(c.Group.Group, v) == 'a':
 			return fmt.Errorf("volume %s is active on this host: lvm2 changes its device, too", name)
 		}
 		v.SetReadAhead(sectors)
+	}
+	if r.flag("setautoactivation", false) && !c.Shared() { // lvm2 would take the volume of a LUN at the next boot
+		if err := r.spare(c.Group, v); err != nil {
+			return err
+		}
 	}
 	meta.SetFlag(&v.Flags, meta.ActivationSkip, r.flag("setactivationskip", v.Is(meta.ActivationSkip)))
 	meta.SetFlag(&v.Flags, meta.NoAutoActivate, !r.flag("setautoactivation", !v.Is(meta.NoAutoActivate)))
@@ -151,7 +156,7 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 		return fmt.Errorf("logical volume %q is already writable", name)
 	case !writable && !v.Is(meta.Write):
 		return fmt.Errorf("logical volume %q is already read only", name)
-	case r.state(v) == 'a':
+	case r.state(c.Group.Group, v) == 'a':
 		return fmt.Errorf("volume %s is active on this host: lvm2 changes its device, too", name)
 	case writable && segType(v) == "thin" && c.UsedBy(v) != "":
 		return fmt.Errorf("volume %s is the origin of another volume: %w; lvm2 does", name, meta.ErrForeign)
@@ -198,15 +203,15 @@ func (t *targets) requireInactive() (err error) {
 			selected = g.LVs
 		}
 		for _, v := range selected {
-			if t.state(v) == 'a' {
+			if t.state(g.Group, v) == 'a' {
 				return fmt.Errorf("volume %s/%s is active: Blockhouse does not drive device-mapper, lvm2 does", g.Name, v.Name)
 			}
 			switch {
+			case t.face.Noun == "lv" && t.any("monitor poll"):
+				return fmt.Errorf("logical volume %s/%s is not active", g.Name, v.Name)
 			case t.has("activate"):
 			case t.has("refresh") && !v.Plain():
 				return fmt.Errorf("volume %s/%s is of type %s: %w; lvm2 refreshes it", g.Name, v.Name, segType(v), meta.ErrForeign)
-			case t.face.Noun == "lv" && !t.has("refresh"):
-				return fmt.Errorf("logical volume %s/%s is not active", g.Name, v.Name)
 			case t.face.Noun == "lv" && !v.Is(meta.Visible):
 				return fmt.Errorf("operation not permitted on hidden volume %s/%s", g.Name, v.Name)
 			}

@@ -83,7 +83,7 @@ func (p *peer) ours(args ...string) (out, errs string, code int) {
 // What scripts read is the same, letter by letter.
 func TestListingsAsLVM2(t *testing.T) {
 	t.Parallel()
-	p := newPeer(t, 3)
+	p := newPeer(t, 4)
 	for _, args := range [][]string{{"vgcreate", "vg0", p.devices[0], p.devices[1]}, {"pvcreate", p.devices[2]},
 		{"lvcreate", "-an", "-Zn", "-Wn", "-L", "10m", "-n", "linear", "vg0"},
 		{"lvcreate", "-an", "-Zn", "-Wn", "-l", "4", "-i", "2", "-I", "64k", "-n", "s", "--addtag", "b", "--addtag",
@@ -113,6 +113,11 @@ func TestListingsAsLVM2(t *testing.T) {
 		"vgdisplay -c", "vgdisplay -C", "lvdisplay -c", "lvdisplay -C -o lv_name",
 		"lvdisplay -m", "pvdisplay -c", "pvdisplay -s", "pvdisplay -m", "pvdisplay -C", "pvscan -s", "pvscan -n",
 		"pvscan -e", "pvscan -u", "lvs vg0/s vg0/none",
+		"vgs --nameprefixes --rows --noheadings", "vgs --nameprefixes --rows", "vgdisplay -v", "lvdisplay --units b", "vgdisplay --units s",
+		"pvdisplay --units G", "lvdisplay -S lv_name=s", "lvs -o#pool_lv,origin,lv_size", "lvs --config report/compact_output=1",
+		`lvs -o name,tags --config report/list_item_separator=";"`, "lvs -S lv_size>12.5M -o name",
+		`lvs -o name,time --config report/time_format="%s"`, `lvs --config report/lvs_cols="name,size"report/lvs_sort="-size"`,
+		"lvs -S segtype=striped", "lvs --configreport log -o name", "pvs -a", "lvs vg0/", `vgs --config log/prefix=""`,
 		"fullreport", "fullreport vg0 --reportformat json", "fullreport --reportformat json --units b --nosuffix",
 		"fullreport --reportformat json --configreport vg -o vg_name --configreport lv -o lv_name,lv_size -O -lv_size",
 	} {

@@ -70,7 +70,7 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 
 func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	g := c.Group.Group
-	if x.state(v) == 'a' {
+	if x.state(g, v) == 'a' {
 		return fmt.Errorf("volume %s/%s is active on this host: lvm2 resizes its device, too", c.Name, v.Name)
 	}
 	if !v.Plain() {

@@ -179,19 +179,23 @@ func (p *report) plain(table [][]string) {
 		return
 	}
 	var columns []column
+	end := "" // lvm2 ends the headings with a separator if the last column is left out
 	for k, f := range p.cols {
 		c := column{head: f.head}
 		for _, cells := range table {
 			c.cells = append(c.cells, cells[k])
 		}
-		if !slices.Contains(p.compact, f) || strings.Join(c.cells, "") != "" {
-			columns = append(columns, s.decorate(f, c))
+		if end = s.separator; !slices.Contains(p.compact, f) || strings.Join(c.cells, "") != "" {
+			columns, end = append(columns, s.decorate(f, c)), ""
 		}
 	}
-	line := func(cells []string) { fmt.Fprintln(p.Out, s.indent+strings.Join(cells, s.separator)) }
+	line := func(cells []string) { fmt.Fprintln(p.Out, s.indent+strings.Join(cells, s.separator)+end) }
 	first := 1
 	if s.headings > 0 {
 		first = 0
+	}
+	if first > 0 || s.rows {
+		end = ""
 	}
 	if s.rows {
 		for _, c := range columns {
@@ -209,6 +213,7 @@ func (p *report) plain(table [][]string) {
 			}
 		}
 		line(cells)
+		end = ""
 	}
 }
 

@@ -82,7 +82,8 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 		return fmt.Errorf("%s: look for a filesystem: %w", d.Path, err)
 	}
 	found = slices.DeleteFunc(found, func(s disk.Signature) bool { return s.Type == "LVM2_member" || d.Protected(s.Offset, s.Length) })
-	if len(found) > 0 && found[0].Table {
+	// The backup of a GPT alone is a remnant, which the kernel ignores.
+	if len(found) > 0 && found[0].Table && slices.ContainsFunc(found, func(s disk.Signature) bool { return s.Table && s.Offset <= 4096 }) {
 		return fmt.Errorf("cannot use %s: it has partitions (%s)", d.Path, found[0].Type)
 	}
 	confirmed := map[string]bool{}

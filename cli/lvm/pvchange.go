@@ -127,7 +127,7 @@ func (r *run) changeMember(vg, device string) error {
 		if !r.has("uuid") {
 			return nil
 		}
-		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.state(v) == 'a' }) {
+		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.state(c.Group.Group, v) == 'a' }) {
 			return fmt.Errorf("the volume group of %s has active logical volumes: "+helpGroup, device, c.Name)
 		}
 		c.Renew(p, groups.NewID())

@@ -66,7 +66,7 @@ func pvmove(r *run) error {
 		},
 		May: func(v *meta.LV) error {
 			at, r.looked = v, false // a move takes hours
-			if r.state(v) == 'a' {
+			if r.state(g.Group, v) == 'a' {
 				return fmt.Errorf("volume %s/%s is active on this host: lvm2's pvmove moves it, or make it inactive with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}
 			return nil

@@ -39,7 +39,7 @@ func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
 	for volume, left := range map[string]string{"a": "2", "b": "4"} {
 		b := newBench(t, 2)
 		b.must(pieces("")...)
-		id, active := strings.ReplaceAll(b.uuid(volume), "-", ""), ""
+		id, active := strings.ReplaceAll(strings.TrimSpace(b.must("vgs --noheadings -o uuid"))+b.uuid(volume), "-", ""), ""
 		var errs bytes.Buffer
 		a := &App{Out: &between{func() { active = id }}, Err: &errs, Env: alone(b.dir, b.files),
 			look: func() (map[string]string, bool) { return map[string]string{active: "dm-0"}, true }}

@@ -351,7 +351,7 @@ func (p *report) text(f *field, r *row) string {
 		return strings.ReplaceAll(text, ",", p.conf.Str("report/list_item_separator", ","))
 	case text == unknownDevice && p.conf.Bool("report/two_word_unknown_device", false):
 		return "unknown device"
-	case among("lv_name data_lv metadata_lv", f.name) && !p.conf.Bool("report/mark_hidden_devices", true):
+	case among("lv_name data_lv metadata_lv origin pool_lv", f.name) && !p.conf.Bool("report/mark_hidden_devices", true):
 		return strings.Trim(text, "[]")
 	}
 	return text

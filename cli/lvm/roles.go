@@ -88,6 +88,19 @@ func rolesOf(g *groups.Group) map[string]*role {
 			}
 			zero, _ := s.Setting("zero_new_blocks")
 			self.zero = zero.Int != 0
+		case s.Type == "cache":
+			self.letter, self.target, self.on = 'C', 'C', listed(s, "origin")
+			for _, name := range self.on {
+				part(name, 'o', 'C', "private,cache,origin,cacheorigin")
+			}
+		case s.Type == "cache-pool":
+			self.letter, self.target, self.layout, self.words, self.on = 'C', 'C', "cache,pool", "private", listed(s, "data")
+			for _, name := range self.on {
+				part(name, 'C', 0, "private,cache,pool,data")
+			}
+			for _, name := range listed(s, "metadata") {
+				part(name, 'e', 0, "private,cache,pool,metadata")
+			}
 		case s.Type == "thin":
 			self.letter, self.target, self.layout = 'V', 't', "thin,sparse"
 			for _, pool := range listed(s, "thin_pool") {
@@ -131,14 +144,23 @@ func (r *row) inPool(key string) string {
 	return ""
 }
 
-// bracketed are the volumes of a setting, as parts are written.
-func (r *row) bracketed(key string) string {
-	if s := r.role().segment; s != nil && s.Type == "thin-pool" {
-		if l := listed(s, key); len(l) > 0 {
-			return "[" + l[0] + "]"
-		}
+// poolPart returns the data or the metadata volume of a pool.
+func (r *row) poolPart(keys ...string) string {
+	if !strings.HasSuffix(segType(r.lv), "-pool") {
+		return ""
 	}
-	return ""
+	return r.marked(r.setting(keys...))
+}
+
+// marked puts the name of a hidden volume in brackets.
+func (r *row) marked(name string) string {
+	if name == "" {
+		return ""
+	}
+	if v := r.g.LV(name); v != nil && !v.Is(meta.Visible) {
+		return "[" + name + "]"
+	}
+	return name
 }
 
 // visible counts the volumes of a group that people see.

@@ -3,6 +3,7 @@ package lvm
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -103,33 +104,33 @@ func (x *selection) one() (condition, error) {
 	if op == "" {
 		return nil, fmt.Errorf("%s is followed by no comparison", f.name)
 	}
-	value, err := x.value()
+	switch {
+	case strings.HasSuffix(op, "~"):
+		return x.pattern(f, op)
+	case strings.HasSuffix(f.name, "_tags"):
+		return x.tags(f, op)
+	}
+	value, err := x.word(`""''`, ")")
 	if err != nil {
 		return nil, err
 	}
 	return compare(f, op, value)
 }
 
-func (x *selection) value() (string, error) {
+// word reads a value. pairs lists the delimiters that may enclose it, and a bare value also ends at one of stops.
+func (x *selection) word(pairs, stops string) (string, error) {
 	s := x.skip()
-	if s == "" {
-		return "", fmt.Errorf("a value is missing")
-	}
-	if i := strings.IndexByte("\"'{[", s[0]); i >= 0 {
-		end := strings.IndexByte(s[1:], "\"'}]"[i])
-		if end < 0 {
+	for i := 0; s != "" && i < len(pairs); i += 2 {
+		if s[0] != pairs[i] {
+			continue
+		}
+		value, rest, closed := strings.Cut(s[1:], pairs[i+1:i+2])
+		if x.rest = rest; !closed {
 			return "", fmt.Errorf("%s has no end", s)
 		}
-		x.rest = s[end+2:]
-		if i >= 2 {
-			return s[:end+2], nil
-		}
-		return s[1 : end+1], nil
+		return value, nil
 	}
-	end := strings.IndexAny(s, " \t,#&|)")
-	if end < 0 {
-		end = len(s)
-	}
+	end := strings.IndexAny(s+" ", " \t,#&|"+stops)
 	if end == 0 {
 		return "", fmt.Errorf("a value is missing before %q", s)
 	}
@@ -137,22 +138,25 @@ func (x *selection) value() (string, error) {
 	return s[:end], nil
 }
 
+// emptyAlternative finds a pattern that matches everything by accident, as "tmp|$EMPTY" does.
+var emptyAlternative = regexp.MustCompile(`(^|[(|])([)|]|$)`)
+
+// pattern reads a regular expression. Any kind of bracket around it is a delimiter.
+func (x *selection) pattern(f *field, op string) (condition, error) {
+	value, err := x.word(`""''(){}[]`, ")")
+	if err != nil {
+		return nil, err
+	}
+	if f.right || emptyAlternative.MatchString(value) || x.p.face.changes() && (strings.HasSuffix(f.name, "_tags") || f.name == "lv_time") {
+		return nil, fmt.Errorf("%s cannot be compared with the pattern %q", f.name, value)
+	}
+	re, err := disks.CompileRegexp(value)
+	return func(r *row) bool { return re.MatchString(f.get(r).text) == (op == "=~") }, err
+}
+
 // compare makes a condition. Sizes without a unit are in MiB.
 func compare(f *field, op, value string) (condition, error) {
-	if strings.HasSuffix(op, "~") {
-		if f.right || value == "" {
-			return nil, fmt.Errorf("%s cannot be compared with the pattern %q", f.name, value)
-		}
-		re, err := disks.CompileRegexp(value)
-		if err != nil {
-			return nil, err
-		}
-		return func(r *row) bool { return re.MatchString(f.get(r).text) == (op == "=~") }, nil
-	}
 	if !f.right {
-		if strings.HasSuffix(f.name, "_tags") {
-			return tags(f, op, value)
-		}
 		if f.name == "lv_time" {
 			return since(f, op, value)
 		}
@@ -165,16 +169,18 @@ func compare(f *field, op, value string) (condition, error) {
 		return func(r *row) bool { return (f.get(r).text == value) == (op == "=") }, nil
 	}
 
-	want, err := strconv.ParseFloat(value, 64)
-	if n, unit, ok := splitSize(value); ok && isSize(f) {
+	want, unit, ok := splitSize(value)
+	switch {
+	case value == "-1" && among("lv_major lv_minor lv_kernel_major lv_kernel_minor", f.name):
+		want = -1
+	case !ok || unit != 0 && !isSize(f):
+		return nil, fmt.Errorf("%s is a number, and %q is not", f.name, value)
+	case isSize(f):
 		base := 1024.0
 		if unit = cmp.Or(unit, 'm'); unit < 'a' { // in a selection, a capital letter means powers of 1000
 			base = 1000
 		}
-		want, err = n*scaleOf(unit|0x20, base), nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s is a number, and %q is not", f.name, value)
+		want *= scaleOf(unit|0x20, base)
 	}
 	return ordered(f, op, want, want), nil
 }
@@ -211,26 +217,46 @@ func isSize(f *field) bool {
 		among("vg_free pv_free pv_used seg_start pe_start pv_mda_free vg_mda_free pv_ba_start", f.name)
 }
 
-// tags compares sets: [a,b] are all of them, {a,b} are among them, {a#b} are some of them.
-func tags(f *field, op, value string) (condition, error) {
+// tags reads a list and compares a set with it. {a,b} requires both tags and {a||b} one of them. With [a,b], the set
+// must not have further tags. A single tag stands for {tag}, and "" for no tags.
+func (x *selection) tags(f *field, op string) (condition, error) {
 	if op != "=" && op != "!=" {
 		return nil, fmt.Errorf("%s is a list: use = or !=", f.name)
 	}
-	inner := strings.Trim(value, "{}[]")
-	some := strings.ContainsAny(inner, "#|")
-	want := strings.FieldsFunc(inner, func(c rune) bool { return strings.ContainsRune(",#|& \"", c) })
-	slices.Sort(want)
-	return func(r *row) bool {
-		have := strings.Split(f.get(r).text, ",")
-		in := func(t string) bool { return slices.Contains(have, t) }
-		match := !slices.ContainsFunc(want, func(t string) bool { return !in(t) })
+	open := x.take("{", "[")
+	closing := map[string]string{"{": "}", "[": "]"}[open]
+	var want []string
+	var both, either bool
+	for more := open == "" || x.take(closing) == ""; more; {
+		tag, err := x.word(`""''`, ")"+closing)
+		if err != nil {
+			return nil, err
+		}
+		want = append(want, tag)
 		switch {
-		case some && strings.HasPrefix(value, "["):
-			match = len(have) == 1 && slices.ContainsFunc(want, in)
-		case some:
-			match = slices.ContainsFunc(want, in)
-		case strings.HasPrefix(value, "["), len(want) == 0:
-			match = f.get(r).text == strings.Join(want, ",")
+		case open == "" || x.take(closing) != "":
+			more = false
+		case x.take("&&", ",") != "" && !either:
+			both = true
+		case x.take("||", "#") != "" && !both:
+			either = true
+		default:
+			return nil, fmt.Errorf("join the tags of a list either with && or with ||, and end it with %s", closing)
+		}
+	}
+	empty := len(want) == 0 || slices.Equal(want, []string{""})
+	if !empty && slices.Contains(want, "") {
+		return nil, fmt.Errorf("a tag in the list for %s is empty", f.name)
+	}
+	return func(r *row) bool {
+		have := list(f.get(r).text)
+		common := len(slices.DeleteFunc(slices.Clone(have), func(t string) bool { return !slices.Contains(want, t) }))
+		match := either && common > 0 || !slices.ContainsFunc(want, func(t string) bool { return !slices.Contains(have, t) })
+		switch {
+		case empty:
+			match = len(have) == 0
+		case open == "[" && !either:
+			match = match && common == len(have)
 		}
 		return match == (op == "=")
 	}, nil

@@ -142,7 +142,7 @@ func (u units) long(n uint64) string {
 	case letter == ' ':
 		return number + "   "
 	case letter == 'B':
-		return number + " B"
+		return number + " B "
 	case letter == 'S':
 		return number + " Se"
 	case letter == 'U':

@@ -166,7 +166,7 @@ func vgcfgrestore(r *run) error {
 
 func (r *run) checkBackup(g *meta.Group) error {
 	for _, v := range g.LVs {
-		if r.state(v) == 'a' {
+		if r.state(g, v) == 'a' {
 			return fmt.Errorf("volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
 		}
 		if strings.HasPrefix(segType(v), "thin") && !r.has("force") {

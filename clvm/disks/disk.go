@@ -208,6 +208,20 @@ func (d *Disk) Flush() error {
 	return unix.Fdatasync(int(d.f.Fd()))
 }
 
+// servedByte is the range of the advisory lock that marks a disk from which a volume is served.
+const servedByte = 1 << 62
+
+// MarkServed makes Served report true to other processes of this host until the disk is closed.
+func (d *Disk) MarkServed() error {
+	return unix.FcntlFlock(d.f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: servedByte, Len: 1})
+}
+
+// Served reports whether a volume on the disk is open without device-mapper on this host.
+func (d *Disk) Served() bool {
+	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: servedByte, Len: 1}
+	return unix.FcntlFlock(d.f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
+}
+
 // Sector is the size of the device's sectors.
 func (d *Disk) Sector() int64 { return max(d.sector, 512) }
 

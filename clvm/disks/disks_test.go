@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -30,7 +29,8 @@ func tree(t *testing.T, files map[string]string) string {
 func TestFind(t *testing.T) {
 	t.Parallel()
 	sys := tree(t, map[string]string{
-		"class/block/sda/size": "100\n", "class/block/sda/sda1/partition": "1\n", "class/block/sda1/size": "90\n",
+		"class/block/sda/size": "100\n", "class/block/sda/sda1/partition": "1\n", "class/block/sda/sda1/size": "90\n",
+		"class/block/sda/device/wwid": "naa.a\n", "class/block/sdd/device/wwid": "naa.d\n", "wwids": "# Valid WWIDs:\n/3d/\n",
 		"class/block/sdb/size": "100\n", "class/block/sdb/holders/dm-0": "", "class/block/dm-0/size": "100\n",
 		"class/block/dm-0/dm/uuid": "mpath-360\n",
 		"class/block/dm-1/size":    "50\n", "class/block/dm-1/dm/uuid": "LVM-abc\n",
@@ -39,34 +39,43 @@ func TestFind(t *testing.T) {
 	})
 	dev := tree(t, map[string]string{"sda": "", "sda1": "", "sdb": "", "sdc": "", "sdd": "", "dm-0": "", "dm-1": "",
 		"loop0": ""})
-	if err := errors.Join(os.MkdirAll(filepath.Join(dev, "disk/by-id"), 0o755),
+	if err := errors.Join(os.MkdirAll(filepath.Join(dev, "disk/by-id"), 0o755), os.Symlink("sda/sda1", filepath.Join(sys, "class/block/sda1")),
 		os.Symlink("../../sdd", filepath.Join(dev, "disk/by-id/good"))); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(sys, "system.devices")
-	if err := os.WriteFile(file,
-		[]byte("# PVID=no\nVERSION=1\nIDTYPE=sys_wwid IDNAME=x DEVNAME=/dev/sdq PVID=ab-c PART=1\nIDTYPE=devname PVID=.\n"), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte("# IDTYPE=sys_wwid IDNAME=naa.d\nVERSION=1\nIDTYPE=sys_wwid IDNAME=naa.a DEVNAME=/dev/sdd PVID=abc PART=1\n"+
+		"IDTYPE=mpath_uuid IDNAME=mpath-360 PVID=.\nIDTYPE=devname IDNAME=/dev/renamed PVID=def\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 
 	for _, c := range []struct{ conf, want string }{
 		{"", "dm-0 sda1 sdd"},
+		{"file", "dm-0 sda1"},
+		{"devices/scan_lvs = 1", "dm-0 dm-1 sda1 sdd"},
+		{`devices/multipath_wwids_file = "` + sys + `/wwids"`, "dm-0 sda1"},
+		{`devices/scan = "` + dev + `/disk/by-id"`, "sdd"},
 		{`devices { filter = [ "a|/disk/by-id/good$|", "r|.*|" ] }`, "sdd"},
 		{`devices { filter = "r/sdd/" }`, "dm-0 sda1"},
 		{`devices/global_filter = [ "r{dm-}" ] devices { filter = [ "a|dm-|", "r|sda|" ] }`, "sdd"},
 	} {
-		conf, err := text.Parse(c.conf)
-		if err != nil {
+		s := Search{Sys: sys, Dev: dev}
+		var err error
+		if c.conf == "file" {
+			s.File = file
+		} else if s.Conf, err = text.Parse(c.conf); err != nil {
 			t.Fatal(err)
 		}
-		s := Search{Conf: conf, Sys: sys, Dev: dev, File: file}
+		for _, name := range []string{"sda", "sdb", "sdc", "sdd"} {
+			admitted := s.Admits(filepath.Join(dev, name)) == nil
+			if admitted != (strings.Contains(c.want+" ", name+" ") || c.conf == "file" && name == "sdd") {
+				t.Errorf("%s: %s is admitted: %v", c.conf, name, admitted)
+			}
+		}
 		l, err := s.Find()
 		var got []string
 		for _, f := range l {
 			got = append(got, filepath.Base(f.Path))
-			if !slices.Equal(f.IDs, []string{"abc"}) {
-				t.Errorf("%s: %q", f.Path, f.IDs)
-			}
 		}
 		if err != nil || strings.Join(got, " ") != c.want {
 			t.Errorf("%s: %q, %v, want %q", c.conf, got, err, c.want)

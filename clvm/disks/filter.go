@@ -14,17 +14,19 @@ type nameFilter struct {
 	lists   map[string][]pattern // lists holds the patterns of each setting.
 	aliases map[string][]string  // aliases holds the further names of each device.
 	scan    []string             // scan lists the directories of devices/scan, unless it is the default.
+	lenient bool                 // see Search.Lenient
 }
 
 type pattern struct {
 	accept bool
 	re     *regexp.Regexp
+	goRe   *regexp.Regexp // goRe is the same text in Go's dialect, if that is valid, and otherwise re.
 }
 
 var filterKeys = []string{"devices/global_filter", "devices/filter"}
 
 func (s *Search) nameFilter() (*nameFilter, error) {
-	f := &nameFilter{lists: map[string][]pattern{}}
+	f := &nameFilter{lists: map[string][]pattern{}, aliases: map[string][]string{}, lenient: s.Lenient}
 	for _, key := range filterKeys {
 		for _, text := range s.Conf.Strings(key) {
 			p, err := parsePattern(text)
@@ -34,10 +36,7 @@ func (s *Search) nameFilter() (*nameFilter, error) {
 			f.lists[key] = append(f.lists[key], p)
 		}
 	}
-	dirs := []string{"disk", "mapper", "md", "block"}
-	for i := range dirs {
-		dirs[i] = filepath.Join(s.dev(), dirs[i])
-	}
+	dirs := []string{s.dev()}
 	if scan := s.Conf.Strings("devices/scan"); !slices.ContainsFunc(scan, func(d string) bool { return filepath.Clean(d) == "/dev" }) {
 		f.scan, dirs = scan, append(dirs, scan...)
 	}
@@ -60,17 +59,38 @@ func (f *nameFilter) rejects(path string) string {
 		}
 	}
 	for _, key := range filterKeys {
-		patterns, accepted, rejected := f.lists[key], false, false
-		for _, name := range names {
-			if i := slices.IndexFunc(patterns, func(p pattern) bool { return p.re.MatchString(name) }); i >= 0 {
-				accepted, rejected = accepted || patterns[i].accept, rejected || !patterns[i].accept
-			}
-		}
-		if rejected && !accepted {
+		if rejected(f.lists[key], names, false) && (!f.lenient || rejected(f.lists[key], names, true)) {
 			return key
 		}
 	}
 	return ""
+}
+
+func rejected(patterns []pattern, names []string, goDialect bool) (rejects bool) {
+	for _, name := range names {
+		i := slices.IndexFunc(patterns, func(p pattern) bool {
+			return goDialect && p.goRe.MatchString(name) || !goDialect && p.re.MatchString(name)
+		})
+		if i >= 0 && patterns[i].accept {
+			return false
+		}
+		rejects = rejects || i >= 0
+	}
+	return rejects
+}
+
+var foreignSyntax = regexp.MustCompile(`\\[dDwWsSb]|\[:\w+:\]|\{\d+(,\d*)?\}`)
+
+// FilterWarnings returns a message for each pattern that uses syntax which lvm2 takes literally.
+func (s *Search) FilterWarnings() (warnings []string) {
+	for _, key := range filterKeys {
+		for _, text := range s.Conf.Strings(key) {
+			if found := foreignSyntax.FindString(text); found != "" {
+				warnings = append(warnings, fmt.Sprintf("lvm.conf: %s: %s in %s has no special meaning in lvm2's patterns", key, found, text))
+			}
+		}
+	}
+	return warnings
 }
 
 // symlinksIn returns the symbolic links below the directories, by their targets.
@@ -78,6 +98,9 @@ func symlinksIn(dirs []string) map[string][]string {
 	links := map[string][]string{}
 	for _, dir := range dirs {
 		_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a directory may be missing
+			if err == nil && e.IsDir() && path != dir && slices.Contains([]string{"char", "pts", "shm", "mqueue", "hugepages"}, e.Name()) {
+				return fs.SkipDir // these hold no names of block devices
+			}
 			if err == nil && e.Type() == fs.ModeSymlink {
 				if target, err := filepath.EvalSymlinks(path); err == nil {
 					links[target] = append(links[target], path)
@@ -103,7 +126,11 @@ func parsePattern(text string) (pattern, error) {
 	if !closed || err != nil {
 		return pattern{}, invalid
 	}
-	return pattern{text[0] == 'a', re}, nil
+	goRe, err := regexp.Compile(body)
+	if err != nil {
+		goRe = re
+	}
+	return pattern{text[0] == 'a', re, goRe}, nil
 }
 
 // CompileRegexp compiles a regular expression of lvm2. That dialect has no repetition counts and no named classes,

@@ -60,12 +60,13 @@ func (d *Disk) InArray() error {
 	switch {
 	case err != nil && !errors.Is(err, ondisk.ErrNoLabel) && !errors.Is(err, ondisk.ErrLabel):
 		return err
-	case label.Size >= uint64(d.Size):
+	case label.Size == uint64(d.Size):
 		return nil
 	}
+	larger := label.Size > uint64(d.Size) // the first member of a striped array carries the label of the whole array
 	found, err := disk.RAIDSignatures(d, d.Size)
 	for _, s := range found {
-		if uint64(s.Offset) >= label.Size && !d.Protected(s.Offset, s.Length) {
+		if larger || uint64(s.Offset) >= label.Size && !d.Protected(s.Offset, s.Length) {
 			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it, or remove the superblock with mdadm --zero-superblock %s",
 				ErrMember, s.Type, d.Path)
 		}
@@ -87,7 +88,7 @@ func (d *Disk) label() (ondisk.Label, error) {
 func (s *Search) multipathWWIDs() []string {
 	path := s.Conf.Str("devices/multipath_wwids_file", "/etc/multipath/wwids")
 	content, err := textfile.ReadFile(path, 16<<20)
-	if err != nil || !s.Conf.Bool("devices/multipath_component_detection", true) {
+	if err != nil || s.Lenient || !s.Conf.Bool("devices/multipath_component_detection", true) {
 		return nil
 	}
 	var wwids []string

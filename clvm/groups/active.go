@@ -8,26 +8,43 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Active lists the volumes that device-mapper has on this machine: their folders in
-// /sys, by UUID. ok is false where there is no device-mapper.
+// Active lists the volumes that device-mapper has on this machine: their directories in /sys, by UUID. ok is false
+// where there is no device-mapper. An imported clone has the UUIDs of its original, which only Mapped tells apart.
 func Active() (folders map[string]string, ok bool) {
+	mapped, ok := Mapped()
+	if ok {
+		folders = map[string]string{}
+	}
+	for id, dir := range mapped {
+		folders[id[32:]] = dir
+	}
+	return folders, ok
+}
+
+// MapperID returns the key of a volume in the result of Mapped.
+func MapperID(group, volume ondisk.ID) string { return string(group + volume) }
+
+// Mapped is like Active, but its keys are those of MapperID.
+func Mapped() (dirs map[string]string, ok bool) {
 	if _, err := os.Stat("/sys/class/misc/device-mapper"); err != nil {
 		return nil, false
 	}
-	folders = map[string]string{}
+	dirs = map[string]string{}
 	l, _ := filepath.Glob("/sys/block/dm-*/dm/uuid")
 	for _, p := range l {
 		b, _ := os.ReadFile(p)
 		if id, is := strings.CutPrefix(strings.TrimSpace(string(b)), "LVM-"); is && len(id) >= 64 {
-			folders[id[32:64]] = filepath.Dir(filepath.Dir(p))
+			dirs[id[:64]] = filepath.Dir(filepath.Dir(p))
 		}
 	}
-	return folders, true
+	return dirs, true
 }
 
-// OpenCount returns how often the device with a directory from Active is open. A mount counts as one.
+// OpenCount returns how often the device with a directory from Mapped is open. A mount counts as one.
 func OpenCount(dir string) (int, error) {
 	name, err := os.ReadFile(filepath.Join(dir, "dm/name"))
 	if err != nil {

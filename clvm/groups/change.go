@@ -280,7 +280,7 @@ func (h *Host) may(g *Group, l locks.Lock, w What) error {
 	if err := g.Changeable(w.Missing); err != nil {
 		return err
 	}
-	if err := h.MayUse(g); err != nil {
+	if err := h.MayUse(g); err != nil || w.Missing || w.Repair && len(g.Missing) == 0 { // the user has asked for a repair
 		return err
 	}
 	return g.Newest(l)
@@ -293,7 +293,8 @@ func (h *Host) may(g *Group, l locks.Lock, w What) error {
 func (g *Group) Newest(l locks.Lock) error {
 	if v := l.Version(); v > g.Seqno && len(g.Missing)+len(g.Damaged) > 0 {
 		return fmt.Errorf("group %s: the disks show version %d, and another host has written %d: "+
-			"see whether all disks are there (pvs)", g.Name, g.Seqno, v)
+			"a missing disk may hold the newer one\nnext: bring all disks back (pvs lists them), or give up the lost ones with vgreduce --removemissing %[1]s",
+			g.Name, g.Seqno, v)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func look(f disks.Found, known *commit.Known) (*PV, error) {
 
 // inArray returns an error if the device is a member of a RAID array that holds the physical volume.
 func (p *PV) inArray() error {
-	if p.Label.Size >= uint64(p.Size) {
+	if p.Label.Size == uint64(p.Size) {
 		return nil
 	}
 	// lvm2's pvresize leaves the old size in the label, so the metadata tells how far the extents reach.

@@ -169,7 +169,10 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 		}
 		unused, err := h.Search.Open(d, disks.Alone)
 		if err == nil {
-			err = unused.Close()
+			if unused.Served() {
+				err = errors.New("a LUN is served from it, so it is the original and not a copy")
+			}
+			err = errors.Join(err, unused.Close())
 		}
 		if err != nil {
 			return "", fmt.Errorf("cannot use %s: %w", d, err)

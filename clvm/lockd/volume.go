@@ -74,6 +74,7 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
 	l := v.g.volume(v.uuid)
 	switch {
 	case l != nil && l.Mode() == mode:
+		v.se.activated = append(v.se.activated, activation{*v, l}) // the command that took the lock may fail as well
 		return answer{result: already}
 	case l != nil:
 		return answer{result: v.outcome(l.Convert(ctx, mode, dlm.NoQueue()))}

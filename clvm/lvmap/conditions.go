@@ -42,7 +42,7 @@ func (e invalidError) Unwrap() []error { return []error{ErrTaken, e.cause} }
 // briefly, so the device must be open in two consecutive calls.
 func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (int, error)) {
 	used := false
-	if dir := active[string(d.lv)]; dir != "" {
+	if dir := active[groups.MapperID(d.vg, d.lv)]; dir != "" {
 		n, err := openCount(dir)
 		used = n > 0 || err != nil
 	}
@@ -67,7 +67,7 @@ func fitting(g *groups.Group, runs []run, blockSize int) []run {
 // DisableAutoactivation marks the volume so that lvm2 does not activate it at boot, which would keep it from being
 // opened again. It does nothing for a volume that has the mark, or for one of a shared group, which has a lock.
 func (d *Device) DisableAutoactivation(ctx context.Context) error {
-	if !d.autoactivates {
+	if !d.autoactivates.Load() {
 		return nil
 	}
 	h := *d.host

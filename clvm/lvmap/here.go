@@ -32,7 +32,7 @@ func thisHost() (*groups.Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.Search.MayLack = true
+	h.Search.MayLack, h.Search.Lenient = true, true
 	return h, nil
 }
 

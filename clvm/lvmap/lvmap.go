@@ -46,7 +46,7 @@ type Device struct {
 	vg, lv        ondisk.ID    // the volume that is open, and its group then
 	has           atomic.Int64 // see Has
 	shared        bool         // shared is whether the group was a shared one then.
-	autoactivates bool         // autoactivates is whether lvm2 would have activated the volume at boot.
+	autoactivates atomic.Bool  // autoactivates is whether lvm2 would activate the volume at boot.
 	usedBefore    atomic.Bool  // see stopIfUsed
 	lost          atomic.Pointer[error]
 	taken         atomic.Pointer[error]
@@ -89,7 +89,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	d.mu.info = block.Info{BlockSize: blockSize, PhysBlock: max(blockSize, 4096), Caps: block.Caps{WriteCache: true}}
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
 	err = d.look(ctx, func(g *groups.Group, v *meta.LV) error {
-		if folders, _ := groups.Active(); folders[string(v.ID)] != "" {
+		if dirs, _ := groups.Mapped(); dirs[groups.MapperID(g.ID, v.ID)] != "" {
 			return fmt.Errorf("%w: lvchange -an %s/%s", ErrActive, group, volume)
 		}
 		l, err := h.Locker.Lock(ctx, locks.Resource{Group: group, Args: g.LockArgs, Volume: v.ID.String()},
@@ -98,7 +98,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 			return err
 		}
 		d.lock, d.vg, d.lv, d.shared = l, g.ID, v.ID, g.Shared()
-		d.autoactivates = !d.shared && !v.Is(meta.NoAutoActivate)
+		d.autoactivates.Store(!d.shared && !v.Is(meta.NoAutoActivate))
 		d.mu.info.Caps.ReadOnly = !v.Is(meta.Write) || !g.Is(meta.Write)
 		if err := d.add(g, v, x.Size); err != nil {
 			return err
@@ -211,6 +211,9 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 			if err := d.openDisk(p.pv, path); err != nil {
 				return err
 			}
+			if i := slices.IndexFunc(g.PVs, func(v *groups.PV) bool { return v.Path == path }); p.off+r.size/int64(len(r.on)) > g.PVs[i].Size {
+				return fmt.Errorf("%w: the volume reaches past the end of %s", groups.ErrShrunk, path)
+			}
 		}
 	}
 	d.mu.runs, d.mu.seqno = runs, g.Seqno
@@ -248,6 +251,7 @@ func (d *Device) openDisk(id ondisk.ID, path string) error {
 			disk.Sector(), disk.Sector()), disk.Close())
 	}
 	d.mu.disks[id] = disk
+	_ = disk.MarkServed() // the mark is an extra guard, and some filesystems have no locks
 	return nil
 }
 

@@ -403,6 +403,10 @@ func TestNoOldMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.version = 99
+	if err := d.Resize(d.Info().Size); err != nil { // a failed command of lvm2 leaves such a version
+		t.Errorf("all disks are present: %v", err)
+	}
+	h.Search.Named = h.Search.Named[:2]
 	if err := d.Resize(d.Info().Size); err == nil || !strings.Contains(err.Error(), "another host has written 99") {
 		t.Errorf("grown by an old map: %v", err)
 	}

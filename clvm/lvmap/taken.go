@@ -47,6 +47,7 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 				d.stop(invalidError{err})
 				return nil
 			}
+			d.autoactivates.Store(!d.shared && !g.LVs[i].Is(meta.NoAutoActivate))
 			if g.Name == d.group && g.LVs[i].Name == d.volume { // by which Resize finds it
 				d.has.Store(sizeOf(fitting(g, runs, d.mu.info.BlockSize)))
 			}

@@ -2,34 +2,37 @@ package lvmap
 
 import (
 	"context"
+	"slices"
 
+	"github.com/blockhouse-san/blockhouse/clvm/commit"
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
 // Watch finds out which open volumes somebody has made larger or taken away, and told nobody: lvm2 does so. While a
-// group stays as it is a look at all of its volumes costs one sector.
+// group stays as it is a look at all of its volumes costs a label and a header on each of its disks.
 type Watch struct {
-	seen map[*Device]mark // of the metadata by which each was judged last
+	seen map[*Device][]mark // of the metadata by which each was judged last
 }
 
 // mark is a metadata area that takes part in the changes of a group, and where the text in force lay in it. The disks
 // of a volume may have no such area.
 type mark struct {
 	path string
+	pv   ondisk.ID
 	area ondisk.Area
 	text ondisk.Location
 }
 
-// markOf finds one in a group; false: it has none.
-func markOf(g *groups.Group) (mark, bool) {
-	for _, c := range g.Copies {
-		if c.Writes() && c.Text != nil {
-			return mark{c.Device, c.Area, c.Header.Committed}, true
+// marksOf returns one for each disk of the group that has one. Any disk may miss a change, because the writer does not see it.
+func marksOf(g *groups.Group) (marks []mark) {
+	for _, p := range g.PVs {
+		if i := slices.IndexFunc(p.Copies, func(c *commit.Copy) bool { return c.Writes() && c.Text != nil }); i >= 0 {
+			marks = append(marks, mark{p.Path, p.Label.ID, p.Copies[i].Area, p.Copies[i].Header.Committed})
 		}
 	}
-	return mark{}, false
+	return marks
 }
 
 // stands tells whether the area is as it was, and can be read.
@@ -39,7 +42,14 @@ func (m mark) stands() bool {
 		return false
 	}
 	defer disk.Close()
-	b := make([]byte, ondisk.Sector)
+	b := make([]byte, ondisk.LabelSpace)
+	if _, err := disk.ReadAt(b, 0); err != nil {
+		return false
+	}
+	if l, err := ondisk.DecodeLabel(b); err != nil || l.ID != m.pv {
+		return false
+	}
+	b = b[:ondisk.Sector]
 	if _, err := disk.ReadAt(b, int64(m.area.Offset)); err != nil {
 		return false
 	}
@@ -52,17 +62,18 @@ func (d *Device) Has() int64 { return d.has.Load() }
 
 // Look has every open volume know its size (Has), and whether it is still there (Taken).
 func (w *Watch) Look(ctx context.Context, open []*Device) {
-	now := map[*Device]mark{}
+	now := map[*Device][]mark{}
 	stands := map[mark]bool{}
 	var changed []*Device
 	for _, d := range open {
-		m, known := w.seen[d]
-		if known && !stands[m] {
-			stands[m] = m.stands()
-		}
+		marks := w.seen[d]
+		moved := slices.ContainsFunc(marks, func(m mark) bool {
+			stands[m] = stands[m] || m.stands()
+			return !stands[m]
+		})
 		switch {
-		case stands[m]:
-			now[d] = m
+		case len(marks) > 0 && !moved:
+			now[d] = marks
 		case d.Taken() == nil && d.reach() == nil: // without its disks it writes nothing
 			changed = append(changed, d)
 		}
@@ -84,9 +95,7 @@ func (w *Watch) judge(all []*Device) {
 	for _, d := range all {
 		if g := d.keeps(inv); g != nil {
 			d.liesIn(g)
-			if m, ok := markOf(g); ok {
-				w.seen[d] = m
-			}
+			w.seen[d] = marksOf(g)
 		}
 	}
 }

@@ -23,14 +23,16 @@ type groupWatch struct {
 
 // state is what is looked for.
 type state struct {
-	size        int64
-	lost, taken bool
+	size                       int64
+	lost, taken, autoactivates bool
 }
 
-func (d *Device) state() state { return state{d.Has(), d.Lost() != nil, d.Taken() != nil} }
+func (d *Device) state() state {
+	return state{d.Has(), d.Lost() != nil, d.Taken() != nil, d.autoactivates.Load()}
+}
 
 // Look begins Watch.Look and Reach for each group whose last look has ended. changed is called, by another goroutine,
-// for each volume of which Has, Lost or Taken say something else then.
+// for each volume of which Has, Lost or Taken say something else then, or whose autoactivation has changed.
 func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device)) {
 	if w.groups == nil {
 		w.groups = map[ondisk.ID]*groupWatch{}
@@ -71,7 +73,7 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 		}
 	}
 	Reach(open)
-	active, _ := groups.Active()
+	active, _ := groups.Mapped()
 	for _, d := range open {
 		d.stopIfUsed(active, groups.OpenCount)
 	}

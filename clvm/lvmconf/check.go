@@ -63,7 +63,7 @@ var rules = []rule{
 		"global/units log/prefix", text.String, nil},
 	{Reports, "report/output_format", text.String, []string{"basic", "json", "json_std"}},
 	{Reports, "report/headings", text.Int, []string{"0", "1", "2"}},
-	{Reports, "global/si_unit_consistency log/indent", text.None, on},
+	{Reports, "global/si_unit_consistency", text.None, on},
 	{Reports, "global/lvdisplay_shows_full_device_path", text.None, off},
 }
 

@@ -163,11 +163,11 @@ func (g *Group) Create(v *LV, r Request) error {
 }
 
 // mutable returns an error if only lvm2 can resize, move, rename or remove the volume.
-func (g *Group) mutable(v *LV) error { return g.standalone(v, "") }
+func (g *Group) mutable(v *LV) error { return g.standalone(v) }
 
 // standalone returns an error unless v is an ordinary volume that lies directly on physical volumes and that no
-// other volume refers to, except by the setting named except.
-func (g *Group) standalone(v *LV, except string) error {
+// other volume refers to, except by the settings named in except.
+func (g *Group) standalone(v *LV, except ...string) error {
 	if by, setting := g.reference(v, except); by != "" {
 		return fmt.Errorf("volume %s: %w by volume %s, as its %s", v.Name, ErrInUse, by, setting)
 	}
@@ -188,14 +188,23 @@ func (g *Group) standalone(v *LV, except string) error {
 // Mappable returns an error unless the volume's extents hold exactly its data, so that it can be read and written
 // without device-mapper. That is not so for a snapshot, its origin or a part of another volume.
 func (g *Group) Mappable(v *LV) error {
-	except := ""
-	if !v.Is(Write) {
-		except = "external_origin" // thin volumes only read it
+	var except []string
+	if !v.Is(Write) && !slices.ContainsFunc(g.LVs, func(link *LV) bool { return link.mergesInto(v) }) {
+		except = []string{"origin", "external_origin"} // snapshots only read it
 	}
-	if err := g.standalone(v, except); err != nil {
+	if err := g.standalone(v, except...); err != nil {
 		return err
 	}
 	return g.checkStripes(v.Name, v.Segments)
+}
+
+// mergesInto reports whether v is the link of a snapshot that is being merged into origin.
+func (v *LV) mergesInto(origin *LV) bool {
+	return slices.ContainsFunc(v.Segments, func(s Segment) bool {
+		of, _ := s.Setting("origin")
+		_, merging := s.Setting("merging_store")
+		return merging && of.Str == origin.Name
+	})
 }
 
 // checkStripes returns an error if the last chunk of a stripe would reach past the stripe's extents.

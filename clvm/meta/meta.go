@@ -307,13 +307,13 @@ func stripes(v text.Value) (out []Stripe, ok bool) {
 
 // UsedBy names a volume that is made of v, or "".
 func (g *Group) UsedBy(v *LV) string {
-	user, _ := g.reference(v, "")
+	user, _ := g.reference(v, nil)
 	return user
 }
 
 // reference returns another volume that refers to v, and the setting that holds the reference. It skips the
-// setting named except.
-func (g *Group) reference(v *LV, except string) (user, setting string) {
+// settings named in except.
+func (g *Group) reference(v *LV, except []string) (user, setting string) {
 	isPV := slices.ContainsFunc(g.PVs, func(p *PV) bool { return p.Key == v.Name }) // a stripe then means the PV
 	for _, other := range g.LVs {
 		if other == v {
@@ -325,7 +325,7 @@ func (g *Group) reference(v *LV, except string) (user, setting string) {
 				return other.Name, "stripes"
 			}
 			for _, n := range s.rest {
-				if n.Name != except && !slices.Contains(keywordSettings, n.Name) && names(n, v.Name) {
+				if !slices.Contains(except, n.Name) && !slices.Contains(keywordSettings, n.Name) && names(n, v.Name) {
 					return other.Name, n.Name
 				}
 			}

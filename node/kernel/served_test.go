@@ -116,7 +116,7 @@ func TestAChangeOfASharedGroupIsNoCleanKernel(t *testing.T) {
 }
 
 func changeIsSeen(t *testing.T, conf, dir string) {
-	root := tree(t, map[string]string{GroupsFile: `[{"name":"vg0","uuid":"u"}]`, "etc/lvm/lvm.conf": conf})
+	root := tree(t, map[string]string{GroupsFile: `[{"name":""},{"name":"vg0","uuid":"u"}]`, "etc/lvm/lvm.conf": conf})
 	found := func() string {
 		t.Helper()
 		p, err := proveGone(root, config.Config{RunDir: root, DataDir: root}, "b1", nil)
@@ -137,6 +137,16 @@ func changeIsSeen(t *testing.T, conf, dir string) {
 		if err := l.Unlock(0); err != nil {
 			t.Fatal(err)
 		}
+	}
+	global, err := files.Lock(t.Context(), locks.Resource{}, locks.Exclusive)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := found(); !strings.Contains(got, "changes the set of physical volumes") {
+		t.Errorf("under the global lock: %q", got)
+	}
+	if err := global.Unlock(0); err != nil {
+		t.Fatal(err)
 	}
 	if got := found(); got != "" {
 		t.Errorf("after it: %q", got)

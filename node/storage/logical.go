@@ -49,17 +49,15 @@ func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 
 // keepInactive keeps lvm2 from activating a served logical volume at the next boot. A failure does not affect the LUN
 // until then, so it is only logged.
-func (w *worker) keepInactive(ctx context.Context, v *fsmstorage.Volume, d block.Device) {
-	lv := lvOf(d)
-	if lv == nil {
+func (w *worker) keepInactive(ctx context.Context, lv *lvmap.Device) {
+	if lv == nil || lv.Taken() != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // a command of lvm2 may hold the group's lock
+	ctx, cancel := context.WithTimeout(ctx, lookLVs) // a command of lvm2 may hold the group's lock
 	defer cancel()
 	if err := lv.DisableAutoactivation(ctx); err != nil {
 		w.log.Warn("cannot disable the autoactivation of a logical volume; it will not be served after a reboot",
-			zap.String("volume", v.Name), zap.String("store", v.Store), zap.Error(err),
-			zap.String("next", "lvchange --setautoactivation n VG/LV"))
+			zap.String("uuid", lv.ID()), zap.Error(err), zap.String("next", "lvchange --setautoactivation n -S lv_uuid="+lv.ID()))
 	}
 }
 
@@ -80,7 +78,10 @@ func (w *worker) watchLVs(ctx context.Context) {
 			}
 		}
 		w.reps.mu.Unlock()
-		watches.Look(ctx, open, func(d *lvmap.Device) { w.stir(of[d]) })
+		watches.Look(ctx, open, func(d *lvmap.Device) {
+			w.stir(of[d])
+			w.keepInactive(ctx, d)
+		})
 	}
 }
 

@@ -71,7 +71,7 @@ func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volum
 	if err := w.sameLV(v, d); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	w.keepInactive(ctx, v, d)
+	w.keepInactive(ctx, lvOf(d))
 	if v.Integrity {
 		s, err := w.withSums(ctx, v, d, making)
 		if err != nil {

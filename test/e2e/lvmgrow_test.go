@@ -1,7 +1,11 @@
 package e2e
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +32,7 @@ func TestLVM2ExtendsALUN(t *testing.T) {
 
 	page := make([]byte, 4096)
 	for i, size := range []int64{8, 12} {
-		s.hosts[i].Run("lvextend", "--driverloaded", "n", "-L", fmt.Sprintf("%dM", size), "vg0/data")
+		s.hosts[i].Run([]string{"lvextend", "lvresize"}[i], "--driverloaded", "n", "-L", []string{"8M", "+4M"}[i], "vg0/data")
 		s.c.Wait(fmt.Sprintf("the host sees %d MiB", size), 60*time.Second, func() (bool, string) {
 			n := d.Info().Size
 			return n == size<<20, fmt.Sprint(n, cluster.JSON(s.volume(0)))
@@ -42,5 +46,45 @@ func TestLVM2ExtendsALUN(t *testing.T) {
 	}
 	if v := s.volume(0); v.Size != 12<<20 {
 		t.Errorf("in the end it has %d bytes", v.Size)
+	}
+}
+
+// The manual's way from a local LUN to one that fails over keeps the data. The group cannot be shared under the LUN.
+func TestALocalLUNBecomesShared(t *testing.T) {
+	t.Parallel()
+	s, dev := newSharedLUN(t)
+	for i := range 2 {
+		s.must(i, "lvm", "enable")
+	}
+	s.hosts[0].Run("vgcreate", "-s", "1M", "vg0", dev)
+	s.hosts[0].Run(testlvm.Create("vg0", "data", "4M")...)
+	s.iqn = s.c.Nodes[0].OpenTarget(t.Context(), "disks")
+	create := []string{"lun", "create", "db", "--target", "disks", "--lun", "1", "--store", "lvm:vg0/data"}
+	s.must(0, create...)
+	s.served(0, s.c.Nodes[0].Name)
+	written, read := bytes.Repeat([]byte("kept"), 1024), make([]byte, 4096)
+	d := s.open()
+	if err := errors.Join(d.WriteAt(t.Context(), written, 0, block.FUA), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	share := []string{"vgchange", "--driverloaded", "n", "--locktype", "dlm", "vg0"}
+	s.hosts[1].Wants(false, "init_vg failed", share...)
+	s.must(0, "lun", "delete", "disks", "1")
+	s.must(0, "volume", "delete", "--now", "db")
+	s.c.Wait("the group can be shared", 60*time.Second, func() (bool, string) {
+		out, err := s.hosts[0].Try(share...)
+		return err == nil, out
+	})
+	s.must(0, create...)
+	s.served(0, s.c.Nodes[0].Name)
+	s.must(0, "volume", "handover", "db", "--to", s.c.Nodes[1].Name)
+	s.served(0, s.c.Nodes[1].Name)
+	if err := s.open().ReadAt(t.Context(), read, 0); err != nil || !bytes.Equal(read, written) {
+		t.Errorf("the data is not kept: %v", err)
+	}
+	names, _ := exec.Command("ps", "-o", "comm=", "--ppid", fmt.Sprint(s.c.Nodes[0].Proc().PID())).Output()
+	if !strings.Contains(string(names), "lvmlockd") {
+		t.Errorf("LVM-activate would not find a process lvmlockd among %s", names)
 	}
 }

@@ -121,6 +121,10 @@ func TestLVMSharedGroup(t *testing.T) {
 		t.Errorf("who has the volume is not said:\n%s", out)
 	}
 
+	two.MustRun("lvcreate -an -n failed -L 1M vg0; if lvchange -aey --config 'activation/volume_list=[\"none\"]' vg0/failed; then exit 1; fi")
+	three.MustRun("until lvchange -aey vg0/failed; do sleep 0.2; done; lvremove -y vg0/failed")
+	v.step("a failed activation has left no lock")
+
 	v.changes(testproc.Count(t, 12))
 	v.same(v.hosts...)
 

@@ -1,0 +1,43 @@
+package lab
+
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// A LUN on a volume of a local group survives lvm2's activation at boot. It stops while a program uses the volume
+// through device-mapper, and returns afterwards.
+func TestLocalLogicalVolumeAsLUN(t *testing.T) {
+	t.Parallel()
+	testproc.Need(t, "lvm", "losetup")
+	l := New(t)
+	l.nodePrograms(t)
+	g := l.Boot(Config{Name: "n1", Modules: []string{"dm_mod", "loop"}, Lifetime: 3 * DefaultLifetime})[0]
+	g.MustRun(`ip link set lo up
+echo 'activation { udev_sync=0 udev_rules=0 }' >/etc/lvm/lvmlocal.conf
+cat >/tmp/n1.toml <<END
+name = "n1"
+data_dir = "/tmp/n1"
+profile = "wan"
+[listen]
+api = "127.0.0.1:7420"
+raft = "127.0.0.1:7421"
+gossip = "127.0.0.1:7422"
+END
+truncate -s 32M /tmp/disk
+clusteradm vg create vg0 $(losetup --find --show /tmp/disk)
+clusteradm lv create -n data -L 8M vg0
+clusteradm lv create -n other -L 4M vg0`)
+	const shows = `shows() { until clusteradm volume show db | grep -q "$1"; do sleep 0.5; done; }` + "\n"
+	g.Start("exec clusterd --config /tmp/n1.toml")
+	g.MustRun(shows + `until test -S /run/blockhouse/clusterd.sock; do sleep 0.2; done
+clusteradm init demo --timeout 200s
+clusteradm target create disks
+clusteradm lun create db --target disks --lun 1 --store lvm:vg0/data --timeout 100s
+shows 'health: *ok'`)
+
+	g.MustRun("vgchange -aay vg0; test -e /dev/mapper/vg0-other; test ! -e /dev/mapper/vg0-data")
+	g.MustRun(shows + "lvchange -ay vg0/data; exec 9</dev/mapper/vg0-data; shows device-mapper")
+	g.MustRun(shows + "lvchange -an vg0/data; shows 'health: *ok'")
+}
