@@ -27,7 +27,7 @@ var volumeFields = []field{
 	{"lv_dm_path", "DMPath", ofLV, false,
 		str(func(r *row) string { return "/dev/mapper/" + mapperName(r.vg().Name, r.lv.Name) })},
 	{"lv_parent", "Parent", ofLV, false, str(func(r *row) string {
-		if !r.inner() || r.role().letter == 'o' { // lvm2 gives the origin of a cache no parent
+		if !r.inner() || r.role().target == 'C' { // lvm2 gives the origin and the pool of a cache no parent
 			return ""
 		}
 		return r.marked(r.g.UsedBy(r.lv))

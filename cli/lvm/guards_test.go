@@ -231,7 +231,7 @@ func TestAVolumeInUseStays(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
 	b.must("vgcreate -s 1m vg0 DIR/disk0 DIR/disk1", "lvcreate -l 1 -n a vg0 DIR/disk1",
-		"vgcfgbackup -f DIR/vg0.bak vg0")
+		"vgcfgbackup -f DIR/vg0.bak vg0", "lvextend -l +1 vg0/a DIR/disk1")
 	id := strings.TrimSpace(b.must("lvs --noheadings -o lv_uuid"))
 	l, err := locks.Files{Dir: filepath.Join(b.dir, "lock")}.Lock(t.Context(),
 		locks.Resource{Group: "vg0", Volume: id}, locks.Exclusive)

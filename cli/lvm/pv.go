@@ -77,6 +77,14 @@ func (r *run) really(what, device string, force bool) error {
 // bytes. A signature inside the extents of a physical volume that is being repaired belongs to a logical volume, and stays.
 // A disk with partitions is never taken.
 func (r *run) wipeSignatures(d *disks.Disk) error {
+	// A disk with a damaged label looks unused, but another node may serve a LUN from it.
+	if g := groups.Remnant(d); g != nil && !r.has("uuid") && len(r.opts["force"]) < 2 {
+		for _, v := range g.LVs {
+			if err := r.spare(&groups.Group{Group: g}, v); err != nil {
+				return fmt.Errorf("%s has metadata of volume group %s, so its label may only be damaged (-ff overrides this): %w", d.Path, g.Name, err)
+			}
+		}
+	}
 	found, err := disk.Signatures(d, d.Size)
 	if err != nil {
 		return fmt.Errorf("%s: look for a filesystem: %w", d.Path, err)

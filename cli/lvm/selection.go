@@ -93,7 +93,7 @@ func (x *selection) one() (condition, error) {
 	x.skip()
 	end := strings.IndexAny(x.rest, " \t=!<>")
 	if end <= 0 {
-		return nil, fmt.Errorf("%q where FIELD=VALUE should be", x.rest)
+		return nil, fmt.Errorf("expected FIELD=VALUE, found %q", x.rest)
 	}
 	f, err := x.p.field(x.rest[:end])
 	if err != nil {

@@ -133,6 +133,11 @@ func TestDisksOfALUNStay(t *testing.T) {
 	if b.content() != before {
 		t.Fatal("a disk was changed")
 	}
+	b.must("vgcfgbackup -f DIR/saved vg0", "vgcfgrestore -f DIR/saved vg0") // the volume stays where it is
+	label := []byte(b.content()[512:1024])
+	b.put(0, 512, make([]byte, 512))
+	b.unchangedBy("vgcreate -y vg2 DIR/disk0", 5, lun)
+	b.put(0, 512, label)
 	b.must("pvremove -ff -y DIR/disk2")
 	b.refused("pvremove -ff -y DIR/disk0", 5, lun)
 }

@@ -179,11 +179,13 @@ func (r *run) checkBackup(g *meta.Group) error {
 
 // mayReplace returns an error unless the backup may replace the current version of a group.
 func (r *run) mayReplace(now *groups.Group, saved *meta.Group) error {
-	if err := r.allUnused(now, fmt.Sprintf(helpGroup, now.Name)); err != nil {
-		return err
-	}
 	var lost []string
 	for _, v := range now.LVs {
+		if r.state(now.Group, v) == 'a' || !now.SameIn(saved, v) { // the repair of a label leaves its LUNs running
+			if err := r.unused(now, v, fmt.Sprintf(helpGroup, now.Name)); err != nil {
+				return err
+			}
+		}
 		if !slices.ContainsFunc(saved.LVs, func(w *meta.LV) bool { return w.ID == v.ID }) {
 			lost = append(lost, v.Name)
 		}

@@ -367,7 +367,7 @@ func (g *Group) Changeable(missing bool) error {
 		}
 	}
 	if len(g.Missing) > 0 && !missing {
-		return fmt.Errorf("%w: %s (%s) of group %s: bring it back, or give it up with vgreduce --removemissing %s",
+		return fmt.Errorf("%w: %s (%s) of group %s: bring it back, repair its label with pvcreate --uuid, or give it up with vgreduce --removemissing %s",
 			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, g.Name)
 	}
 	for _, p := range g.PVs {

@@ -3,6 +3,7 @@ package groups
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -56,6 +57,9 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	if err := t.include(current, n.Backup, p); err != nil {
 		return nil, err
 	}
+	if d.Served() && current == nil && n.Backup == nil {
+		return nil, fmt.Errorf("%s: %w: a LUN is served from it\nnext: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s", device, ErrKeeps)
+	}
 	if t.host.Search.Conf.Bool("devices/md_component_detection", true) {
 		if err := d.InArray(); err != nil {
 			return nil, fmt.Errorf("cannot use %s: %w", device, err)
@@ -79,6 +83,21 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	}
 	t.relabeled = append(t.relabeled, relabeling{device, oldID, n.ID})
 	return p, p.WriteLabel()
+}
+
+// Remnant returns the group whose metadata is at the usual place of a disk, whether or not the disk has a label.
+// It returns nil if there is none.
+func Remnant(d *disks.Disk) *meta.Group {
+	header := make([]byte, ondisk.Sector)
+	if _, err := d.ReadAt(header, firstArea); err != nil {
+		return nil
+	}
+	c := &commit.Copy{Disk: d, Area: ondisk.Area{Offset: firstArea, Size: min(binary.LittleEndian.Uint64(header[32:]), uint64(d.Size))}}
+	if c.Read(nil); c.Text == nil {
+		return nil
+	}
+	g, _ := c.Text.Group()
+	return g
 }
 
 // layout returns the label of a new physical volume on d.

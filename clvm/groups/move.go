@@ -56,7 +56,13 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				if all == 0 {
 					return fmt.Errorf("%w for %s", ErrNothing, c.Name)
 				}
-				if err := rehearse(c.Group.Group, from, of, to, q.May); err != nil {
+				err := rehearse(c.Group.Group, from, of, to, func(v *meta.LV) error {
+					if err := q.May(v); err != nil {
+						return err
+					}
+					return h.Unused(ctx, c.Group, v)
+				})
+				if err != nil {
 					return err
 				}
 				h.saved(c.Group.Group, before)

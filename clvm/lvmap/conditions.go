@@ -19,8 +19,8 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 		return fmt.Errorf("volume group %s was exported", g.Name)
 	case !d.host.Owns(g.Group):
 		return fmt.Errorf("%w: its system ID is %q now", groups.ErrHost, g.SystemID)
-	case !d.mu.info.Caps.ReadOnly && (!v.Is(meta.Write) || !g.Is(meta.Write)):
-		return errors.New("it was made read-only")
+	case d.mu.info.Caps.ReadOnly == (v.Is(meta.Write) && g.Is(meta.Write)):
+		return errors.New("its write permission has changed")
 	}
 	return g.Mappable(v)
 }
@@ -36,6 +36,10 @@ type invalidError struct{ cause error }
 
 func (e invalidError) Error() string   { return "it can no longer be served: " + e.cause.Error() }
 func (e invalidError) Unwrap() []error { return []error{ErrTaken, e.cause} }
+
+// Reopenable reports whether the volume was stopped although it has kept its extents. Open then succeeds again as
+// soon as the cause is gone.
+func (d *Device) Reopenable() bool { return errors.As(d.Taken(), new(invalidError)) }
 
 // stopIfUsed stops a volume that a program on this host uses through device-mapper. lvm2 does not see that a volume
 // of a local group is served, and activates it on request. That alone is harmless, and udev opens each new device

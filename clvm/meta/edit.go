@@ -92,7 +92,7 @@ func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 	}
 	for _, u := range uses {
 		if u.PV == p && u.Start+u.Extents > n {
-			return fmt.Errorf("%w: volume %s has extents behind the first %d of %s", ErrInUse, u.LV.Name, n, p.Device)
+			return fmt.Errorf("%w: volume %s has extents behind the first %d of %s, which is all that the new size leaves", ErrInUse, u.LV.Name, n, p.Device)
 		}
 	}
 	if n == 0 {
@@ -216,6 +216,22 @@ func (g *Group) checkStripes(volume string, segments []Segment) error {
 		}
 	}
 	return nil
+}
+
+// SameIn reports whether another version of the group has the volume v at the same place and under the same conditions.
+func (g *Group) SameIn(other *Group, v *LV) bool {
+	w := other.LV(v.Name)
+	if w == nil || w.ID != v.ID || w.Is(Write) != v.Is(Write) || other.Mappable(w) != nil || g.Mappable(v) != nil ||
+		other.Name != g.Name || other.SystemID != g.SystemID || other.LockType != g.LockType || other.LockArgs != g.LockArgs ||
+		other.ExtentSize != g.ExtentSize || !slices.Equal(other.Status, g.Status) {
+		return false
+	}
+	return slices.EqualFunc(v.Segments, w.Segments, func(a, b Segment) bool {
+		return a.Extents == b.Extents && a.StripeSize == b.StripeSize && slices.EqualFunc(a.Stripes, b.Stripes, func(x, y Stripe) bool {
+			p, q := g.PV(x.On), other.PV(y.On)
+			return x.Extent == y.Extent && p.ID == q.ID && p.Start == q.Start
+		})
+	})
 }
 
 // VisibleVolumes returns the number of volumes that count toward MaxLV.

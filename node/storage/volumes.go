@@ -75,6 +75,11 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		v.looked.rec, v.looked.round = rec, r.number
 		w.unmarkWhenProven(v, rec)
 		open := !rec.Reaches() || w.shares(ctx, want, v, rec)
+		if open && v.member != nil {
+			if lv := lvOf(v.dev()); lv != nil && lv.Reopenable() {
+				w.closing(v) // a later round opens it again, or reports why that fails
+			}
+		}
 		if open && v.member == nil && rec.State != fsmstorage.Removing && !w.closing(v) {
 			shut = append(shut, v)
 		}

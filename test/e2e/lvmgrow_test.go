@@ -60,18 +60,37 @@ func TestALocalLUNBecomesShared(t *testing.T) {
 	s.hosts[0].Run(testlvm.Create("vg0", "data", "4M")...)
 	s.iqn = s.c.Nodes[0].OpenTarget(t.Context(), "disks")
 	create := []string{"lun", "create", "db", "--target", "disks", "--lun", "1", "--store", "lvm:vg0/data"}
+	servedAlone := func() {
+		s.c.Wait("the local volume is served", 60*time.Second, func() (bool, string) {
+			v := s.volume(0)
+			return strings.Contains(v.Cause, "not redundant"), cluster.JSON(v)
+		})
+	}
 	s.must(0, create...)
-	s.served(0, s.c.Nodes[0].Name)
+	servedAlone()
 	written, read := bytes.Repeat([]byte("kept"), 1024), make([]byte, 4096)
 	d := s.open()
 	if err := errors.Join(d.WriteAt(t.Context(), written, 0, block.FUA), d.Close()); err != nil {
 		t.Fatal(err)
 	}
 
+	// The LUN stops while lvm2 has exported its group, and returns afterwards.
+	s.hosts[0].Run("vgexport", "--driverloaded", "n", "vg0")
+	s.c.Wait("the LUN has stopped", 60*time.Second, func() (bool, string) {
+		v := s.volume(0)
+		return strings.Contains(v.Cause, "exported"), cluster.JSON(v)
+	})
+	s.hosts[0].Run("vgimport", "--driverloaded", "n", "vg0")
+	servedAlone()
+	d = s.open()
+	if err := errors.Join(d.WriteAt(t.Context(), written, 4096, block.FUA), d.Close()); err != nil {
+		t.Fatal(err)
+	}
+
 	share := []string{"vgchange", "--driverloaded", "n", "--locktype", "dlm", "vg0"}
-	s.hosts[1].Wants(false, "init_vg failed", share...)
-	s.must(0, "lun", "delete", "disks", "1")
-	s.must(0, "volume", "delete", "--now", "db")
+	s.hosts[1].Wants(false, "VG vg0 init failed", share...)
+	s.must(0, "lun", "delete", "--yes", "disks", "1")
+	s.must(0, "volume", "delete", "--yes", "--now", "db")
 	s.c.Wait("the group can be shared", 60*time.Second, func() (bool, string) {
 		out, err := s.hosts[0].Try(share...)
 		return err == nil, out

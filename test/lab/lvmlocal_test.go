@@ -29,15 +29,15 @@ truncate -s 32M /tmp/disk
 clusteradm vg create vg0 $(losetup --find --show /tmp/disk)
 clusteradm lv create -n data -L 8M vg0
 clusteradm lv create -n other -L 4M vg0`)
-	const shows = `shows() { until clusteradm volume show db | grep -q "$1"; do sleep 0.5; done; }` + "\n"
+	const shows = `shows() { until clusteradm volume show db | grep -Eq "$1"; do sleep 0.5; done; }` + "\n"
 	g.Start("exec clusterd --config /tmp/n1.toml")
 	g.MustRun(shows + `until test -S /run/blockhouse/clusterd.sock; do sleep 0.2; done
 clusteradm init demo --timeout 200s
 clusteradm target create disks
 clusteradm lun create db --target disks --lun 1 --store lvm:vg0/data --timeout 100s
-shows 'health: *ok'`)
+shows 'health: *ok|not redundant'`)
 
 	g.MustRun("vgchange -aay vg0; test -e /dev/mapper/vg0-other; test ! -e /dev/mapper/vg0-data")
 	g.MustRun(shows + "lvchange -ay vg0/data; exec 9</dev/mapper/vg0-data; shows device-mapper")
-	g.MustRun(shows + "lvchange -an vg0/data; shows 'health: *ok'")
+	g.MustRun(shows + "lvchange -an vg0/data; shows 'health: *ok|not redundant'")
 }
