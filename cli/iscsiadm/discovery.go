@@ -39,10 +39,10 @@ func (t *tool) discovery() error {
 	}
 	a := &discoveryAddress{method: m, host: e.host, port: e.port}
 	discovers := t.has("D") || t.mode == "discovery" && (!untyped || t.has("l"))
+	if discovers || untyped {
+		t.dropAssignments("in a discovery", "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting")
+	}
 	switch {
-	case len(t.assignments) > 0 && (discovers || untyped):
-		return refuse(errInvalid, "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting",
-			"-n %s has no effect in a discovery", t.assignments[0].name)
 	case t.op&opNonpersistent != 0 && t.op&(opNew|opUpdate|opDelete) != 0:
 		return refuse(errInvalid, "leave out one of them", "-o nonpersistent cannot be combined with an operation that changes records")
 	case t.has("l") && !discovers:

@@ -114,3 +114,13 @@ func TestStartupModes(t *testing.T) {
 	h.expect("-m node -U all", errNone)
 	h.expect("-m node -u", 0, "successful")
 }
+
+func TestLogoutAllSkipsSessionWithoutRecord(t *testing.T) {
+	t.Parallel()
+	a, h := newArray(t), newHost(t)
+	h.write("iscsid.conf", patientConfig)
+	a.serve(1, 1, target.Auth{}, "a")
+	h.expect("-m discovery -t st -o nonpersistent -l -p "+a.portals[0], 0, "successful")
+	h.expect("-m node -U all", errNone)
+	h.expect("-m session -u", 0, "successful")
+}

@@ -1,6 +1,7 @@
 package iscsiadm
 
 import (
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -192,8 +193,8 @@ func (o *options) take(c byte, v string) error {
 	return nil
 }
 
-// checkOptions refuses a command line if a part of it would have no effect, or if it could select
-// more records or sessions than the caller meant.
+// checkOptions refuses a command line that could select more records or sessions than the caller
+// meant. It refuses, or warns about, each part that would have no effect.
 func (t *tool) checkOptions() error {
 	allowed, known := modeOptions[t.mode]
 	if !known {
@@ -220,36 +221,59 @@ func (t *tool) checkOptions() error {
 	if changes && t.target == "" && (t.has("T") || t.has("p") && t.portal == "") {
 		return refuse(errInvalid, "give a value, or leave the option out to select everything", "the value of -T or -p is empty")
 	}
-	if len(t.assignments) > 0 && t.op != opUpdate {
-		return refuse(errInvalid, "run a separate command with -o update", "-n %s has no effect without -o update", t.assignments[0].name)
-	}
 	if t.mode == "node" || t.mode == "session" {
-		if err := t.checkOneAction(); err != nil {
+		if err := t.chooseAction(); err != nil {
 			return err
 		}
+	}
+	if t.op != opUpdate {
+		t.dropAssignments("without -o update", "run a separate command with -o update")
 	}
 	return t.checkIfaces()
 }
 
-// checkOneAction refuses a command line that has several actions, of which only one would run.
-func (t *tool) checkOneAction() error {
-	var actions []string
-	for _, letters := range []string{"lL", "uU", "R", "s"} {
-		for _, c := range letters {
-			if t.has(string(c)) {
-				actions = append(actions, "-"+string(c))
-				break
-			}
+// dropAssignments warns about the pairs of -n and -v, if there are any, and discards them.
+func (t *tool) dropAssignments(when, next string) {
+	for _, a := range t.assignments {
+		t.warn("-n %s has no effect %s", a.name, when)
+		fmt.Fprintln(t.Err, "next:", next)
+	}
+	t.assignments = nil
+}
+
+// chooseAction keeps the one action that open-iscsi would run, and warns about the others. It
+// refuses the combinations that open-iscsi refuses, except -u with -o, for which release 0.2.0
+// logged out.
+func (t *tool) chooseAction() error {
+	var actions []string // actions are in open-iscsi's order of precedence.
+	for _, c := range "LURsul" {
+		if c == 'R' && t.op == opNew && t.mode == "node" {
+			actions = append(actions, "-o new")
+		}
+		if t.has(string(c)) {
+			actions = append(actions, "-"+string(c))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(operations)) {
-		if t.op&operations[name] != 0 {
+		if t.op&operations[name] != 0 && !slices.Contains(actions, "-o "+name) {
 			actions = append(actions, "-o "+name)
 		}
 	}
+	if len(actions) > 1 {
+		first := actions[0]
+		severalOps := strings.HasPrefix(first, "-o") && strings.HasPrefix(actions[1], "-o")
+		if first == "-l" || first == "-u" && t.has("l") || severalOps || t.has("L") && t.has("U") {
+			return refuse(errInvalid, "run one command for each action", "%s cannot be combined", strings.Join(actions, " and "))
+		}
+		for _, other := range actions[1:] {
+			t.warn("%s has no effect together with %s", other, first)
+			fmt.Fprintln(t.Err, "next: run one command for each action")
+			if delete(t.given, other[1]); other[1] == 'o' {
+				t.op = 0
+			}
+		}
+	}
 	switch {
-	case len(actions) > 1:
-		return refuse(errInvalid, "run one command for each action", "%s cannot be combined", strings.Join(actions, " and "))
 	case t.op == opNonpersistent:
 		return refuse(errInvalid, "use it with -m discovery", "-o nonpersistent is not supported in %s mode", t.mode)
 	case t.has("L") && !slices.Contains([]string{"all", "manual", "automatic", "onboot"}, t.startup):

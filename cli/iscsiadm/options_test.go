@@ -3,6 +3,8 @@ package iscsiadm
 import (
 	"maps"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/target"
 )
 
 const (
@@ -32,7 +34,7 @@ func TestRefusedCommandLines(t *testing.T) {
 		{"-m node -l -o delete", errInvalid, "-l and -o delete"},
 		{"-m node -L auto", errInvalid, "option auto"},
 		{"-m node --log", errInvalid, "--login, --loginall, --logout"},
-		{"-m node -n node.startup -v automatic", errInvalid, "without -o update"},
+		{"-m node -l -u", errInvalid, "-u and -l"},
 		{"-m node -o update -n node.startup -n node.conn[0].startup -v automatic", errInvalid, "-n is repeated"},
 		{"-m node -o update -n node.startup -v automatic -n node.session.scan", errInvalid, "requires name and value"},
 		{"-m node -o update -n node.startup -v automatic -n node.session.scan -v off", errInvalid, `"off" for node.session.scan`},
@@ -45,7 +47,6 @@ func TestRefusedCommandLines(t *testing.T) {
 		{"-m session -u -T iqn.2026-01.x:b", errInvalid, "'-T' is not allowed"},
 		{"-m session -u -r -1", errInvalid, "'-1' for -r"},
 		{"-m discovery -t st -p 127.0.0.1 -I eth9", errNone, "'eth9'"},
-		{"-m discovery -t st -p 127.0.0.1 -o update -n discovery.startup -v manual", errInvalid, "no effect in a discovery"},
 		{"-m discoverydb -t st -p 127.0.0.1 -l", errInvalid, "add --discover"},
 		{"-m discoverydb -o delete", errInvalid, "needs a discovery address"},
 		{"-m iface -I eth9", errRecords, "'eth9'"},
@@ -56,4 +57,18 @@ func TestRefusedCommandLines(t *testing.T) {
 			t.Fatalf("iscsiadm %s changed the records", c.line)
 		}
 	}
+}
+
+// These forms worked in release 0.2.0. One action runs, and a warning names the rest.
+func TestIgnoredPartsCauseWarnings(t *testing.T) {
+	t.Parallel()
+	a, h := newArray(t), newHost(t)
+	h.write("iscsid.conf", patientConfig)
+	a.serve(1, 1, target.Auth{}, "a")
+	discover := "-m discovery -t st -p " + a.portals[0]
+	h.expect(discover+" -n node.startup -v automatic", 0, "-n node.startup has no effect")
+	h.expect(discover+" -o update -n node.startup -v automatic -l", 0, "no effect in a discovery", "successful")
+	h.expect("-m node -R -u", 0, "Rescanning", "-u has no effect together with -R")
+	h.expect("-m node -u -o delete", 0, "Logout of", "-o delete has no effect together with -u")
+	h.hasRecords("1 a")
 }

@@ -157,7 +157,7 @@ func (t *tool) sessionsOf() error {
 		all = slices.DeleteFunc(all, func(s *session) bool {
 			i := slices.IndexFunc(nodes, func(n *node) bool { return n.inUse([]*session{s}) })
 			if i < 0 {
-				return t.startup != "all"
+				return true // open-iscsi skips a session that has no record.
 			}
 			// The host may have booted from an onboot target, so -U leaves its session alone.
 			return nodes[i].values["node.startup"] == "onboot" || !nodes[i].startsWith(t.startup)
