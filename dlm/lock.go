@@ -21,6 +21,7 @@ type Lock struct {
 	parted   bool          // it is on some bytes alone
 	turn     chan struct{} // holds one token while nobody works on the lock
 	opts     options       // of take
+	unsaved  string        // unsaved is the result of Unsaved.
 
 	mu struct {
 		sync.Mutex
@@ -107,6 +108,7 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 		return fmt.Errorf("lock %s: %w", l.resource, err)
 	}
 	l.granted(&r)
+	l.unsaved = r.Text
 	return nil
 }
 

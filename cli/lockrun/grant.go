@@ -3,6 +3,8 @@ package lockrun
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"strings"
 	"time"
@@ -22,6 +24,19 @@ type grant struct {
 	job     *jobfile.Job
 	inherit *os.File // inherit is the descriptor that marks the processes of the job.
 	env     []string // env holds the environment variable that marks them.
+
+	unregistered error // unregistered is the reason why an existing job file could not be used.
+}
+
+// warning returns a message if the job has less protection than the lock manager offers, or "".
+func (g *grant) warning() string {
+	switch {
+	case g.unregistered != nil:
+		return fmt.Sprintf("cannot register the job, so a restart of clusterd kills it, and it loses the lock if lock-keeper is killed: %v", g.unregistered)
+	case g.lock.Unsaved() != "":
+		return "the lock could not be saved, so a restart of clusterd kills the job: " + g.lock.Unsaved()
+	}
+	return ""
 }
 
 // register creates the job, and returns the options that tie a lock to it.
@@ -32,6 +47,9 @@ func (g *grant) register() []dlm.Option {
 	}
 	job, err := jobfile.New(path)
 	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) { // a container may hide the file
+			g.unregistered = err
+		}
 		return nil
 	}
 	g.job = job
@@ -86,7 +104,7 @@ func (g *grant) expired() error {
 // disconnected is called when the connection has ended. It returns the reason why the job must be
 // killed now, or nil if the lock can be resumed.
 func (g *grant) disconnected() error {
-	if err := g.expired(); err != nil || g.job != nil {
+	if err := g.expired(); err != nil || g.job != nil && g.lock.Unsaved() == "" {
 		return err
 	}
 	_, why, _ := strings.Cut(g.lock.Unlock(context.Background()).Error(), dlm.ErrLost.Error()+": ")

@@ -113,6 +113,9 @@ const checkInterval = 50 * time.Millisecond
 
 // hold runs the command and returns when no process of the job is left.
 func (k *keeper) hold(g *grant) *End {
+	if text := g.warning(); text != "" {
+		k.say(Event{Warning: text})
+	}
 	f, err := k.start(g)
 	if err != nil {
 		return &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "%v", err)}

@@ -114,7 +114,7 @@ func TestKeeperDoesNotMatchTheJob(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
 	j := h.startJob("")
-	_, keeper := h.holder("a")
+	keeper := h.awaitHolder("a").PID
 	if b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", keeper)); string(b) != "clusteradm\x00lock\x00keep\x00" {
 		t.Errorf("the keeper's arguments are %q: %v", b, err)
 	}
@@ -127,7 +127,7 @@ func TestJobSurvivesRestartOfLockManager(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)
 	j := h.startJob("")
-	before := h.holders("a")[0]
+	before := h.awaitHolder("a")
 	for _, stop := range []func(int){h.Stop, h.Leave} {
 		stop(1)
 		h.Start(1)
@@ -150,12 +150,23 @@ func TestJobSurvivesRestartOfLockManager(t *testing.T) {
 	}
 }
 
+// awaitHolder waits until a lock has one holder, and returns it.
+func (h *hosts) awaitHolder(name string) dlm.Holder {
+	h.t.Helper()
+	var all []dlm.Holder
+	h.await("lock "+name+" has a holder", func() bool {
+		all = h.holders(name)
+		return len(all) == 1 && all[0].Held != dlm.None
+	})
+	return all[0]
+}
+
 // holders returns the holders of a lock, or nil while a node does not answer.
 func (h *hosts) holders(name string) []dlm.Holder {
 	h.t.Helper()
 	c, err := dlm.Open(h.t.Context(), h.Socket(1))
 	if err != nil {
-		h.t.Fatal(err)
+		return nil
 	}
 	defer c.Close()
 	all, _ := c.Holders(h.t.Context(), "jobs", name)
@@ -181,7 +192,7 @@ func TestJobIsKilledIfLockCannotBeResumed(t *testing.T) {
 	t.Parallel()
 	t.Run("the lease expires", func(t *testing.T) {
 		t.Parallel()
-		h := newHosts(t, 1, dlmtest.Lease(1, 3*time.Second))
+		h := newHosts(t, 1, dlmtest.Lease(1, 10*time.Second)) // a busy machine must not miss a renewal earlier
 		j := h.startJob("")
 		h.Stop(1)
 		j.wantEnd(t, 123, "the node lease expired")
@@ -206,4 +217,58 @@ func TestJobIsKilledIfLockCannotBeResumed(t *testing.T) {
 		defer release()
 		j.wantEnd(t, 123, "clusterd is stopping")
 	})
+}
+
+// TestLocksThatCannotBeSaved makes each save fail, as it does on a full filesystem.
+func TestLocksThatCannotBeSaved(t *testing.T) {
+	t.Parallel()
+	block := func(h *hosts) {
+		if err := os.Mkdir(filepath.Join(filepath.Dir(h.Socket(1)), "n1", "jobs.json.new"), 0o700); err != nil {
+			h.t.Fatal(err)
+		}
+	}
+	t.Run("a release is permanent", func(t *testing.T) {
+		t.Parallel()
+		h := newHosts(t, 2)
+		j := h.startJob("")
+		block(h)
+		h.finish()
+		j.wantEnd(t, 7, "")
+		if _, errs, status := h.ends(h.run(2, "a", "--", "true")); status != 0 {
+			t.Errorf("the lock was not released: status %d, %q", status, errs)
+		}
+		if b, err := os.ReadFile(filepath.Join(filepath.Dir(h.Socket(1)), "n1", "jobs.json")); err != nil || bytes.Contains(b, []byte(`"job":`)) {
+			t.Errorf("the next manager would restore the lock from %s: %v", b, err)
+		}
+	})
+	t.Run("a new lock ends with its connection", func(t *testing.T) {
+		t.Parallel()
+		h := newHosts(t, 1)
+		block(h)
+		j := h.startJob("")
+		h.Stop(1)
+		j.wantEnd(t, 123, "warning: lock a: the lock could not be saved")
+	})
+}
+
+func TestWarningIfJobCannotBeRegistered(t *testing.T) {
+	t.Parallel()
+	h := newHosts(t, 1)
+	path := filepath.Join(filepath.Dir(h.Socket(1)), "n1", jobfile.Name)
+	if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil {
+		t.Fatal(err)
+	}
+	if _, errs, status := h.ends(h.run(1, "a", "--", "true")); status != 0 || !strings.Contains(errs, "cannot register the job") {
+		t.Errorf("status %d, %q", status, errs)
+	}
+}
+
+func TestLowLimitOnOpenFiles(t *testing.T) {
+	t.Parallel()
+	h := newHosts(t, 1)
+	cmd := h.run(1, "a", "--", "true")
+	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", `ulimit -n 50 && exec "$@"`, "sh"}, cmd.Args...)
+	if _, errs, status := h.ends(cmd); status != 0 {
+		t.Errorf("status %d, %q", status, errs)
+	}
 }

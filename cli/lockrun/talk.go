@@ -59,6 +59,8 @@ type Event struct {
 	NoQuorum bool `json:"no_quorum,omitempty"` // it waits until this node is a member of a cluster with a quorum
 	NoSpace  bool `json:"no_space,omitempty"`  // it waits until the lockspace is open on this node
 
+	Warning string `json:"warning,omitempty"` // Warning explains why the job has less protection than usual.
+
 	End *End `json:"end,omitempty"` // for the runner alone
 }
 

@@ -147,6 +147,8 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 		case e.NoSpace && !quiet:
 			fmt.Fprintf(a.Err, "waiting for lock %s: %s\nnext: clusteradm lock spaces\n",
 				l.Name, lockrun.NotOpen(l.Space))
+		case e.Warning != "":
+			fmt.Fprintf(a.Err, "warning: lock %s: %s\n", l.Name, e.Warning)
 		case len(e.Left) > 0:
 			fmt.Fprintf(a.Err, "note: the command has ended, and what it started has not: lock %s stays until then (pid %s)\n", l.Name, pids(e.Left))
 		}

@@ -278,7 +278,13 @@ func (s *space) told(x core.Call) {
 	if x.Mode == core.None {
 		s.forget(c)
 	}
-	if err := s.save(c); err != nil && x.Status == core.Granted && seq != 0 && !was.Covers(x.Mode) {
+	err, unsaved := s.save(c), ""
+	if err != nil && x.Status == core.Granted && c.job.id != 0 && was == core.None {
+		// The reply makes the keeper kill the job when the connection ends.
+		s.m.o.Log.Warn("cannot save the lock of a job: it will not survive a restart", zap.String("resource", c.resource), zap.Error(err))
+		err, unsaved = nil, err.Error()
+	}
+	if err != nil && x.Status == core.Granted && seq != 0 && !was.Covers(x.Mode) {
 		// It would end with this process, and its owner counts on more.
 		s.m.o.Log.Error("a persistent lock is not granted", zap.String("resource", c.resource), zap.Error(err))
 		if c.se != nil {
@@ -298,7 +304,7 @@ func (s *space) told(x core.Call) {
 	if c.se != nil && seq != 0 {
 		f := local.Frame{
 			Type: local.Reply, Seq: seq, Lock: c.at.number, Status: uint64(x.Status), Mode: uint64(x.Mode + 1),
-			Marks: uint64(x.Marks), Token: x.Token, Value: x.Value, Has: x.Value != nil,
+			Marks: uint64(x.Marks), Token: x.Token, Value: x.Value, Has: x.Value != nil, Text: unsaved,
 		}
 		if x.Later {
 			c.se.put(&f)

@@ -1,9 +1,11 @@
 package manager
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -57,10 +59,31 @@ func (s *space) save(c *claim) error {
 			err = os.Rename(s.path()+".new", s.path())
 		}
 	}
+	if err != nil && c.job.id != 0 && c.sure() == core.None {
+		err = s.eraseJob(c.job.id)
+	}
 	if err != nil {
 		return fmt.Errorf("write down the persistent locks of %s: %w", s.name, err)
 	}
 	return nil
+}
+
+// eraseJob removes the lock of a job from the file without needing free space. It overwrites one
+// byte of the entry's key "job", which is atomic, and restore skips a job without an ID.
+func (s *space) eraseJob(id uint64) error {
+	f, err := os.OpenFile(s.path(), os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	b, err := io.ReadAll(f)
+	// The pattern cannot occur inside a string, where quotes are escaped.
+	if at := bytes.Index(b, fmt.Appendf(nil, `"job":%d}`, id)); err == nil && at >= 0 {
+		_, err = f.WriteAt([]byte("-"), int64(at+1))
+	}
+	return errors.Join(err, f.Close())
 }
 
 // lose is that others have the locks of this node by now. What was written down since it is back still names them.
@@ -91,6 +114,7 @@ func (s *space) restore() {
 	if x.Incarnation != s.m.incarnation.Load() {
 		return // the cluster has done without them
 	}
+	x.Jobs = slices.DeleteFunc(x.Jobs, func(l remembered) bool { return l.Job == 0 }) // see eraseJob
 	for _, l := range slices.Concat(x.Locks, x.Jobs) {
 		s.last++
 		c := &claim{

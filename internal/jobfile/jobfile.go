@@ -79,9 +79,14 @@ func (j *Job) Start() (inherit *os.File, env string, err error) {
 	if err := lock(f, inherited+j.ID); err != nil {
 		return nil, "", err
 	}
-	// Scripts redirect low descriptors for their own use. The copy is not closed on exec.
-	const lowest = 60
-	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD, lowest)
+	// Scripts redirect low descriptors for their own use, so the copy gets a high number if the
+	// limit on open files allows that. The copy is not closed on exec.
+	var fd int
+	for _, lowest := range []int{60, 20, 10, 3} {
+		if fd, err = unix.FcntlInt(f.Fd(), unix.F_DUPFD, lowest); err == nil {
+			break
+		}
+	}
 	if err != nil {
 		return nil, "", fmt.Errorf("duplicate the descriptor of %s: %w", f.Name(), err)
 	}
