@@ -72,9 +72,15 @@ type View struct {
 	Leased      bool              // the node lease runs
 	Members     map[string]Member // the active ones
 	Spaces      map[string]*lockspace.Space
-	// EvictedLease is the longest extended lease that a node had when it was evicted, among the
-	// nodes that have not been admitted again. It is 0 if none of them was restarting.
-	EvictedLease time.Duration
+	// EvictedLeases has the restart lease of each node that is not an active member. The value is 0
+	// if the node had no such lease, or if no process can use the lease any longer.
+	EvictedLeases map[Evicted]time.Duration
+}
+
+// Evicted identifies an incarnation of a node that is no longer an active member.
+type Evicted struct {
+	Node        string
+	Incarnation uint64
 }
 
 // Member is an active member of the cluster.

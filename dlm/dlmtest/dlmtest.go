@@ -245,14 +245,15 @@ func (n *node) view() (v control.View, news <-chan struct{}) {
 	n.c.mu.Lock()
 	news = n.c.news
 	n.c.mu.Unlock()
-	v = control.View{Node: n.name, Leased: true, Members: map[string]control.Member{}}
+	v = control.View{Node: n.name, Leased: true, Members: map[string]control.Member{},
+		EvictedLeases: map[control.Evicted]time.Duration{}}
 	n.c.log.Read(func(x machines.View) {
 		v.Spaces = x.Locks.State().Spaces
 		for _, r := range x.Members.State().List() {
 			if r.Active() {
 				v.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: netip.IPv4Unspecified()}
 			} else {
-				v.EvictedLease = max(v.EvictedLease, r.Lease)
+				v.EvictedLeases[control.Evicted{Node: r.Name, Incarnation: r.Incarnation}] = r.Lease
 			}
 		}
 	})

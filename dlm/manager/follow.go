@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/control"
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
@@ -21,10 +22,13 @@ type follow struct {
 	memory  control.Memory    // of engine
 	members map[string]uint64 // incarnations, as they were last
 	leaving map[string]bool   // lockspaces, by their name in the log
+
+	// restartLeases has the time until which the jobs of each evicted node may run.
+	restartLeases map[control.Evicted]env.Boot
 }
 
 func newFollow(m *Manager) *follow {
-	f := &follow{m: m}
+	f := &follow{m: m, restartLeases: map[control.Evicted]env.Boot{}}
 	f.anew()
 	return f
 }
@@ -91,7 +95,7 @@ func (f *follow) watch(v *control.View) {
 			_ = s.call(s.lose)
 		}
 		f.anew()
-		f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
+		f.m.disturb(f.m.o.Clock.Now())
 	}
 
 	now := map[string]uint64{}
@@ -100,13 +104,35 @@ func (f *follow) watch(v *control.View) {
 	}
 	for name, inc := range f.members {
 		if now[name] != inc {
-			f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
+			f.m.disturb(f.m.o.Clock.Now())
 		}
 	}
-	if f.members == nil && v.EvictedLease > 0 { // the eviction may have preceded this manager by a moment
-		f.m.disturb(f.m.o.Clock.Now(), v.EvictedLease)
-	}
 	f.members = now
+	f.watchRestartLeases(v)
+}
+
+// watchRestartLeases makes new lockspaces wait for the restart leases of evicted nodes (SAFETY §5.16).
+// Each lease is counted once, from the first view that has it. The wait ends early only if a view
+// reports the lease as 0, because a node that was removed may still run its jobs.
+func (f *follow) watchRestartLeases(v *control.View) {
+	now := f.m.o.Clock.Now()
+	for node, lease := range v.EvictedLeases {
+		if _, known := f.restartLeases[node]; lease == 0 {
+			delete(f.restartLeases, node)
+		} else if !known {
+			f.restartLeases[node] = now.Add(lease + local.Grace)
+		}
+	}
+	var last env.Boot
+	for node, end := range f.restartLeases {
+		if _, listed := v.EvictedLeases[node]; !listed && now >= end {
+			delete(f.restartLeases, node)
+		}
+		last = max(last, end)
+	}
+	if f.m.restartLeaseEnd.Swap(int64(last)) != int64(last) {
+		f.m.wakeAt(max(last, now))
+	}
 }
 
 // want opens what programs ask for, and closes what nobody uses.

@@ -71,6 +71,9 @@ type Manager struct {
 	leaving     atomic.Bool
 	tidied      atomic.Int64 // what nobody has used since is given back, an env.Boot
 
+	// restartLeaseEnd is the env.Boot at which the last restart lease of an evicted node is over.
+	restartLeaseEnd atomic.Int64
+
 	mu struct {
 		sync.Mutex
 		closed   bool
@@ -104,7 +107,7 @@ func New(o Options) *Manager {
 	m.mu.spaces, m.mu.sessions, m.mu.links = map[string]*space{}, map[*session]struct{}{}, map[uint32]*link{}
 	m.mu.renewed, m.asked.pending = make(chan struct{}), map[uint64]chan answer{}
 	m.follow = newFollow(m)
-	m.disturb(o.Since, 0)
+	m.disturb(o.Since)
 	m.wg.Go(m.watch)
 	return m
 }
@@ -129,7 +132,7 @@ func (m *Manager) Leave() {
 	}
 	for _, s := range m.all() {
 		if s.look().locks > 0 {
-			m.disturb(m.o.Clock.Now(), 0)
+			m.disturb(m.o.Clock.Now())
 		}
 	}
 	m.hangUp()
@@ -234,17 +237,21 @@ func (m *Manager) Serve(ln net.Listener) error {
 // disturb is that locks were lost at that time: no lockspace starts before Grace is over. If it was by an
 // eviction, programs may have them until the lease of their node ends. Where others share a lockspace that
 // lost a member, the leader waits for that; of one that had no other member nobody remembers it.
-// If the evicted node had the longer lease of a restart, extended is the length of that lease.
-func (m *Manager) disturb(at env.Boot, extended time.Duration) {
+func (m *Manager) disturb(at env.Boot) {
 	calm := at.Add(local.Grace)
 	if int64(calm) <= m.calm.Load() {
 		return
 	}
-	quiet := max(calm.Add(max(m.o.Lease, extended)), env.Boot(m.quiet.Load()))
+	quiet := calm.Add(m.o.Lease)
 	m.calm.Store(int64(calm))
 	m.quiet.Store(int64(quiet))
+	m.wakeAt(calm, quiet)
+}
+
+// wakeAt wakes all lockspaces at each of the times, which are in ascending order.
+func (m *Manager) wakeAt(times ...env.Boot) {
 	m.start(func() {
-		for _, until := range []env.Boot{calm, quiet} {
+		for _, until := range times {
 			if m.o.Clock.Sleep(m.ctx, until.Sub(m.o.Clock.Now())) != nil {
 				return
 			}
@@ -258,7 +265,9 @@ func (m *Manager) disturb(at env.Boot, extended time.Duration) {
 
 func (m *Manager) calmed() bool { return m.o.Clock.Now() >= env.Boot(m.calm.Load()) }
 
-func (m *Manager) quieted() bool { return m.o.Clock.Now() >= env.Boot(m.quiet.Load()) }
+func (m *Manager) quieted() bool {
+	return m.o.Clock.Now() >= env.Boot(max(m.quiet.Load(), m.restartLeaseEnd.Load()))
+}
 
 func (m *Manager) news() {
 	if m.o.News != nil {

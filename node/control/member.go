@@ -95,6 +95,7 @@ type member struct {
 	nouns     []part.Part            // that are made of part.Needs alone
 	answers   map[string]part.Answer // to what workers ask
 	proofs    proofs
+	evicted   evictedLeases
 	restored  verdicts
 	witness   *lease.Witness
 	rules     detect.Config
@@ -365,11 +366,12 @@ func (m *member) publish(ctx context.Context) {
 	var last pictureAt
 	var sent link.State
 	var enc fsmstorage.Encoder
+	var began env.Boot
 	for {
 		_, restores, next := m.cluster.Changed()
 		mod := m.pictureAt(restores)
 		if mod != last {
-			began := m.d.clock.Now()
+			began = m.d.clock.Now()
 			// What has not changed since the last picture is taken from there: a PERSISTENT
 			// RESERVE OUT waits for this.
 			var keepStorage, keepReserved *link.State
@@ -395,6 +397,8 @@ func (m *member) publish(ctx context.Context) {
 		}
 		select {
 		case <-next:
+		case <-m.evicted.expiry(began, m.d.clock.Now()):
+			last = pictureAt{}
 		case <-m.keyGot:
 			last = pictureAt{}
 		case <-ctx.Done():
@@ -439,6 +443,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 		}
 		// The workers enforce; tokens are none of their business.
 		ms.Tokens = nil
+		m.evicted.hide(ms, m.d.clock.Now(), v.Fencing.ProvedStop)
 		var e1, e3, e4, e5 error
 		s.Members, e1 = json.Marshal(ms)
 		if storage != nil {

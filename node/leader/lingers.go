@@ -24,6 +24,9 @@ func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
 		m := detect.Member{Node: g.Node, Incarnation: g.Incarnation}
 		if rec, known := v.Members.Get(g.Node); known && rec.Incarnation == g.Incarnation {
 			m = host.MemberOf(&rec)
+			if m.Lease > 0 && !rec.Active() && v.Fencing.ProvedStop(rec.Name, rec.Incarnation) {
+				m.Lease = 0 // no process is left that could use the restart lease (SAFETY §5.16)
+			}
 		}
 		m.Lease = max(m.Lease, ld.Config.Times().TTL) + dlm.Grace
 		if g.Failed && (!ld.Table.Ended(m, 0) || MayWrite(v.Storage.Shared(), name, &g)) {

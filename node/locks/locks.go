@@ -235,14 +235,15 @@ func (w *worker) report(srv *link.Server, d Detail) {
 
 // view is what dlm/control needs of a state; where is nil for who needs no addresses.
 func view(where *places, s link.State, leased bool) (control.View, error) {
-	v := control.View{Node: s.Node, Incarnation: s.Incarnation, Leased: leased, Members: map[string]control.Member{}}
+	v := control.View{Node: s.Node, Incarnation: s.Incarnation, Leased: leased, Members: map[string]control.Member{},
+		EvictedLeases: map[control.Evicted]time.Duration{}}
 	var ms members.State
 	if err := json.Unmarshal(s.Members, &ms); err != nil {
 		return v, fmt.Errorf("read the members: %w", err)
 	}
 	for _, r := range ms.Members {
 		if !r.Active() {
-			v.EvictedLease = max(v.EvictedLease, r.Lease)
+			v.EvictedLeases[control.Evicted{Node: r.Name, Incarnation: r.Incarnation}] = r.Lease
 			continue
 		}
 		a := netip.IPv4Unspecified()
