@@ -37,8 +37,8 @@ func (jo *Joins) DeferStop() DeferredStop {
 	}
 }
 
-// Run asks the leader to evict the node, and then proves that the node holds nothing. After an
-// error the other nodes wait for a fence, as they do for any node that is gone.
+// Run asks the leader to evict the node, and then proves that the node holds nothing. The caller
+// may repeat Run after an error, even if the node has been evicted in the meantime.
 func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, max(stopTime, cfg.Times().TTL))
 	defer cancel()
@@ -52,6 +52,7 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 			continue
 		}
 		c := api.DialTLS(p.API, files.ClientTLS(time.Now, pki.Want{Role: pki.Node, Name: p.Name}))
+		defer c.Close()
 		for name, value := range s.Headers {
 			c.SetHeader(name, value)
 		}
@@ -91,13 +92,13 @@ func tellAny[T any](ctx context.Context, nodes []*api.Client, path string, body 
 	answers := make(chan answer, len(nodes))
 	for _, c := range nodes {
 		go func() {
-			for {
+			for pause := 50 * time.Millisecond; ; pause = min(2*pause, 400*time.Millisecond) {
 				out, err := api.Post[T](ctx, c, path, body)
 				if err == nil || ctx.Err() != nil || !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
 					answers <- answer{out, err}
 					return
 				}
-				time.Sleep(50 * time.Millisecond)
+				time.Sleep(pause)
 			}
 		}()
 	}

@@ -143,7 +143,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
 		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
-	case rec.Status == members.Evicted:
+	case rec.Status == members.Evicted || rec.Status == members.Fenced:
 		return stoppedIn{rec.EvictEpoch}, nil // repeated, or somebody else was quicker
 	case !rec.Active():
 		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
@@ -151,6 +151,9 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	// A word that was long on its way must not evict a node that was started again.
 	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], Process)
 	switch {
+	case !said && rec.Lease > 0 && jo.Table.Led() >= jo.Config.Times().TTL/2:
+		// The stop was deferred under an earlier leader. A new control process would have renewed
+		// the lease here by now.
 	case !said:
 		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease here yet", q.Node)
 	case now != q.Control:

@@ -132,3 +132,29 @@ func TestAStopFreesVolumesWhoeverClosedTheFence(t *testing.T) {
 		t.Errorf("its worker has ended, and nobody knows: %v", err)
 	}
 }
+
+// A leader that was elected after a stop was deferred never receives a renewal from that node.
+func TestNewLeaderAcceptsDeferredStop(t *testing.T) {
+	t.Parallel()
+	m, clock := newJoins(t)
+	m.must(t, members.Extend{Node: "n2", Incarnation: 1, Lease: 10 * time.Second})
+	q := stopping{Node: "n2", Incarnation: 1, BootID: "b", Control: 7}
+	if _, err := m.evictStopped(t.Context(), q); !Retryable(err) {
+		t.Fatalf("before a new control process could have renewed the lease: %v", err)
+	}
+	clock.Step(m.Config.Times().TTL)
+	provedStop := func() (yes bool) {
+		m.Cluster().Read(func(v machines.View) { yes = v.Fencing.ProvedStop("n2", 1) })
+		return yes
+	}
+	for i := range 2 { // the report is repeated if its response is lost
+		in, err := m.evictStopped(t.Context(), q)
+		if err != nil || provedStop() != (i > 0) {
+			t.Fatalf("report %d: %v, proved: %v", i, err, provedStop())
+		}
+		proof := admission{Node: "n2", BootID: "b", Incarnation: 1, Proof: kernel.Proof{Checked: []string{"gfs2 mounts"}}, epoch: in.Epoch}
+		if err := m.fenceStopped(t.Context(), proof); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 				ld.Log.Error("the fence methods of a node cannot be used", zap.String("victim", d.Open.Node), zap.Error(d.Err))
 			}
 		}
-		if (d.Act.Start != nil || d.Act.Close != nil) && ld.proves(d.Open.Node, d.Open.Incarnation) {
+		if (d.Act.Start != nil || d.Act.Close != nil) && ld.awaitsProof(&d.Open) {
 			why[d.Open.Node] = "its own proof that nothing is left on it"
 			continue
 		}

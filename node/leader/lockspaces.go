@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
@@ -20,14 +21,20 @@ const stopTime = 10 * time.Second
 // unstopped are the nodes that shall stop a lockspace and have not said that they did, and
 // the wait for each of them, by its name. Nobody can say so while somebody lingers.
 func (ld *Leader) unstopped() map[string][]string {
-	out := map[string][]string{}
+	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
 		for _, sp := range v.Locks.State().Spaces {
 			if sp.Started != 0 || ld.Lingers(v, sp) != "" {
 				continue
 			}
+			_, own := lockspace.OwnName(sp.Name)
 			for n, x := range sp.Nodes {
-				if x.Stopped < sp.Seq {
+				// A node that is away under a restart lease is evicted when that lease expires. An
+				// earlier eviction would gain nothing, because the lockspace waits for the lease.
+				rec, _ := v.Members.Get(n)
+				last, renewed := leases[n]
+				restarting := own && rec.Lease > 0 && (!renewed || last.Stay)
+				if x.Stopped < sp.Seq && !restarting {
 					out[n] = append(out[n], fmt.Sprintf("%s %s %d", n, sp.Name, sp.Seq))
 				}
 			}
