@@ -52,6 +52,7 @@ type Daemon struct {
 	reg         *prometheus.Registry
 	events      *events
 	standing    *quorum.File
+	suspended   *suspendedStop
 	wasStopped  bool // the process before this one was stopped in order
 	cleared     bool // the arbiter confirmed that this node may go on alone; guarded by mu
 
@@ -97,10 +98,12 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return fmt.Errorf("clusterd already runs on this node: %w\nnext: systemctl status clusterd", err)
 	}
 	defer lock.Close()
-	if err := cancelPendingStop(cfg.RunDir); err != nil {
+	suspended, err := suspendPendingStop(cfg.RunDir)
+	if err != nil {
 		return err
 	}
-	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, clock: env.Real{}, events: newEvents(),
+	defer suspended.release()
+	d := &Daemon{cfg: cfg, cfgPath: cfgPath, log: log, clock: env.Real{}, events: newEvents(), suspended: suspended,
 		reg: prometheus.NewRegistry(), known: make(chan struct{}), changed: make(chan struct{}, 1)}
 	d.keepReserve(spaceOf(cfg.DataDir))
 	if d.incarnation, err = nextIncarnation(cfg.DataDir, began); err != nil {
@@ -159,6 +162,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	restart := errors.Is(context.Cause(ctx), ErrRestart)
 	if m := d.member(); m != nil && !restart {
 		m.prepareStop(tell.Stopping)
+		m.awaitDeferredStops()
 	}
 	// Shutdown mirrors start: leadership away, workers drained, member closed.
 	return errors.Join(err, d.shutdown(restart))

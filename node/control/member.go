@@ -479,6 +479,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 
 // onGrant takes a lease, once the state here has what the leader asks for.
 func (m *member) onGrant(end env.Boot, g lease.Grant) {
+	m.d.suspended.cancel(m.log)
 	m.witness.Look(g.Ask)
 	m.raft.Learn(g.Logs)
 	if m.joins.HasStopped() || m.cluster.Index() < g.Stamp.Index && !fault.Off(fault.GateWaitsForState) {

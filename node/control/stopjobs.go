@@ -3,41 +3,44 @@ package control
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
+	"slices"
 	"syscall"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/restarts"
 )
 
-// A stop cannot know whether a start will follow. If jobs of "lock run" are running, it therefore
-// takes the longer lease of a restart, leaves the node a member, and defers its last steps to a
-// small process (FinishStop). A new control process cancels those steps, and the jobs continue.
-// Otherwise that process kills the jobs and reports a clean stop, so the node is not fenced.
+// If jobs of "lock run" are running and a start may follow, a stop takes the longer lease of a
+// restart, leaves the node a member, and defers its last steps to a small process (FinishStop).
+// A new control process cancels those steps when it has renewed the lease, and the jobs continue.
+// Otherwise FinishStop kills the jobs and reports a clean stop, so the node is not fenced.
 
 const (
-	// restartWindow is how long a stop waits for the next start. It leaves time to report the stop
-	// before the leader evicts the node: the longer lease lasts at least 10 s, and so does the wait
-	// for a node that does not stop a lockspace (SAFETY §5.1).
-	restartWindow = 6 * time.Second
 	// jobKillTime is how long a stop waits for killed jobs to disappear.
 	jobKillTime = 2 * time.Second
 	jobPoll     = 20 * time.Millisecond
+	// peerStopTime is how long a voter delays its own stop for the deferred stop of another node.
+	// It covers the default restart window.
+	peerStopTime = 8 * time.Second
 )
+
+// restartWindow returns how long a stop waits for the next start. The rest of the restart lease is
+// the time to report the stop before the leader evicts the node.
+func restartWindow(ttl time.Duration) time.Duration {
+	lease := restarts.Lease(ttl)
+	return lease - max(4*time.Second, lease/5)
+}
 
 // FinishStopWorker is the word after "clusterd worker" that runs FinishStop.
 const FinishStopWorker = "finish-stop"
@@ -54,12 +57,12 @@ func pendingStopPath(runDir string) string { return filepath.Join(runDir, "pendi
 // remaining steps of the stop were deferred.
 func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 	path := jobfile.Path(d.cfg.RunDir)
-	if running, _ := jobfile.AnyRunning(path); !running || systemIsStopping(ctx) || !d.extendLease(ctx) {
+	if running, _ := jobfile.AnyRunning(path); !running || !startMayFollow(ctx) || !d.extendLease(ctx) {
 		defer endJobs(path, false, d.log)()
 		return false, d.m.workers.Shutdown(ctx)
 	}
 
-	deadline := d.clock.Now().Add(restartWindow)
+	deadline := d.clock.Now().Add(restartWindow(d.cfg.Times().TTL))
 	if err = d.m.workers.Shutdown(ctx); err == nil && d.clock.Now() < deadline {
 		derr := d.deferStop(deadline)
 		if derr == nil {
@@ -79,15 +82,6 @@ func (d *Daemon) extendLease(ctx context.Context) bool {
 		d.log.Warn("cannot extend the lease, so the jobs of lock run are killed", zap.Error(err))
 	}
 	return err == nil
-}
-
-// systemIsStopping reports whether systemd is shutting the machine down. No start follows then,
-// and the network may be gone before a deferred stop is reported.
-func systemIsStopping(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in most states
-	return strings.TrimSpace(string(state)) == "stopping" || ctx.Err() != nil
 }
 
 // endJobs kills all jobs and prevents new ones until release is called. Unless search is set, it
@@ -131,68 +125,47 @@ func (d *Daemon) deferStop(deadline env.Boot) error {
 	return cmd.Process.Release()
 }
 
-// FinishStop is the process that waits for clusterd to start again, and completes the stop if that
-// does not happen. It completes the stop early when the last job ends or ctx is canceled.
-func FinishStop(ctx context.Context, cfg config.Config, log *zap.Logger) error {
-	f, err := os.Open(pendingStopPath(cfg.RunDir))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	var pending pendingStop
-	if err := json.NewDecoder(f).Decode(&pending); err != nil {
-		return fmt.Errorf("read %s: %w", f.Name(), err)
-	}
-	canceled := func() bool {
-		var st unix.Stat_t
-		if unix.Fstat(int(f.Fd()), &st) == nil && st.Nlink == 0 {
-			return true
+// awaitDeferredStops delays the stop of this node while another node has yet to report a deferred
+// stop, if the cluster would have no quorum to record that report without this node.
+func (m *member) awaitDeferredStops() {
+	ctx, cancel := context.WithTimeout(m.ctx, peerStopTime)
+	defer cancel()
+	for logged := false; m.leaseLeft() > 0; logged = true {
+		var all []members.Record
+		m.cluster.Read(func(v machines.View) { all = v.Members.State().List() })
+		node := needsVote(all, m.raft.Configuration().Voters(), m.identity().Node, func(r *members.Record) bool {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_, err := api.Get[readIndexReply](ctx, m.client(peer{Name: r.Name, API: r.Addresses.API}), pathReadIndex)
+			return err != nil && api.AsError(err).Code == api.CodeUnreachable
+		})
+		if node == "" {
+			return
 		}
-		// The control process of an older release does not know the file.
-		p, _ := link.ReadPID(link.PIDFile(cfg.RunDir, "clusterd"))
-		return p.Alive() && p.Incarnation != fmt.Sprint(pending.Stop.Stopping.Control)
-	}
-
-	jobs := jobfile.Path(cfg.RunDir)
-	for ctx.Err() == nil && (env.Real{}).Now() < pending.Deadline && !canceled() {
-		if running, err := jobfile.AnyRunning(jobs); err == nil && !running {
-			break
+		if !logged {
+			m.log.Info("delaying the stop until another node has completed its stop or restart", zap.String("peer", node))
 		}
-		time.Sleep(jobPoll)
+		if m.d.clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			return
+		}
 	}
-	// From here on, a new control process waits in cancelPendingStop until this process exits.
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
-		return fmt.Errorf("lock %s: %w", f.Name(), err)
-	}
-	if canceled() {
-		return nil
-	}
-	log.Info("clusterd was not started again: ending the jobs of lock run and completing the stop")
-	defer endJobs(jobs, true, log)()
-	if err := pending.Stop.Run(context.WithoutCancel(ctx), cfg); err != nil {
-		log.Info("the locks of this node stay held until it is fenced or returns", zap.Error(err))
-	}
-	return nil
 }
 
-// cancelPendingStop cancels a deferred stop. If FinishStop has already begun to complete the stop,
-// cancelPendingStop waits for it.
-func cancelPendingStop(runDir string) error {
-	f, err := os.Open(pendingStopPath(runDir))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil {
-		defer f.Close()
-		if err = unix.Flock(int(f.Fd()), unix.LOCK_EX); err == nil {
-			err = os.Remove(f.Name())
+// needsVote returns a node that is down under a restart lease, if the stop of self would end the
+// quorum. Otherwise it returns "".
+func needsVote(all []members.Record, voters []string, self string, down func(*members.Record) bool) (node string) {
+	others := 0
+	for _, r := range all {
+		switch {
+		case r.Name == self:
+		case r.Lease > 0 && (r.Active() || r.Status == members.Evicted) && down(&r):
+			node = r.Name
+		case r.Active() && slices.Contains(voters, r.Name):
+			others++
 		}
 	}
-	if err != nil {
-		return fmt.Errorf("cancel the pending stop: %w", err)
+	if !slices.Contains(voters, self) || others != len(voters)/2 {
+		return ""
 	}
-	return nil
+	return node
 }

@@ -43,10 +43,10 @@ func (re *Restarts) Part() part.Part {
 // Staying tells whether this process ends, and its workers go on.
 func (re *Restarts) Staying() bool { return re.staying.Load() }
 
-// restartLease is how long a lease runs over a restart of control: long enough for a
+// Lease returns how long a lease runs over a restart of control: long enough for a
 // new program to be unpacked and started, and how long a death of the node within
 // that time stays unnoticed. Who lengthens the ordinary leases (ttl) has slow nodes.
-func restartLease(ttl time.Duration) time.Duration {
+func Lease(ttl time.Duration) time.Duration {
 	return min(max(10*time.Second, 3*ttl), members.MaxLease)
 }
 
@@ -57,7 +57,7 @@ func (re *Restarts) Stay(ctx context.Context) error {
 	defer cancel()
 	re.staying.Store(true)
 	id := re.Self()
-	lease := restartLease(re.Config.Times().TTL)
+	lease := Lease(re.Config.Times().TTL)
 	q := members.Extend{Node: id.Node, Incarnation: id.Incarnation, Lease: lease}
 	for {
 		err := re.ToLeader(ctx, PathExtend, q, func() error { _, err := re.grantStay(ctx, q); return err })

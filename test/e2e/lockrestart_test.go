@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/node/control"
 	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -21,19 +22,20 @@ import (
 // waiting job gets the lock only if that stop is still reported as clean.
 func TestLockRunAcrossRestarts(t *testing.T) {
 	t.Parallel()
-	// A killed worker must be replaced within the lease, even on a busy machine.
-	c := cluster.New(t, 3, cluster.Config("[lease]\nttl = \"4s\"")).Up()
+	// A busy machine can take 10 s to start a process. With this lease a killed worker has 15 s
+	// and a stopped node has 36 s. The test never waits for the 36 s to pass.
+	c := cluster.New(t, 3, cluster.Config("[lease]\nttl = \"15s\"\nrenew = \"300ms\"")).Up()
 	r := &lockRuns{t: t, c: c, dir: t.TempDir(), running: map[int]bool{}}
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	n, other := c.Nodes[2], c.Nodes[0]
 
 	first, second := make(chan error, 1), make(chan error, 1)
 	go func() {
-		_, err := r.run(ctx, n, "exec flock section sh -c 'touch started; exec sleep 240'")
+		_, err := r.run(ctx, n, "exec flock section sh -c 'touch started; exec sleep 480'")
 		first <- err
 	}()
-	c.Wait("the job runs", time.Minute, func() (bool, string) {
+	c.Wait("the job runs", 2*time.Minute, func() (bool, string) {
 		_, err := os.Stat(filepath.Join(r.dir, "started"))
 		return err == nil, fmt.Sprint(err)
 	})
@@ -72,6 +74,14 @@ func TestLockRunAcrossRestarts(t *testing.T) {
 		second <- err
 	}()
 	n.Stop()
+	// SIGTERM makes the process that waits for the next start complete the stop at once.
+	c.Wait("the stop is deferred", time.Minute, func() (bool, string) {
+		worker, err = n.Worker(control.FinishStopWorker)
+		return err == nil && worker.Alive(), fmt.Sprint(err)
+	})
+	if err := syscall.Kill(worker.PID, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
 	var exit *exec.ExitError
 	if err := <-first; !errors.As(err, &exit) || exit.ExitCode() != 123 {
 		t.Errorf("after a stop without a start, the job ended with: %v", err)

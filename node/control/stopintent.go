@@ -1,0 +1,71 @@
+package control
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// startMayFollow reports whether a stop may be the first half of a restart. If systemd runs this
+// process, that requires a restart job for its unit. Other supervisors do not reveal their intent,
+// so a start may always follow, unless the machine is shutting down.
+func startMayFollow(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if runBySystemd() {
+		cgroups, _ := os.ReadFile("/proc/self/cgroup") // without the file, no job matches
+		jobs, err := systemctl(ctx, "list-jobs", "--no-legend", "--no-pager", "--full")
+		return err == nil && hasRestartJob(jobs, unitOf(string(cgroups)))
+	}
+	if _, err := os.Stat("/run/systemd/system"); err != nil {
+		return true
+	}
+	state, _ := systemctl(ctx, "is-system-running") // it fails in most states
+	return strings.TrimSpace(state) != "stopping" && ctx.Err() == nil
+}
+
+// runBySystemd reports whether this process is the main process of a unit. INVOCATION_ID alone does
+// not show that, because all descendants of a unit inherit it.
+func runBySystemd() bool {
+	return os.Getenv("NOTIFY_SOCKET") != "" || os.Getenv("SYSTEMD_EXEC_PID") == strconv.Itoa(os.Getpid()) ||
+		os.Getenv("INVOCATION_ID") != "" && os.Getppid() == 1
+}
+
+func systemctl(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, "systemctl", args...)
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	return string(out), err
+}
+
+// unitOf returns the innermost service in the content of /proc/PID/cgroup, or "".
+func unitOf(cgroups string) string {
+	for line := range strings.Lines(cgroups) {
+		for _, name := range slices.Backward(strings.Split(strings.TrimSpace(line), "/")) {
+			if strings.HasSuffix(name, ".service") {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// hasRestartJob reports whether the output of "systemctl list-jobs" has a restart of unit, and no
+// shutdown of the machine.
+func hasRestartJob(jobs, unit string) (found bool) {
+	for line := range strings.Lines(jobs) {
+		f := strings.Fields(line) // job ID, unit, type, state
+		switch {
+		case len(f) < 3:
+		case f[1] == "shutdown.target" && f[2] == "start":
+			return false
+		case f[1] == unit && f[2] == "restart":
+			found = true
+		}
+	}
+	return found
+}
