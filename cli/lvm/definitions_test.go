@@ -240,7 +240,7 @@ func (d *drawer) value(command string, o definedOption) string {
 		"select": {"lv_name=a", "lv_size>500k", "lv_size<=1M", "lv_tags=t1", "lv_tags={t1||t2}", "lv_tags=[t1,t2]", `lv_tags=""`, "lv_name=~^[a-c]$",
 			`lv_name!~"a{1}"`, "vg_name=vg0", "vg_tags!=t1", "lv_count=0", "pv_used=0", "pv_tags=t2", "vg_name=vg0&&!(lv_name=b)", "data_percent<50",
 			"lv_tags!={'t1'}", "lv_name!~{a}", "lv_name=~[ab]", "lv_name=~'a|'", "lv_size>-1", "lv_tags={t1,}", `lv_tags="t1#t2"`, "lv_tags!~t1",
-			"lv_tags=[t1||t2]", "lv_name=", "origin=o", "lv_time>2020-01-01", ""},
+			"lv_tags=[t1||t2]", "lv_tags=[t1,t1]", "lv_name!~^a.+", "lv_time>@-1", "lv_name=", "origin=o", "lv_time>2020-01-01", ""},
 		"physicalextentsize": {"64k", "128k", "128k", "256k", "384k", "1m", "1k", "3k"}, "stripes": {"1", "2", "2", "3"},
 		"stripesize": {"4", "16k", "64", "256", "1m", "48"}, "dataalignment": {"4k", "64", "192k", "256", "768k", "1m", "3", "5m"},
 		"dataalignmentoffset": {"4", "7s", "64k", "2m"}, "metadatasize": {"16k", "128k", "250k", "1", "1500k", "9m"},

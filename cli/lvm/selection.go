@@ -150,8 +150,8 @@ func (x *selection) pattern(f *field, op string) (condition, error) {
 	if f.right || emptyAlternative.MatchString(value) || x.p.face.changes() && (strings.HasSuffix(f.name, "_tags") || f.name == "lv_time") {
 		return nil, fmt.Errorf("%s cannot be compared with the pattern %q", f.name, value)
 	}
-	re, err := disks.CompileRegexp(value)
-	return func(r *row) bool { return re.MatchString(f.get(r).text) == (op == "=~") }, err
+	matches, err := disks.CompileRegexp(value)
+	return func(r *row) bool { return matches(f.get(r).text) == (op == "=~") }, err
 }
 
 // compare makes a condition. Sizes without a unit are in MiB.
@@ -200,7 +200,7 @@ func ordered(f *field, op string, first, last float64) condition {
 // since compares a time with @SECONDS, or with the whole of a day, a minute or a second.
 func since(f *field, op, value string) (condition, error) {
 	if seconds, ok := strings.CutPrefix(value, "@"); ok {
-		n, err := strconv.ParseInt(seconds, 10, 64)
+		n, err := strconv.ParseUint(seconds, 10, 64)
 		return ordered(f, op, float64(n), float64(n)), err
 	}
 	for layout, length := range map[string]time.Duration{time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute,
@@ -231,6 +231,9 @@ func (x *selection) tags(f *field, op string) (condition, error) {
 		tag, err := x.word(`""''`, ")"+closing)
 		if err != nil {
 			return nil, err
+		}
+		if slices.Contains(want, tag) {
+			return nil, fmt.Errorf("the list for %s has the tag %q twice", f.name, tag)
 		}
 		want = append(want, tag)
 		switch {

@@ -84,20 +84,6 @@ func (f *devicesFile) renamed() (ids []string) {
 	return ids
 }
 
-// unmatched returns the UUIDs of the entries that match none of the devices.
-func (s *Search) unmatched(f *devicesFile, devices []os.DirEntry) (ids []string) {
-	matched := map[int]bool{}
-	for _, d := range devices {
-		matched[f.match(s.devPath(d.Name()), s.identify(d.Name()))] = true
-	}
-	for i, e := range f.entries {
-		if !matched[i] && e.pvid != "" {
-			ids = append(ids, e.pvid)
-		}
-	}
-	return ids
-}
-
 // labelID returns the UUID in the label of a device, or "".
 func labelID(path string) string {
 	d, err := Open(path, Read)

@@ -18,9 +18,8 @@ type nameFilter struct {
 }
 
 type pattern struct {
-	accept bool
-	re     *regexp.Regexp
-	goRe   *regexp.Regexp // goRe is the same text in Go's dialect, if that is valid, and otherwise re.
+	accept               bool
+	matches, matchesInGo func(string) bool // matchesInGo reads the pattern in Go's dialect, if that is valid.
 }
 
 var filterKeys = []string{"devices/global_filter", "devices/filter"}
@@ -54,8 +53,11 @@ func (f *nameFilter) rejects(path string) string {
 		names = slices.DeleteFunc(names, func(name string) bool {
 			return !slices.ContainsFunc(f.scan, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
 		})
-		if len(names) == 0 {
+		if len(names) == 0 && !f.lenient {
 			return "devices/scan"
+		}
+		if len(names) == 0 {
+			names = append(names, path)
 		}
 	}
 	for _, key := range filterKeys {
@@ -69,7 +71,7 @@ func (f *nameFilter) rejects(path string) string {
 func rejected(patterns []pattern, names []string, goDialect bool) (rejects bool) {
 	for _, name := range names {
 		i := slices.IndexFunc(patterns, func(p pattern) bool {
-			return goDialect && p.goRe.MatchString(name) || !goDialect && p.re.MatchString(name)
+			return goDialect && p.matchesInGo(name) || !goDialect && p.matches(name)
 		})
 		if i >= 0 && patterns[i].accept {
 			return false
@@ -122,20 +124,22 @@ func parsePattern(text string) (pattern, error) {
 		end = ")]}"[i]
 	}
 	body, closed := strings.CutSuffix(text[2:], string(end))
-	re, err := CompileRegexp(body)
+	matches, err := CompileRegexp(body)
 	if !closed || err != nil {
 		return pattern{}, invalid
 	}
-	goRe, err := regexp.Compile(body)
-	if err != nil {
-		goRe = re
+	p := pattern{text[0] == 'a', matches, matches}
+	if re, err := regexp.Compile(body); err == nil {
+		p.matchesInGo = re.MatchString
 	}
-	return pattern{text[0] == 'a', re, goRe}, nil
+	return p, nil
 }
 
 // CompileRegexp compiles a regular expression of lvm2. That dialect has no repetition counts and no named classes,
-// and a backslash only quotes the next character: `\d` matches "d", and `{2}` matches itself.
-func CompileRegexp(expr string) (*regexp.Regexp, error) {
+// and a backslash only quotes the next character: `\d` matches "d", and `{2}` matches itself. The start and the
+// end of a name are characters, so `.` and `[^x]` match them too.
+func CompileRegexp(expr string) (matches func(name string) bool, err error) {
+	const start, end = "\x02", "\x03"
 	var out strings.Builder
 	literal := func(c byte) { fmt.Fprintf(&out, `\x{%x}`, c) }
 	class := -1 // class is the position of the first member of an open character class.
@@ -158,11 +162,16 @@ func CompileRegexp(expr string) (*regexp.Regexp, error) {
 		case class >= 0 && c == ']':
 			out.WriteByte(c)
 			class = -1
-		case class >= 0 && c == '-' && i > class, class < 0 && strings.IndexByte(`()*+?|^$.\`, c) >= 0:
+		case class < 0 && c == '^':
+			out.WriteString(start)
+		case class < 0 && c == '$':
+			out.WriteString(end)
+		case class >= 0 && c == '-' && i > class, class < 0 && strings.IndexByte(`()*+?|.\`, c) >= 0:
 			out.WriteByte(c)
 		default:
 			literal(c)
 		}
 	}
-	return regexp.Compile(out.String())
+	re, err := regexp.Compile(out.String())
+	return func(name string) bool { return re.MatchString(start + name + end) }, err
 }

@@ -25,10 +25,8 @@ type Search struct {
 	Conf text.Section
 	// File is LVM2's devices file; empty: there is none, and every disk is looked at.
 	File string
-	// FileIsOptional is true if lvm2 may ignore File. An entry whose device is absent then matches by its UUID.
-	FileIsOptional bool
 	// Lenient makes Find keep the disks from which earlier releases served volumes: a path that multipathd has not
-	// claimed, and a disk that a filter accepts when it is read as a regular expression of Go.
+	// claimed, a disk outside devices/scan, and a disk that a filter accepts when it is read as a regular expression of Go.
 	Lenient bool
 	// Sys and Dev are /sys and /dev; tests have their own.
 	Sys, Dev string
@@ -129,9 +127,6 @@ func (s *Search) Find() ([]Found, error) {
 	var renamed []string
 	if file != nil {
 		renamed = file.renamed()
-		if s.FileIsOptional {
-			renamed = s.unmatched(file, names)
-		}
 	}
 	wwids := s.multipathWWIDs()
 	var out []Found
@@ -151,7 +146,7 @@ func (s *Search) Find() ([]Found, error) {
 		if id := s.identify(name); file.match(path, id) >= 0 {
 			out = append(out, Found{path, nil, s})
 		} else if len(renamed) > 0 && !s.mapped(name, "LVM-") &&
-			(len(id.names) == 0 || s.FileIsOptional || s.Conf.Str("devices/search_for_devnames", "auto") == "all") {
+			(len(id.names) == 0 || s.Conf.Str("devices/search_for_devnames", "auto") == "all") {
 			out = append(out, Found{path, renamed, s})
 		}
 	}

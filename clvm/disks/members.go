@@ -56,6 +56,9 @@ func (s *Search) holder(name string) string {
 // InArray returns ErrMember if the disk has the superblock of a RAID array, whether or not the array is assembled.
 // A superblock inside a physical volume does not count: it is a remnant, or the data of a logical volume.
 func (d *Disk) InArray() error {
+	if d.by != nil && !d.by.Conf.Bool("devices/md_component_detection", true) {
+		return nil
+	}
 	label, err := d.label()
 	switch {
 	case err != nil && !errors.Is(err, ondisk.ErrNoLabel) && !errors.Is(err, ondisk.ErrLabel):
@@ -66,7 +69,11 @@ func (d *Disk) InArray() error {
 	larger := label.Size > uint64(d.Size) // the first member of a striped array carries the label of the whole array
 	found, err := disk.RAIDSignatures(d, d.Size)
 	for _, s := range found {
-		if larger || uint64(s.Offset) >= label.Size && !d.Protected(s.Offset, s.Length) {
+		switch inVolume := d.Protected(s.Offset, s.Length); {
+		case larger && inVolume:
+			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it; if the superblock is data of a volume, "+
+				"set devices/md_component_detection = 0 in lvm.conf", ErrMember, s.Type)
+		case larger || uint64(s.Offset) >= label.Size && !inVolume:
 			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it, or remove the superblock with mdadm --zero-superblock %s",
 				ErrMember, s.Type, d.Path)
 		}

@@ -65,8 +65,9 @@ func TestRegexpDialect(t *testing.T) {
 	}{
 		{`^sd[a-c]+\.1$`, "sdab.1", true}, {`sda{1}`, "sda", false}, {`sda{1}`, "sda{1}", true}, {`loop\d`, "loop1", false},
 		{`loop[[:digit:]]`, "loop1", false}, {`^(a|b)[^-x]?$`, "b-", false}, {`[-a]`, "-", true},
+		{`sda[^0-9]`, "sda", true}, {`^sda.+`, "sda", true}, {`^sda.+$`, "sda", false},
 	} {
-		if re, err := CompileRegexp(c.expr); err != nil || re.MatchString(c.name) != c.matches {
+		if matches, err := CompileRegexp(c.expr); err != nil || matches(c.name) != c.matches {
 			t.Errorf("%s on %s: %v, want %v", c.expr, c.name, err, c.matches)
 		}
 	}

@@ -60,10 +60,8 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	if d.Served() && current == nil && n.Backup == nil {
 		return nil, fmt.Errorf("%s: %w: a LUN is served from it\nnext: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s", device, ErrKeeps)
 	}
-	if t.host.Search.Conf.Bool("devices/md_component_detection", true) {
-		if err := d.InArray(); err != nil {
-			return nil, fmt.Errorf("cannot use %s: %w", device, err)
-		}
+	if err := d.InArray(); err != nil {
+		return nil, fmt.Errorf("cannot use %s: %w", device, err)
 	}
 	if err := wipe(d); err != nil {
 		return nil, err

@@ -91,8 +91,7 @@ func (l Local) devicesFile(s *disks.Search, dir string) error {
 	_, err := os.Stat(path)
 	switch {
 	case err == nil:
-		_, set := s.Conf.Get("devices/use_devicesfile") // the default differs between distributions
-		s.File, s.FileIsOptional = path, !set && l.DevicesFile == nil
+		s.File = path
 	case l.DevicesFile != nil || !errors.Is(err, os.ErrNotExist):
 		return err
 	}

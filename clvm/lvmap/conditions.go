@@ -17,12 +17,43 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 		return fmt.Errorf("the lock type of volume group %s has changed", g.Name)
 	case g.Is(meta.Exported):
 		return fmt.Errorf("volume group %s was exported", g.Name)
-	case !d.host.Owns(g.Group):
+	case !d.host.Owns(g.Group) && !d.hostNow().Owns(g.Group):
 		return fmt.Errorf("%w: its system ID is %q now", groups.ErrHost, g.SystemID)
 	case d.mu.info.Caps.ReadOnly == (v.Is(meta.Write) && g.Is(meta.Write)):
 		return errors.New("its write permission has changed")
 	}
 	return g.Mappable(v)
+}
+
+// hostNow returns the host as lvm.conf describes it now, or as it was at the opening if that cannot be read.
+func (d *Device) hostNow() *groups.Host {
+	if d.reload != nil {
+		if h, err := d.reload(); err == nil {
+			return h
+		}
+	}
+	return d.host
+}
+
+// strictHost is hostNow without the exceptions for the LUNs of earlier releases.
+func (d *Device) strictHost() *groups.Host {
+	h := *d.hostNow()
+	search := *h.Search
+	search.Lenient, h.Search = false, &search
+	return &h
+}
+
+// Excluded returns an error if a disk of the volume is used only because earlier releases served volumes from such disks.
+func (d *Device) Excluded() error {
+	search := d.strictHost().Search
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	for _, disk := range d.mu.disks {
+		if err := search.Admits(disk.Path); err != nil {
+			return fmt.Errorf("%s: %w", disk.Path, err)
+		}
+	}
+	return nil
 }
 
 // stop makes all further I/O fail with the cause.
@@ -46,7 +77,7 @@ func (d *Device) Reopenable() bool { return errors.As(d.Taken(), new(invalidErro
 // briefly, so the device must be open in two consecutive calls.
 func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (int, error)) {
 	used := false
-	if dir := active[groups.MapperID(d.vg, d.lv)]; dir != "" {
+	if dir := active[groups.MapperID(*d.vgNow.Load(), d.lv)]; dir != "" {
 		n, err := openCount(dir)
 		used = n > 0 || err != nil
 	}
@@ -74,9 +105,9 @@ func (d *Device) DisableAutoactivation(ctx context.Context) error {
 	if !d.autoactivates.Load() {
 		return nil
 	}
-	h := *d.host
+	h := d.strictHost()
 	h.Command = "clusterd"
-	return h.Edit(ctx, d.vg.String(), groups.What{}, func(c *groups.Change) error {
+	return h.Edit(ctx, d.vgNow.Load().String(), groups.What{}, func(c *groups.Change) error {
 		for _, v := range c.LVs {
 			if v.ID == d.lv {
 				meta.SetFlag(&v.Flags, meta.NoAutoActivate, true)

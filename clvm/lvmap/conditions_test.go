@@ -3,6 +3,8 @@ package lvmap
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -130,5 +132,69 @@ func TestAnyDiskReportsAChange(t *testing.T) {
 	}
 	if w.Look(t.Context(), open); !errors.Is(open[0].Taken(), ErrTaken) {
 		t.Error("the volume is still served")
+	}
+}
+
+// vgchange -u, vgmerge and vgsplit give an open volume another group UUID, which device-mapper then uses.
+func TestMountAfterANewGroupUUID(t *testing.T) {
+	h := host(t)
+	volume(t, h, "v", meta.Request{Extents: 4})
+	d := opened(t, h, "v")
+	now := groups.NewID()
+	edit(t, h, "vg0", func(c *groups.Change) error { c.ID = now; return nil })
+	new(Watch).Look(t.Context(), []*Device{d})
+	if err := errors.Join(d.Taken(), d.DisableAutoactivation(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		d.stopIfUsed(map[string]string{groups.MapperID(now, d.lv): "dm-0"}, func(string) (int, error) { return 1, nil })
+	}
+	if !errors.Is(d.Taken(), ErrActive) {
+		t.Errorf("the volume is mounted through device-mapper, and Taken returns %v", d.Taken())
+	}
+}
+
+// The watch notices a removed volume even if the search fails or no longer finds the disks.
+func TestWatchWithoutASearch(t *testing.T) {
+	for _, mayLack := range []bool{false, true} {
+		h := host(t)
+		volume(t, h, "v", meta.Request{Extents: 4})
+		d := opened(t, h, "v")
+		edit(t, h, "vg0", func(c *groups.Change) error { c.LVs = nil; return nil })
+		h.Search.Named, h.Search.MayLack = []string{filepath.Join(t.TempDir(), "absent")}, mayLack
+		if new(Watch).Look(t.Context(), []*Device{d}); !errors.Is(d.Taken(), ErrTaken) {
+			t.Errorf("MayLack %v: Taken returns %v", mayLack, d.Taken())
+		}
+	}
+}
+
+// A group may get this host's system ID while one of its volumes is open.
+func TestTheHostGetsASystemID(t *testing.T) {
+	h := host(t)
+	volume(t, h, "v", meta.Request{Extents: 4})
+	d := opened(t, h, "v")
+	later := *h
+	later.SystemID = "n1"
+	d.reload = func() (*groups.Host, error) { return &later, nil }
+	edit(t, &later, "vg0", func(c *groups.Change) error { c.SystemID = "n1"; return nil })
+	if new(Watch).Look(t.Context(), []*Device{d}); d.Taken() != nil {
+		t.Error(d.Taken())
+	}
+}
+
+// A volume that moves to the same offset of another disk has lost its extents, even if the old disk leaves the group.
+func TestMovedToTheSameOffset(t *testing.T) {
+	h := host(t)
+	volume(t, h, "v", meta.Request{Extents: 4})
+	d := opened(t, h, "v")
+	edit(t, h, "vg0", func(c *groups.Change) error {
+		g := c.Group.Group
+		at := &g.LV("v").Segments[0].Stripes[0]
+		g.PVs = slices.DeleteFunc(g.PVs, func(p *meta.PV) bool { return p == g.PV(at.On) })
+		at.On = g.PVs[0].Key
+		return nil
+	})
+	if new(Watch).Look(t.Context(), []*Device{d}); !errors.Is(d.Taken(), ErrTaken) {
+		t.Errorf("Taken returns %v", d.Taken())
 	}
 }

@@ -50,6 +50,7 @@ func (x Here) OpenVolume(ctx context.Context, group, volume string, blockSize in
 	if err != nil {
 		return nil, err // not a nil *Device in an interface
 	}
+	d.reload = thisHost
 	return d, nil
 }
 

@@ -43,11 +43,13 @@ type Device struct {
 	group, volume string
 	id            string // of a volume that hosts share; empty: whichever has the name
 	lock          locks.Lock
-	vg, lv        ondisk.ID    // the volume that is open, and its group then
-	has           atomic.Int64 // see Has
-	shared        bool         // shared is whether the group was a shared one then.
-	autoactivates atomic.Bool  // autoactivates is whether lvm2 would activate the volume at boot.
-	usedBefore    atomic.Bool  // see stopIfUsed
+	vg, lv        ondisk.ID                    // the volume that is open, and its group then
+	has           atomic.Int64                 // see Has
+	shared        bool                         // shared is whether the group was a shared one then.
+	autoactivates atomic.Bool                  // autoactivates is whether lvm2 would activate the volume at boot.
+	usedBefore    atomic.Bool                  // see stopIfUsed
+	vgNow         atomic.Pointer[ondisk.ID]    // vgNow is the UUID that the volume's group had at the last look.
+	reload        func() (*groups.Host, error) // reload reads lvm.conf again. It may be nil.
 	lost          atomic.Pointer[error]
 	taken         atomic.Pointer[error]
 	near          atomic.Pointer[[]string] // the disks of its group, when that was seen last
@@ -98,6 +100,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 			return err
 		}
 		d.lock, d.vg, d.lv, d.shared = l, g.ID, v.ID, g.Shared()
+		d.vgNow.Store(&d.vg)
 		d.autoactivates.Store(!d.shared && !v.Is(meta.NoAutoActivate))
 		d.mu.info.Caps.ReadOnly = !v.Is(meta.Write) || !g.Is(meta.Write)
 		if err := d.add(g, v, x.Size); err != nil {
@@ -133,6 +136,9 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 			if _, lacks := os.Stat(p); lacks != nil {
 				err = fmt.Errorf("%w (%s is missing)", err, p)
 			}
+		}
+		if file := d.host.Search.File; file != "" && len(d.host.Search.Named) == 0 {
+			return fmt.Errorf("%w among the disks in %s: add its disks with lvmdevices --adddev", err, file)
 		}
 		return fmt.Errorf("%w: clusterd looks at files only if %s in /etc/default/clusterd names them", err,
 			groups.EnvDevices)

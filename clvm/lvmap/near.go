@@ -30,6 +30,40 @@ func scan(all ...*Device) (*groups.Inventory, error) {
 	return groups.Scan(found, false), nil
 }
 
+// rescan is scan for volumes that are open. If the search fails or no longer finds their disks, for example after an edit
+// of the devices file, it reads the disks on which their groups were seen last.
+func rescan(all []*Device) *groups.Inventory {
+	inv, err := scan(all...)
+	if err == nil {
+		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.seenIn(inv) }) {
+			return inv
+		}
+		_ = inv.Close() // they were only read
+	}
+	search := all[0].host.Search
+	found, _ := search.Find()
+	for _, d := range all {
+		for _, path := range *d.near.Load() {
+			if !slices.ContainsFunc(found, func(f disks.Found) bool { return disks.Same(f.Path, path) }) {
+				found = append(found, search.Candidate(path))
+			}
+		}
+	}
+	return groups.Scan(found, false)
+}
+
+// seenIn reports whether all disks of the volume were read.
+func (d *Device) seenIn(inv *groups.Inventory) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	for id := range d.mu.disks {
+		if inv.PV(string(id)) == nil {
+			return false
+		}
+	}
+	return true
+}
+
 // liesIn notes the disks of the volume's group; not those with a twin, which would be overlooked.
 func (d *Device) liesIn(g *groups.Group) {
 	var paths []string

@@ -47,6 +47,8 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 				d.stop(invalidError{err})
 				return nil
 			}
+			id := g.ID
+			d.vgNow.Store(&id)
 			d.autoactivates.Store(!d.shared && !g.LVs[i].Is(meta.NoAutoActivate))
 			if g.Name == d.group && g.LVs[i].Name == d.volume { // by which Resize finds it
 				d.has.Store(sizeOf(fitting(g, runs, d.mu.info.BlockSize)))
@@ -87,6 +89,16 @@ const saysInUse = 2
 
 // covers tells whether by the map runs all that is open lies where it did. The caller holds d.mu.
 func (d *Device) covers(g *groups.Group, runs []run) bool {
+	labels := map[ondisk.ID]ondisk.ID{}
+	labelOf := func(pv ondisk.ID) ondisk.ID { // an open disk may have a new UUID
+		if _, known := labels[pv]; !known {
+			head := make([]byte, ondisk.LabelSpace)
+			_, _ = d.mu.disks[pv].ReadAt(head, 0) // a failed read leaves no label
+			l, _ := ondisk.DecodeLabel(head)
+			labels[pv] = l.ID
+		}
+		return labels[pv]
+	}
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for pos := int64(0); pos < d.mu.info.Size; pos += unit {
 		was, now := runAt(d.mu.runs, pos), runAt(runs, pos)
@@ -101,7 +113,7 @@ func (d *Device) covers(g *groups.Group, runs []run) bool {
 				break
 			}
 			a, b := was.place(p), now.place(p)
-			if a.off != b.off || a.pv != b.pv && g.PV(string(a.pv)) != nil { // a disk may have got another UUID
+			if a.off != b.off || a.pv != b.pv && labelOf(a.pv) != b.pv {
 				return false
 			}
 		}

@@ -87,10 +87,7 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 // judge reads the metadata; of whom they tell nothing is looked at again. It takes no lock: a change of a group
 // replaces its metadata at once.
 func (w *Watch) judge(all []*Device) {
-	inv, err := scan(all...)
-	if err != nil {
-		return
-	}
+	inv := rescan(all)
 	defer inv.Close()
 	for _, d := range all {
 		if g := d.keeps(inv); g != nil {

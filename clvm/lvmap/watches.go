@@ -18,8 +18,12 @@ type Watches struct {
 
 type groupWatch struct {
 	Watch
-	busy atomic.Bool
+	busy, reading atomic.Bool // busy is set while the volumes' own disks are checked, and reading while metadata is read.
+	looks         int
 }
+
+// remindAfter is the number of looks after which a volume whose autoactivation is still on is reported again.
+const remindAfter = 20
 
 // state is what is looked for.
 type state struct {
@@ -32,7 +36,7 @@ func (d *Device) state() state {
 }
 
 // Look begins Watch.Look and Reach for each group whose last look has ended. changed is called, by another goroutine,
-// for each volume of which Has, Lost or Taken say something else then, or whose autoactivation has changed.
+// for each volume of which Has, Lost or Taken say something else then, or whose autoactivation has changed or stays on.
 func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device)) {
 	if w.groups == nil {
 		w.groups = map[ondisk.ID]*groupWatch{}
@@ -42,7 +46,7 @@ func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device
 		of[d.vg] = append(of[d.vg], d)
 	}
 	for id, g := range w.groups {
-		if of[id] == nil && !g.busy.Load() {
+		if of[id] == nil && !g.busy.Load() && !g.reading.Load() {
 			delete(w.groups, id)
 		}
 	}
@@ -51,10 +55,7 @@ func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device
 			w.groups[id] = &groupWatch{}
 		}
 		if g := w.groups[id]; g.busy.CompareAndSwap(false, true) {
-			w.looks.Go(func() {
-				defer g.busy.Store(false)
-				g.look(ctx, volumes, changed)
-			})
+			w.looks.Go(func() { g.look(ctx, volumes, changed) })
 		}
 	}
 }
@@ -78,7 +79,17 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 		d.stopIfUsed(active, groups.OpenCount)
 	}
 	tell() // before the metadata are looked for, which may be on every disk of the machine
+	g.busy.Store(false)
+	if !g.reading.CompareAndSwap(false, true) {
+		return // another disk of the group hangs
+	}
+	defer g.reading.Store(false)
 	g.Look(ctx, open)
+	if g.looks++; g.looks%remindAfter == 0 {
+		for i := range had {
+			had[i].autoactivates = had[i].autoactivates && had[i].taken
+		}
+	}
 	tell()
 }
 

@@ -53,6 +53,9 @@ func (w *worker) keepInactive(ctx context.Context, lv *lvmap.Device) {
 	if lv == nil || lv.Taken() != nil {
 		return
 	}
+	if err := lv.Excluded(); err != nil {
+		w.log.Warn("serving a logical volume from a disk that lvm2 would not use", zap.String("uuid", lv.ID()), zap.Error(err))
+	}
 	ctx, cancel := context.WithTimeout(ctx, lookLVs) // a command of lvm2 may hold the group's lock
 	defer cancel()
 	if err := lv.DisableAutoactivation(ctx); err != nil {
