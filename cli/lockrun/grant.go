@@ -101,6 +101,16 @@ func (g *grant) expired() error {
 	return nil
 }
 
+// usable returns the reason why the command must not start, or nil.
+func (g *grant) usable() error {
+	select {
+	case <-g.lock.Lost():
+		return errors.New("the connection to clusterd has ended")
+	default:
+		return g.expired()
+	}
+}
+
 // disconnected is called when the connection has ended. It returns the reason why the job must be
 // killed now, or nil if the lock can be resumed.
 func (g *grant) disconnected() error {

@@ -116,6 +116,10 @@ func (k *keeper) hold(g *grant) *End {
 	if text := g.warning(); text != "" {
 		k.say(Event{Warning: text})
 	}
+	// The keeper may have been paused since the grant, and a stop does not wait for a job that has not begun.
+	if err := g.usable(); err != nil {
+		return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was not run: %v", k.lock.Name, err)}
+	}
 	f, err := k.start(g)
 	if err != nil {
 		return &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "%v", err)}

@@ -117,9 +117,9 @@ func (f *follow) watch(v *control.View) {
 func (f *follow) watchRestartLeases(v *control.View) {
 	now := f.m.o.Clock.Now()
 	for node, lease := range v.EvictedLeases {
-		if _, known := f.restartLeases[node]; lease == 0 {
-			delete(f.restartLeases, node)
-		} else if !known {
+		if _, known := f.restartLeases[node]; lease == 0 && known {
+			f.restartLeases[node] = 0 // a new control process publishes the lease again
+		} else if lease > 0 && !known {
 			f.restartLeases[node] = now.Add(lease + local.Grace)
 		}
 	}

@@ -70,7 +70,7 @@ type Tell struct {
 	// Alive is called every second while the daemon's loop turns and the state
 	// machine can be read: a process that only breathes is not alive.
 	Alive func()
-	// Stopping is called every second while a planned stop waits for the node's services.
+	// Stopping is called every second while a planned stop waits for the node's services or for another node.
 	Stopping func()
 }
 
@@ -162,7 +162,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	restart := errors.Is(context.Cause(ctx), ErrRestart)
 	if m := d.member(); m != nil && !restart {
 		m.prepareStop(tell.Stopping)
-		m.awaitDeferredStops()
+		m.awaitDeferredStops(tell.Stopping)
 	}
 	// Shutdown mirrors start: leadership away, workers drained, member closed.
 	return errors.Join(err, d.shutdown(restart))

@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/node/joins"
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
@@ -89,6 +90,8 @@ func (s *finisher) run(ctx context.Context) error {
 		switch {
 		case s.canceled():
 			return nil
+		case s.stoppingControlRuns(): // it still renews the lease
+			unlockedSince = time.Time{}
 		case !s.controlRuns():
 			unlockedSince = time.Time{}
 			if time.Now().Before(next) || ctx.Err() == nil && !s.due() {
@@ -97,6 +100,9 @@ func (s *finisher) run(ctx context.Context) error {
 			if err = s.attempt(context.WithoutCancel(ctx)); err == nil {
 				s.log.Info("the stop is complete")
 				return os.Remove(s.file.Name())
+			}
+			if errors.Is(err, joins.ErrStopObsolete) {
+				return errors.Join(err, os.Remove(s.file.Name()))
 			}
 			if err.Error() != lastErr {
 				lastErr = err.Error()
@@ -129,6 +135,12 @@ func (s *finisher) canceled() bool {
 func (s *finisher) controlRuns() bool {
 	p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, "clusterd"))
 	return p.Alive() && p.Incarnation != fmt.Sprint(s.pending.Stop.Stopping.Control)
+}
+
+// stoppingControlRuns reports whether the control process that deferred the stop has yet to exit.
+func (s *finisher) stoppingControlRuns() bool {
+	p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, "clusterd"))
+	return p.Alive() && p.Incarnation == fmt.Sprint(s.pending.Stop.Stopping.Control)
 }
 
 // due reports whether the restart window is over or the last job has ended.

@@ -127,7 +127,7 @@ func (d *Daemon) deferStop(deadline env.Boot) error {
 
 // awaitDeferredStops delays the stop of this node while another node has yet to report a deferred
 // stop, if the cluster would have no quorum to record that report without this node.
-func (m *member) awaitDeferredStops() {
+func (m *member) awaitDeferredStops(progress func()) {
 	ctx, cancel := context.WithTimeout(m.ctx, peerStopTime)
 	defer cancel()
 	for logged := false; m.leaseLeft() > 0; logged = true {
@@ -144,6 +144,9 @@ func (m *member) awaitDeferredStops() {
 		}
 		if !logged {
 			m.log.Info("delaying the stop until another node has completed its stop or restart", zap.String("peer", node))
+		}
+		if progress != nil {
+			progress()
 		}
 		if m.d.clock.Sleep(ctx, 100*time.Millisecond) != nil {
 			return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/joins"
+	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
 func TestOnlyARestartJobDefersTheStop(t *testing.T) {
@@ -100,5 +103,33 @@ func TestRestartLeaseOfEvictedNodeIsHiddenWhenItIsOver(t *testing.T) {
 		if hidden := r.Lease == 0; hidden != c.hidden {
 			t.Errorf("%+v: the lease is %v", c, r.Lease)
 		}
+	}
+}
+
+// The control process that deferred the stop renews the lease until it exits. A report before that would make it ask for
+// admission again. A stop that the cluster will never accept is not repeated.
+func TestReportFollowsTheExitOfControl(t *testing.T) {
+	t.Parallel()
+	cfg := config.Config{RunDir: t.TempDir(), DataDir: t.TempDir()}
+	f, err := os.Create(pendingStopPath(cfg.RunDir))
+	if err := errors.Join(err, os.Mkdir(pkiDir(cfg), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	control, err := link.Hold(cfg.RunDir, "clusterd", "7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer control.Close()
+	var exited atomic.Bool
+	s := &finisher{cfg: cfg, log: zap.NewNop(), file: f, report: func(context.Context) error {
+		if !exited.Load() {
+			t.Error("the stop was reported while control still ran")
+		}
+		return joins.ErrStopObsolete
+	}}
+	s.pending.Stop.Stopping.Control = 7
+	time.AfterFunc(10*jobPoll, func() { exited.Store(true); _ = os.Remove(link.PIDFile(cfg.RunDir, "clusterd")) })
+	if err := errors.Join(s.run(t.Context()), f.Close()); !errors.Is(err, joins.ErrStopObsolete) {
+		t.Errorf("got %v", err)
 	}
 }

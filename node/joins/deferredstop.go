@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -26,6 +27,9 @@ type DeferredStop struct {
 
 // DeferStop returns the stop that Stop would perform, without performing it.
 func (jo *Joins) DeferStop() DeferredStop {
+	jo.mu.Lock()
+	jo.mu.asking = true // as in Stop, this process never asks for admission again
+	jo.mu.Unlock()
 	id := jo.ID.Get()
 	return DeferredStop{
 		Stopping: stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control},
@@ -36,6 +40,9 @@ func (jo *Joins) DeferStop() DeferredStop {
 		},
 	}
 }
+
+// ErrStopObsolete reports a stop that the cluster will never accept, for example because the node was removed.
+var ErrStopObsolete = errors.New("the cluster no longer waits for this stop")
 
 // Run asks the leader to evict the node, and then proves that the node holds nothing. The caller
 // may repeat Run after an error, even if the node has been evicted in the meantime.
@@ -70,6 +77,10 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	}
 	in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
 	if err != nil {
+		// Only the conflict with a newer control process ends, when the node is evicted.
+		if e := api.AsError(err); e.Code == api.CodeConflict && !strings.Contains(e.Message, startedAgain) {
+			return fmt.Errorf("%w: %w", ErrStopObsolete, e)
+		}
 		return err
 	}
 	q := look()

@@ -41,6 +41,9 @@ const (
 	electionTime = time.Second
 )
 
+// startedAgain is the leader's reason for refusing the stop of a node that has a newer control process.
+const startedAgain = "was started again"
+
 // Process is the noun under which a node says which control process renews its lease.
 const Process = "process"
 
@@ -157,7 +160,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	case !said:
 		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease here yet", q.Node)
 	case now != q.Control:
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s was started again", q.Node)
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain)
 	}
 	ev, err := web.Value[members.Eviction](jo.Lead.EvictStopped(ctx, host.MemberOf(&rec)))
 	return stoppedIn{ev.Epoch}, err
