@@ -49,19 +49,19 @@ func (s *Search) nameFilter() (*nameFilter, error) {
 // that name. A list rejects a device if it rejects one of the device's names and accepts none.
 func (f *nameFilter) rejects(path string) string {
 	names := append([]string{path}, f.aliases[path]...)
+	if f.lenient && !slices.ContainsFunc(filterKeys, func(key string) bool { return rejected(f.lists[key], names, true) }) {
+		return ""
+	}
 	if f.scan != nil {
 		names = slices.DeleteFunc(names, func(name string) bool {
 			return !slices.ContainsFunc(f.scan, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
 		})
-		if len(names) == 0 && !f.lenient {
-			return "devices/scan"
-		}
 		if len(names) == 0 {
-			names = append(names, path)
+			return "devices/scan"
 		}
 	}
 	for _, key := range filterKeys {
-		if rejected(f.lists[key], names, false) && (!f.lenient || rejected(f.lists[key], names, true)) {
+		if rejected(f.lists[key], names, false) {
 			return key
 		}
 	}

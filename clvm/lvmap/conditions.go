@@ -19,8 +19,8 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 		return fmt.Errorf("volume group %s was exported", g.Name)
 	case !d.host.Owns(g.Group) && !d.hostNow().Owns(g.Group):
 		return fmt.Errorf("%w: its system ID is %q now", groups.ErrHost, g.SystemID)
-	case d.mu.info.Caps.ReadOnly == (v.Is(meta.Write) && g.Is(meta.Write)):
-		return errors.New("its write permission has changed")
+	case !d.mu.info.Caps.ReadOnly && (!v.Is(meta.Write) || !g.Is(meta.Write)):
+		return errors.New("it was made read-only")
 	}
 	return g.Mappable(v)
 }
@@ -56,10 +56,12 @@ func (d *Device) Excluded() error {
 	return nil
 }
 
-// stop makes all further I/O fail with the cause.
+// stop makes all further I/O fail with the cause. The loss of extents is final, and replaces any other cause.
 func (d *Device) stop(cause error) {
 	err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, cause)
-	d.taken.CompareAndSwap(nil, &err)
+	if !d.taken.CompareAndSwap(nil, &err) && d.suspended() && !errors.As(cause, new(invalidError)) {
+		d.taken.Store(&err)
+	}
 }
 
 // invalidError is an ErrTaken with a more specific message.
@@ -68,16 +70,18 @@ type invalidError struct{ cause error }
 func (e invalidError) Error() string   { return "it can no longer be served: " + e.cause.Error() }
 func (e invalidError) Unwrap() []error { return []error{ErrTaken, e.cause} }
 
-// Reopenable reports whether the volume was stopped although it has kept its extents. Open then succeeds again as
-// soon as the cause is gone.
-func (d *Device) Reopenable() bool { return errors.As(d.Taken(), new(invalidError)) }
+// suspended reports whether the volume was stopped although it has kept its extents. The watch keeps checking it.
+func (d *Device) suspended() bool { return errors.As(d.Taken(), new(invalidError)) }
+
+// Reopenable reports whether the cause of the stop is gone, and the volume has kept its extents all along.
+func (d *Device) Reopenable() bool { return d.suspended() && d.valid.Load() }
 
 // stopIfUsed stops a volume that a program on this host uses through device-mapper. lvm2 does not see that a volume
 // of a local group is served, and activates it on request. That alone is harmless, and udev opens each new device
 // briefly, so the device must be open in two consecutive calls.
 func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (int, error)) {
-	used := false
-	if dir := active[groups.MapperID(*d.vgNow.Load(), d.lv)]; dir != "" {
+	used, dir := false, active[groups.MapperID(*d.vgNow.Load(), d.lv)]
+	if d.active.Store(dir != ""); dir != "" {
 		n, err := openCount(dir)
 		used = n > 0 || err != nil
 	}
@@ -102,9 +106,10 @@ func fitting(g *groups.Group, runs []run, blockSize int) []run {
 // DisableAutoactivation marks the volume so that lvm2 does not activate it at boot, which would keep it from being
 // opened again. It does nothing for a volume that has the mark, or for one of a shared group, which has a lock.
 func (d *Device) DisableAutoactivation(ctx context.Context) error {
-	if !d.autoactivates.Load() {
+	if !d.autoactivates.Load() || !d.disabling.CompareAndSwap(false, true) { // an earlier call may hang on a disk
 		return nil
 	}
+	defer d.disabling.Store(false)
 	h := d.strictHost()
 	h.Command = "clusterd"
 	return h.Edit(ctx, d.vgNow.Load().String(), groups.What{}, func(c *groups.Change) error {

@@ -198,3 +198,23 @@ func TestMovedToTheSameOffset(t *testing.T) {
 		t.Errorf("Taken returns %v", d.Taken())
 	}
 }
+
+// A volume that was stopped for a mount is opened again only if it has kept its extents in the meantime.
+func TestReopenOnlyWithTheSameExtents(t *testing.T) {
+	for _, first := range []uint64{0, 20} {
+		h := host(t)
+		volume(t, h, "v", meta.Request{Extents: 4})
+		d, w := opened(t, h, "v"), new(Watch)
+		for range 2 {
+			d.stopIfUsed(map[string]string{groups.MapperID(d.vg, d.lv): "dm-0"}, func(string) (int, error) { return 1, nil })
+		}
+		if w.Look(t.Context(), []*Device{d}); d.Reopenable() {
+			t.Error("the volume is still mounted, but reopenable")
+		}
+		edit(t, h, "vg0", func(c *groups.Change) error { c.LV("v").Segments[0].Stripes[0].Extent = first; return nil })
+		d.stopIfUsed(nil, nil)
+		if w.Look(t.Context(), []*Device{d}); d.Reopenable() != (first == 0) {
+			t.Errorf("first extent %d: Reopenable is %v, Taken is %v", first, d.Reopenable(), d.Taken())
+		}
+	}
+}

@@ -48,6 +48,10 @@ type Device struct {
 	shared        bool                         // shared is whether the group was a shared one then.
 	autoactivates atomic.Bool                  // autoactivates is whether lvm2 would activate the volume at boot.
 	usedBefore    atomic.Bool                  // see stopIfUsed
+	active        atomic.Bool                  // active is whether device-mapper had the volume at the last look.
+	valid         atomic.Bool                  // valid is whether the last look found the volume suspended, but fit to be opened again.
+	disabling     atomic.Bool                  // disabling is set while DisableAutoactivation runs.
+	newIDs        sync.Map                     // newIDs maps the UUID under which a disk was opened to the one that its label had last.
 	vgNow         atomic.Pointer[ondisk.ID]    // vgNow is the UUID that the volume's group had at the last look.
 	reload        func() (*groups.Host, error) // reload reads lvm.conf again. It may be nil.
 	lost          atomic.Pointer[error]

@@ -44,24 +44,18 @@ func rescan(all []*Device) *groups.Inventory {
 	found, _ := search.Find()
 	for _, d := range all {
 		for _, path := range *d.near.Load() {
-			if !slices.ContainsFunc(found, func(f disks.Found) bool { return disks.Same(f.Path, path) }) {
-				found = append(found, search.Candidate(path))
-			}
+			found = slices.DeleteFunc(found, func(f disks.Found) bool { return disks.Same(f.Path, path) })
+			found = append(found, search.Candidate(path))
 		}
 	}
 	return groups.Scan(found, false)
 }
 
-// seenIn reports whether all disks of the volume were read.
+// seenIn reports whether all disks were read on which the volume's group was seen last.
 func (d *Device) seenIn(inv *groups.Inventory) bool {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	for id := range d.mu.disks {
-		if inv.PV(string(id)) == nil {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(*d.near.Load(), func(path string) bool {
+		return !slices.ContainsFunc(inv.PVs, func(p *groups.PV) bool { return p.Path == path })
+	})
 }
 
 // liesIn notes the disks of the volume's group; not those with a twin, which would be overlooked.

@@ -89,16 +89,6 @@ const saysInUse = 2
 
 // covers tells whether by the map runs all that is open lies where it did. The caller holds d.mu.
 func (d *Device) covers(g *groups.Group, runs []run) bool {
-	labels := map[ondisk.ID]ondisk.ID{}
-	labelOf := func(pv ondisk.ID) ondisk.ID { // an open disk may have a new UUID
-		if _, known := labels[pv]; !known {
-			head := make([]byte, ondisk.LabelSpace)
-			_, _ = d.mu.disks[pv].ReadAt(head, 0) // a failed read leaves no label
-			l, _ := ondisk.DecodeLabel(head)
-			labels[pv] = l.ID
-		}
-		return labels[pv]
-	}
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for pos := int64(0); pos < d.mu.info.Size; pos += unit {
 		was, now := runAt(d.mu.runs, pos), runAt(runs, pos)
@@ -113,12 +103,24 @@ func (d *Device) covers(g *groups.Group, runs []run) bool {
 				break
 			}
 			a, b := was.place(p), now.place(p)
-			if a.off != b.off || a.pv != b.pv && labelOf(a.pv) != b.pv {
+			if a.off != b.off || a.pv != b.pv && !d.renamed(a.pv, b.pv) {
 				return false
 			}
 		}
 	}
 	return true
+}
+
+// renamed reports whether the open disk with one UUID has got the other. The caller holds d.mu.
+func (d *Device) renamed(was, now ondisk.ID) bool {
+	if id, _ := d.newIDs.Load(was); id == now {
+		return true
+	}
+	head := make([]byte, ondisk.LabelSpace)
+	_, _ = d.mu.disks[was].ReadAt(head, 0) // a failed read leaves no label
+	l, _ := ondisk.DecodeLabel(head)
+	d.newIDs.Store(was, l.ID)
+	return l.ID == now
 }
 
 // runAt is the run that has a byte of the volume, nil behind its end.

@@ -74,13 +74,16 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 		switch {
 		case len(marks) > 0 && !moved:
 			now[d] = marks
-		case d.Taken() == nil && d.reach() == nil: // without its disks it writes nothing
+		case (d.Taken() == nil || d.suspended()) && d.reach() == nil: // without its disks it writes nothing
 			changed = append(changed, d)
 		}
 	}
 	w.seen = now
 	if len(changed) > 0 && ctx.Err() == nil {
 		w.judge(changed)
+	}
+	for _, d := range open {
+		d.valid.Store(d.suspended() && len(w.seen[d]) > 0 && !d.active.Load())
 	}
 }
 

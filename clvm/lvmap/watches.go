@@ -27,16 +27,16 @@ const remindAfter = 20
 
 // state is what is looked for.
 type state struct {
-	size                       int64
-	lost, taken, autoactivates bool
+	size                                   int64
+	lost, taken, reopenable, autoactivates bool
 }
 
 func (d *Device) state() state {
-	return state{d.Has(), d.Lost() != nil, d.Taken() != nil, d.autoactivates.Load()}
+	return state{d.Has(), d.Lost() != nil, d.Taken() != nil, d.Reopenable(), d.autoactivates.Load()}
 }
 
 // Look begins Watch.Look and Reach for each group whose last look has ended. changed is called, by another goroutine,
-// for each volume of which Has, Lost or Taken say something else then, or whose autoactivation has changed or stays on.
+// for each volume of which Has, Lost, Taken or Reopenable say something else then, or whose autoactivation has changed or stays on.
 func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device)) {
 	if w.groups == nil {
 		w.groups = map[ondisk.ID]*groupWatch{}
@@ -83,13 +83,13 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 	if !g.reading.CompareAndSwap(false, true) {
 		return // another disk of the group hangs
 	}
-	defer g.reading.Store(false)
 	g.Look(ctx, open)
 	if g.looks++; g.looks%remindAfter == 0 {
 		for i := range had {
 			had[i].autoactivates = had[i].autoactivates && had[i].taken
 		}
 	}
+	g.reading.Store(false)
 	tell()
 }
 

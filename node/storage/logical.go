@@ -82,7 +82,7 @@ func (w *worker) watchLVs(ctx context.Context) {
 		}
 		w.reps.mu.Unlock()
 		watches.Look(ctx, open, func(d *lvmap.Device) {
-			if err := d.Taken(); err != nil {
+			if err := d.Taken(); err != nil && !d.Reopenable() {
 				w.log.Error("stopped serving a logical volume", zap.String("volume", of[d]), zap.Error(err))
 			}
 			w.stir(of[d])
