@@ -218,7 +218,8 @@ func (t *tool) checkOptions() error {
 	case len(t.operands) > 0:
 		t.warn("argument '%s' belongs to no option and is not used", t.operands[0])
 	}
-	if changes && (t.has("T") && t.target == "" || t.has("p") && t.portal == "") {
+	// Longhorn passes an empty -p with -T to select all portals of the target.
+	if changes && t.target == "" && (t.has("T") || t.has("p") && t.portal == "") {
 		return refuse(errInvalid, "give a value, or leave the option out to select everything", "the value of -T or -p is empty")
 	}
 	if t.mode == "node" || t.mode == "session" {

@@ -26,7 +26,6 @@ func TestRefusedCommandLines(t *testing.T) {
 	}{
 		{"-m node -o delete -T ''", errInvalid, "-T or -p is empty"},
 		{"-m node -o delete -p ''", errInvalid, "-T or -p is empty"},
-		{"-m node -o delete -T iqn.2026-01.example:a -p ''", errInvalid, "-T or -p is empty"},
 		{"-m node -o delete iqn.2026-01.x:b", errInvalid, "'iqn.2026-01.x:b' belongs to no option"},
 		{"-m node -o delete -T iqn.2026-01.x:b -T iqn.2026-01.x:a", errInvalid, "-T is given twice"},
 		{"-m node -o delete -I eth9", errNoMemory, "'eth9'"},
