@@ -77,11 +77,17 @@ func acceptedEarlier(args []string, refusal string) bool {
 			return true
 		}
 	case "vgimport", "vgexport": // lvm2 changes the other groups, and fails for each one that needs no change
-		if slices.Contains(args, "--all") && (strings.Contains(refusal, "exported") || strings.Contains(refusal, "PVs are missing")) {
+		several := slices.ContainsFunc(args, func(a string) bool { return a == "--all" || strings.HasPrefix(a, "@") })
+		if several && (strings.Contains(refusal, "exported") || strings.Contains(refusal, "PVs are missing")) {
+			return true
+		}
+	case "lvchange", "vgchange":
+		if slices.Contains(args, "--activate") && strings.Contains(refusal, "prohibited while --readonly is set") {
 			return true
 		}
 	case "vgcreate", "vgextend": // in test mode, lvm2 fails to read the label that it has not written
-		if strings.Contains(refusal, "TEST MODE") && strings.Contains(refusal, "wrong magic number in mda header") {
+		if strings.Contains(refusal, "TEST MODE") && strings.Contains(refusal, "wrong magic number in mda header") ||
+			strings.Contains(refusal, "The clustered option is deprecated") {
 			return true
 		}
 	}
@@ -237,6 +243,8 @@ func (r *rig) step(s *score, args []string) {
 		s.legacy++
 	case theirCode != 0:
 		fail("Blockhouse succeeded, and lvm2 exited %d: %s", theirCode, errs)
+	case args[0] == "vgcfgrestore" && strings.Count(ours.describe(old), " in vg") < strings.Count(old.describe(old), " in vg"):
+		s.legacy++ // lvm2 leaves the newer metadata in force on a disk that the backup does not have
 	case ours.describe(old) != theirs.describe(old):
 		fail("the results differ in %s", differ(ours.describe(old), theirs.describe(old)))
 	default:

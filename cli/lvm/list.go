@@ -111,7 +111,11 @@ func (r *run) tellState(g *groups.Group) {
 // it does not.
 func (r *run) known(inv *groups.Inventory, kind, a string) bool {
 	if strings.HasPrefix(a, "@") {
-		return true
+		_, err := parseTag(a)
+		if err != nil {
+			r.complain(err)
+		}
+		return err == nil
 	}
 	if kind == "pv" {
 		r.errorf("Failed to find physical volume %q.", a)

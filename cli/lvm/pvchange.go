@@ -28,11 +28,11 @@ func pvchange(r *run) error {
 	if err != nil {
 		return err
 	}
-	changed := 0
+	var changed []string
 	err = r.each(devices, func(device string) (err error) {
 		vg, member := groupOf[device]
 		if member {
-			err = r.changeMember(vg, device)
+			err = r.changeMember(vg, device, changed)
 		} else {
 			err = r.changeOrphan(device)
 		}
@@ -40,12 +40,12 @@ func pvchange(r *run) error {
 		case errors.Is(err, errAlready):
 			return nil
 		case err == nil:
-			changed++
+			changed = append(changed, device)
 			r.notef("Physical volume %q changed", device)
 		}
 		return ignoring(device, err)
 	})
-	r.notef("%s changed / %s not changed", physicalVolumes(changed), physicalVolumes(len(devices)-changed))
+	r.notef("%s changed / %s not changed", physicalVolumes(len(changed)), physicalVolumes(len(devices)-len(changed)))
 	return err
 }
 
@@ -96,7 +96,8 @@ func (r *run) changeOrphan(device string) error {
 	return r.host.Alter(r.ctx, device, id, r.ignore())
 }
 
-func (r *run) changeMember(vg, device string) error {
+// changeMember changes a physical volume of a group. earlier lists the devices that the command has already changed.
+func (r *run) changeMember(vg, device string, earlier []string) error {
 	// If only the use of metadata areas changes, their text stays the same.
 	err := r.host.Edit(r.ctx, vg, groups.What{Always: r.has("metadataignore")}, func(c *groups.Change) error {
 		p := c.All.PV(device)
@@ -117,6 +118,13 @@ func (r *run) changeMember(vg, device string) error {
 			}
 		}
 		if ignore := r.ignore(); ignore != nil {
+			for _, q := range c.Group.PVs {
+				if r.host.Test && slices.ContainsFunc(earlier, func(d string) bool { return c.All.PV(d) == q }) {
+					for _, area := range q.Copies { // a dry run has not written the earlier changes
+						area.Header.Committed.Ignored = *ignore
+					}
+				}
+			}
 			if err := c.Ignore(p, *ignore); errors.Is(err, groups.ErrLast) {
 				return fmt.Errorf("cannot disable all metadata areas in volume group %s", c.Name)
 			} else if err != nil {

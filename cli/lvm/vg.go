@@ -244,6 +244,9 @@ func vgremove(r *run) error {
 	})
 }
 
+// maxRenamed is the length of the longest name that lvm2's vgrename accepts.
+const maxRenamed = 121
+
 func vgrename(r *run) error {
 	if len(r.args) != 2 {
 		return usagef("name the volume group, and its new name")
@@ -255,6 +258,9 @@ func vgrename(r *run) error {
 	to, err := newGroupName(r.args[1])
 	if err != nil {
 		return errors.New(err.Error()) // lvm2 does not count this as a wrong command line
+	}
+	if len(to) > maxRenamed {
+		return fmt.Errorf("the new name has %d characters, and the limit is %d", len(to), maxRenamed)
 	}
 	err = r.host.Edit(r.ctx, from, groups.What{Global: true, Exported: true}, func(c *groups.Change) error {
 		if _, err := c.All.Group(to); !errors.Is(err, groups.ErrNotFound) {

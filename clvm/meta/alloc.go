@@ -235,6 +235,22 @@ func (a *allocation) behind() {
 	a.each -= take
 }
 
+// split halves the largest free run, so that two stripes can lie in it. It reports whether there was one to halve.
+func (a *allocation) split() bool {
+	if len(a.free) == 0 {
+		return false
+	}
+	largest := slices.MaxFunc(a.free, func(x, y Run) int { return cmp.Compare(x.Extents, y.Extents) })
+	half := largest.Extents / 2
+	if half == 0 {
+		return false
+	}
+	i := slices.Index(a.free, largest)
+	a.free[i].Extents -= half
+	a.free = slices.Insert(a.free, i+1, Run{PV: largest.PV, Start: largest.Start + largest.Extents - half, Extents: half})
+	return true
+}
+
 // round adds one segment.
 func (a *allocation) round() bool {
 	var pick []int
@@ -259,7 +275,7 @@ func (a *allocation) round() bool {
 		}
 	}
 	if len(pick) < a.n {
-		return false
+		return a.policy == Anywhere && a.split() && a.round()
 	}
 	take := a.each
 	for _, i := range pick {
