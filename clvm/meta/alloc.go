@@ -153,11 +153,14 @@ func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 	}
 	a.behind()
 	for a.each > 0 {
-		if !a.round() {
-			if r.Most && a.each < r.Extents/n {
-				break
-			}
+		if a.round() {
+			continue
+		}
+		if !r.Most || a.each == r.Extents/n {
 			return nil, noSpace(have, r, policy)
+		}
+		if policy != Anywhere || !a.split() {
+			break
 		}
 	}
 	return a.out, g.checkStripes(v.Name, a.out)
@@ -275,7 +278,7 @@ func (a *allocation) round() bool {
 		}
 	}
 	if len(pick) < a.n {
-		return a.policy == Anywhere && a.split() && a.round()
+		return false
 	}
 	take := a.each
 	for _, i := range pick {
