@@ -2,8 +2,11 @@ package lvmap
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
@@ -19,11 +22,14 @@ type Watches struct {
 type groupWatch struct {
 	Watch
 	busy, reading atomic.Bool // busy is set while the volumes' own disks are checked, and reading while metadata is read.
-	looks         int
+
+	mu       sync.Mutex
+	told     map[*Device]state // told is the last state that was reported, shared by looks that overlap.
+	reminded time.Time
 }
 
-// remindAfter is the number of looks after which a volume whose autoactivation is still on is reported again.
-const remindAfter = 20
+// remindAfter is how often a volume whose autoactivation stays on is reported again.
+const remindAfter = time.Minute
 
 // state is what is looked for.
 type state struct {
@@ -52,27 +58,24 @@ func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device
 	}
 	for id, volumes := range of {
 		if w.groups[id] == nil {
-			w.groups[id] = &groupWatch{}
+			w.groups[id] = &groupWatch{told: map[*Device]state{}}
 		}
 		if g := w.groups[id]; g.busy.CompareAndSwap(false, true) {
+			g.mu.Lock()
+			maps.DeleteFunc(g.told, func(d *Device, _ state) bool { return !slices.Contains(volumes, d) })
+			g.mu.Unlock()
 			w.looks.Go(func() { g.look(ctx, volumes, changed) })
 		}
 	}
 }
 
 func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Device)) {
-	had := make([]state, len(open))
-	for i, d := range open {
-		had[i] = d.state()
-	}
 	tell := func() {
-		for i, d := range open {
-			if now := d.state(); now != had[i] {
-				had[i] = now
-				changed(d)
-			}
+		for _, d := range g.news(open) {
+			changed(d)
 		}
 	}
+	tell() // this records the state of new volumes
 	Reach(open)
 	active, _ := groups.Mapped()
 	for _, d := range open {
@@ -84,13 +87,26 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 		return // another disk of the group hangs
 	}
 	g.Look(ctx, open)
-	if g.looks++; g.looks%remindAfter == 0 {
-		for i := range had {
-			had[i].autoactivates = had[i].autoactivates && had[i].taken
-		}
-	}
 	g.reading.Store(false)
 	tell()
+}
+
+// news returns the volumes whose state has changed since the last call, and those that are due for a reminder.
+func (g *groupWatch) news(open []*Device) (changed []*Device) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	remind := time.Since(g.reminded) > remindAfter
+	if remind {
+		g.reminded = time.Now()
+	}
+	for _, d := range open {
+		now := d.state()
+		if was, known := g.told[d]; known && (now != was || remind && now.autoactivates && !now.taken) {
+			changed = append(changed, d)
+		}
+		g.told[d] = now
+	}
+	return changed
 }
 
 // Wait returns when all looks have ended.
