@@ -121,7 +121,9 @@ func TestLVMSharedGroup(t *testing.T) {
 		t.Errorf("who has the volume is not said:\n%s", out)
 	}
 
-	two.MustRun("lvcreate -an -n failed -L 1M vg0; if lvchange -aey --config 'activation/volume_list=[\"none\"]' vg0/failed; then exit 1; fi")
+	// lvm2 takes the lock, activates nothing because of volume_list, and exits 0.
+	two.MustRun(`lvcreate -an -n failed -L 1M vg0; lvchange -aey --config 'activation/volume_list=["none"]' vg0/failed
+test ! -e /dev/mapper/vg0-failed`)
 	three.MustRun("until lvchange -aey vg0/failed; do sleep 0.2; done; lvremove -y vg0/failed")
 	v.step("a failed activation has left no lock")
 
