@@ -87,12 +87,12 @@ func (s *finisher) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("lock %s: %w", s.file.Name(), err)
 		}
-		switch {
+		switch stopping, other := s.controlRuns(); {
 		case s.canceled():
 			return nil
-		case s.stoppingControlRuns(): // it still renews the lease
+		case stopping: // it still renews the lease
 			unlockedSince = time.Time{}
-		case !s.controlRuns():
+		case !other:
 			unlockedSince = time.Time{}
 			if time.Now().Before(next) || ctx.Err() == nil && !s.due() {
 				break
@@ -131,16 +131,11 @@ func (s *finisher) canceled() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// controlRuns reports whether a control process other than the one that has stopped is alive.
-func (s *finisher) controlRuns() bool {
+// controlRuns reports which control process is alive: the one that deferred the stop, or another one.
+func (s *finisher) controlRuns() (stopping, other bool) {
 	p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, "clusterd"))
-	return p.Alive() && p.Incarnation != fmt.Sprint(s.pending.Stop.Stopping.Control)
-}
-
-// stoppingControlRuns reports whether the control process that deferred the stop has yet to exit.
-func (s *finisher) stoppingControlRuns() bool {
-	p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, "clusterd"))
-	return p.Alive() && p.Incarnation == fmt.Sprint(s.pending.Stop.Stopping.Control)
+	alive, same := p.Alive(), p.Incarnation == fmt.Sprint(s.pending.Stop.Stopping.Control)
+	return alive && same, alive && !same
 }
 
 // due reports whether the restart window is over or the last job has ended.
@@ -172,8 +167,10 @@ func (s *finisher) attempt(ctx context.Context) error {
 	defer watcher.Wait()
 	defer cancel()
 	watcher.Go(func() {
-		for ctx.Err() == nil && !s.controlRuns() {
-			time.Sleep(jobPoll)
+		for ; ctx.Err() == nil; time.Sleep(jobPoll) {
+			if _, other := s.controlRuns(); other {
+				break
+			}
 		}
 		cancel()
 	})

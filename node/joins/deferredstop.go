@@ -32,7 +32,7 @@ func (jo *Joins) DeferStop() DeferredStop {
 	jo.mu.Unlock()
 	id := jo.ID.Get()
 	return DeferredStop{
-		Stopping: stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control},
+		Stopping: jo.stopping(),
 		Targets:  jo.targets(),
 		Peers:    jo.Peers(),
 		Headers: map[string]string{
@@ -72,23 +72,17 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	look := func() admission {
 		return inspect(cfg, s.Stopping.Node, s.Stopping.Incarnation, s.Stopping.BootID, s.Targets)
 	}
-	if q := look(); q.Proof.Clean() == "" {
-		return q.left()
-	}
-	in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
-	if err != nil {
-		// Only the conflict with a newer control process ends, when the node is evicted.
-		if e := api.AsError(err); e.Code == api.CodeConflict && !strings.Contains(e.Message, startedAgain) {
-			return fmt.Errorf("%w: %w", ErrStopObsolete, e)
+	evict := func() (stoppedIn, error) {
+		in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
+		if err != nil {
+			// Only the conflict with a newer control process ends, when the node is evicted.
+			if e := api.AsError(err); e.Code == api.CodeConflict && !strings.Contains(e.Message, startedAgain) {
+				err = fmt.Errorf("%w: %w", ErrStopObsolete, e)
+			}
 		}
-		return err
+		return in, err
 	}
-	q := look()
-	if q.Proof.Clean() == "" {
-		return q.left()
-	}
-	_, err = tellAny[api.Done](ctx, nodes, datedPath(pathStopped, in.Epoch), q)
-	return err
+	return stopInOrder(look, evict, func(path string, q admission) (api.Done, error) { return tellAny[api.Done](ctx, nodes, path, q) })
 }
 
 // tellAny posts body to all nodes at once, because the leader is unknown and some nodes may be

@@ -75,22 +75,37 @@ func (jo *Joins) Stop(ctx context.Context) error {
 		return errors.New("it is no member at the moment")
 	}
 
-	// Who keeps a mount or a session also keeps its place, for as long as its lease runs.
-	if q := jo.looked(); q.Proof.Clean() == "" {
+	evict := func() (stoppedIn, error) {
+		in, err := tellLeader[stoppedIn](ctx, jo, pathStopping, jo.stopping())
+		if err == nil {
+			jo.stopped.Store(true)
+		}
+		return in, err
+	}
+	return stopInOrder(jo.looked, evict, func(path string, q admission) (api.Done, error) { return tellLeader[api.Done](ctx, jo, path, q) })
+}
+
+// stopping returns the request of the first step.
+func (jo *Joins) stopping() stopping {
+	id := jo.ID.Get()
+	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control}
+}
+
+// stopInOrder performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
+func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove func(path string, q admission) (api.Done, error)) error {
+	// A node that keeps a mount or a session also stays a member, for as long as its lease runs.
+	if q := look(); q.Proof.Clean() == "" {
 		return q.left()
 	}
-	id := jo.ID.Get()
-	in, err := tellLeader[stoppedIn](ctx, jo, pathStopping,
-		stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control})
+	in, err := evict()
 	if err != nil {
 		return err
 	}
-	jo.stopped.Store(true)
-	q := jo.looked()
+	q := look()
 	if q.Proof.Clean() == "" {
 		return q.left()
 	}
-	_, err = tellLeader[api.Done](ctx, jo, datedPath(pathStopped, in.Epoch), q)
+	_, err = prove(datedPath(pathStopped, in.Epoch), q)
 	return err
 }
 
