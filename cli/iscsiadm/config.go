@@ -28,13 +28,9 @@ type line struct {
 
 // readLines returns the lines of a file of settings, in any encoding and with any line ends.
 func readLines(path string) (lines []line, comments []string, err error) {
-	b, err := textfile.ReadFile(path, maxFileSize)
+	text, err := textfile.ReadText(path, maxFileSize)
 	if err != nil {
 		return nil, nil, err
-	}
-	text, err := textfile.Decode(b)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
 	blank := func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' || c == '\u200b' }
 	for i, l := range strings.Split(text, "\n") {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
@@ -47,7 +46,7 @@ func (r *run) targets(of level) (*targets, error) {
 	p := &report{run: r, kind: r.face.Noun, of: of}
 	where, used, err := p.condition(r.opt("select"))
 	for _, f := range used {
-		if f.of != of && f.of != ofVG || !slices.Contains(strings.Fields(selectable), f.name) {
+		if f.of != of && f.of != ofVG || !among(selectable, f.name) {
 			err = fmt.Errorf("the field %s cannot select objects for %s: list them with %ss -S, and name them", f.name, r.face.Name, r.face.Noun)
 		}
 	}

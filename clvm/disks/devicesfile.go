@@ -36,13 +36,9 @@ func (s *Search) readDevicesFile() (*devicesFile, error) {
 	if s.File == "" || len(s.Named) > 0 {
 		return nil, nil //nolint:nilnil // no file is in use
 	}
-	content, err := textfile.ReadFile(s.File, 4<<20)
+	decoded, err := textfile.ReadText(s.File, textfile.MaxConfig)
 	if err != nil {
 		return nil, err
-	}
-	decoded, err := textfile.Decode(content)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", s.File, err)
 	}
 	f := &devicesFile{}
 	for line := range strings.Lines(decoded) {
@@ -91,7 +87,7 @@ func labelID(path string) string {
 		return ""
 	}
 	defer d.Close()
-	l, _ := d.label()
+	l, _ := d.ReadLabel()
 	return string(l.ID)
 }
 

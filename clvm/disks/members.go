@@ -59,7 +59,7 @@ func (d *Disk) InArray() error {
 	if d.by != nil && !d.by.Conf.Bool("devices/md_component_detection", true) {
 		return nil
 	}
-	label, err := d.label()
+	label, err := d.ReadLabel()
 	switch {
 	case err != nil && !errors.Is(err, ondisk.ErrNoLabel) && !errors.Is(err, ondisk.ErrLabel):
 		return err
@@ -81,7 +81,8 @@ func (d *Disk) InArray() error {
 	return err
 }
 
-func (d *Disk) label() (ondisk.Label, error) {
+// ReadLabel returns the label that is on the disk now. A disk that is too small for one has none.
+func (d *Disk) ReadLabel() (ondisk.Label, error) {
 	head := make([]byte, ondisk.LabelSpace)
 	if _, err := d.ReadAt(head, 0); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return ondisk.Label{}, ondisk.ErrNoLabel
@@ -93,9 +94,12 @@ func (d *Disk) label() (ondisk.Label, error) {
 
 // multipathWWIDs returns the WWIDs of the disks that multipathd will claim, even if it has not done so yet.
 func (s *Search) multipathWWIDs() []string {
+	if s.Lenient || !s.Conf.Bool("devices/multipath_component_detection", true) {
+		return nil
+	}
 	path := s.Conf.Str("devices/multipath_wwids_file", "/etc/multipath/wwids")
 	content, err := textfile.ReadFile(path, 16<<20)
-	if err != nil || s.Lenient || !s.Conf.Bool("devices/multipath_component_detection", true) {
+	if err != nil {
 		return nil
 	}
 	var wwids []string

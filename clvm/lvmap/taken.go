@@ -116,9 +116,7 @@ func (d *Device) renamed(was, now ondisk.ID) bool {
 	if id, _ := d.newIDs.Load(was); id == now {
 		return true
 	}
-	head := make([]byte, ondisk.LabelSpace)
-	_, _ = d.mu.disks[was].ReadAt(head, 0) // a failed read leaves no label
-	l, _ := ondisk.DecodeLabel(head)
+	l, _ := d.mu.disks[was].ReadLabel() // a failed read yields no UUID
 	d.newIDs.Store(was, l.ID)
 	return l.ID == now
 }

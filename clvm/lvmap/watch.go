@@ -42,14 +42,10 @@ func (m mark) stands() bool {
 		return false
 	}
 	defer disk.Close()
-	b := make([]byte, ondisk.LabelSpace)
-	if _, err := disk.ReadAt(b, 0); err != nil {
+	if l, err := disk.ReadLabel(); err != nil || l.ID != m.pv {
 		return false
 	}
-	if l, err := ondisk.DecodeLabel(b); err != nil || l.ID != m.pv {
-		return false
-	}
-	b = b[:ondisk.Sector]
+	b := make([]byte, ondisk.Sector)
 	if _, err := disk.ReadAt(b, int64(m.area.Offset)); err != nil {
 		return false
 	}
@@ -68,7 +64,9 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 	for _, d := range open {
 		marks := w.seen[d]
 		moved := slices.ContainsFunc(marks, func(m mark) bool {
-			stands[m] = stands[m] || m.stands()
+			if _, read := stands[m]; !read {
+				stands[m] = m.stands()
+			}
 			return !stands[m]
 		})
 		switch {

@@ -63,13 +63,9 @@ func SystemIDSource(conf text.Section, hostname string) (id string, err error) {
 
 // firstLine returns the first line of a file that is neither empty nor a comment.
 func firstLine(path string) (string, error) {
-	content, err := textfile.ReadFile(path, 64<<10)
+	decoded, err := textfile.ReadText(path, 64<<10)
 	if err != nil {
 		return "", err
-	}
-	decoded, err := textfile.Decode(content)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
 	}
 	for line := range strings.Lines(decoded) {
 		line, _, _ = strings.Cut(line, "#")

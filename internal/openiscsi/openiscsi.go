@@ -29,13 +29,9 @@ func NameOf(line string) string {
 // InitiatorName is what open-iscsi calls this host.
 func InitiatorName(dir string) (string, error) {
 	path := filepath.Join(dir, "initiatorname.iscsi")
-	b, err := textfile.ReadFile(path, textfile.MaxConfig)
+	text, err := textfile.ReadText(path, textfile.MaxConfig)
 	if err != nil {
 		return "", fmt.Errorf("name of this host's initiator: %w", err)
-	}
-	text, err := textfile.Decode(b)
-	if err != nil {
-		return "", fmt.Errorf("name of this host's initiator: %s: %w", path, err)
 	}
 	for l := range strings.Lines(text) {
 		l = strings.TrimSpace(l)

@@ -28,6 +28,19 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	return ReadAll(f, path, limit)
 }
 
+// ReadText is ReadFile followed by Decode. Every error names the path.
+func ReadText(path string, limit int64) (string, error) {
+	b, err := ReadFile(path, limit)
+	if err != nil {
+		return "", err
+	}
+	text, err := Decode(b)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return text, nil
+}
+
 // ReadAll is ReadFile for input that is already open, such as the standard input. The name
 // identifies the input in errors.
 func ReadAll(r io.Reader, name string, limit int64) ([]byte, error) {
