@@ -1,47 +1,16 @@
 package api
 
-import "time"
-
-// Paths of disks, and of the hosts outside of the cluster that may have some.
-const (
-	PathDisks = "/v1/disks"
-	PathHosts = "/v1/hosts"
-)
+// PathDisks is the path of the volumes that hosts have attached.
+const PathDisks = "/v1/disks"
 
 func init() {
 	serve(
-		Route{"GET", PathDisks, ForReaders, nil, List[Disk]{}, ""},
+		Route{"GET", PathDisks, ForReadersAndTokens, nil, List[Disk]{}, ""},
 		Route{"POST", PathDisks, ForHosts, DiskAttach{}, DiskGrant{},
 			"for the host that asks: a node, or one with a token"},
 		Route{"DELETE", PathDisks + "/{volume}/{host}", ForHosts, nil, Done{},
 			`host "-": the one that asks; ?process=NAME: only if that one has it`},
-		Route{"GET", PathHosts, ForReaders, nil, List[Host]{}, ""},
-		Route{"POST", PathHosts, ForOperators, HostCreate{}, HostToken{}, "its former token is void"},
-		Route{"DELETE", PathHosts + "/{name}", ForOperators, nil, Done{}, ""},
 	)
-}
-
-// Host is a machine outside of the cluster that may attach disks, and do nothing else.
-type Host struct {
-	Name    string `json:"name" yaml:"name"`
-	Created uint64 `json:"created" yaml:"created"` // log index
-}
-
-// HostCreate lets a host attach disks.
-type HostCreate struct {
-	Name string `json:"name"`
-	CSR  string `json:"csr"` // PEM; the key stays with who asks
-}
-
-// HostToken is what such a host is told: where the cluster is, and its certificate.
-type HostToken struct {
-	APIVersion string    `json:"apiVersion" yaml:"apiVersion"`
-	Name       string    `json:"name" yaml:"name"`
-	Ends       time.Time `json:"ends" yaml:"ends"`
-	Addresses  []string  `json:"addresses" yaml:"addresses"` // HOST:PORT of the nodes' API
-	Cert       string    `json:"cert" yaml:"cert"`           // PEM, as what follows
-	Key        string    `json:"key,omitempty" yaml:"key,omitempty"`
-	CAs        string    `json:"cas" yaml:"cas"`
 }
 
 // Disk is a volume that a host has as its disk.

@@ -71,6 +71,33 @@ type Error struct {
 	Code    Code   `json:"code" yaml:"code"`
 	Message string `json:"message" yaml:"message"`               // what and why, lowercase
 	Next    string `json:"next,omitempty" yaml:"next,omitempty"` // the next command to type
+	// Reason narrows Code down for programs. It is empty for most errors.
+	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
+}
+
+// Reason is the machine-readable cause of an error, where its Code has several causes. Reasons are
+// only ever appended.
+type Reason string
+
+// The reasons.
+const (
+	ReasonAttached   Reason = "attached"    // another host has the volume
+	ReasonTooLarge   Reason = "too_large"   // the size exceeds what a volume can have
+	ReasonNoNodes    Reason = "no_nodes"    // too few storage nodes are available
+	ReasonQuota      Reason = "quota"       // the tenant's quota does not allow it
+	ReasonMismatch   Reason = "mismatch"    // the object exists with other parameters
+	ReasonStaleGrant Reason = "stale_grant" // the host lost the disk while it was in use
+	ReasonNotHeld    Reason = "not_held"    // the host does not have the disk
+	ReasonRole       Reason = "role"        // the credential is valid, but may not make this request
+	ReasonRevoked    Reason = "revoked"     // the credential was revoked or replaced
+	ReasonExpired    Reason = "expired"     // the credential has expired
+	ReasonRateLimit  Reason = "rate_limit"  // the credential makes too many changes; repeat the request later
+)
+
+// WithReason sets the reason of e and returns e.
+func (e *Error) WithReason(r Reason) *Error {
+	e.Reason = r
+	return e
 }
 
 func (e *Error) Error() string { return e.Message }

@@ -15,7 +15,7 @@ const (
 func init() {
 	serve(
 		Route{"GET", PathISNS, ForReaders, nil, List[ISNSServer]{}, "the storage nodes, which answer when it is enabled"},
-		Route{"POST", PathISNS, ForOperators, ISNSSet{}, Done{}, ""},
+		Route{"POST", PathISNS, ForAdmins, ISNSSet{}, Done{}, ""},
 		Route{"GET", PathISNSControl, ForReaders, nil, List[ISNSControl]{}, "who may see and change everything there"},
 		Route{"GET", PathISNSClients, ForReaders, nil, List[ISNSClient]{}, "who has registered at the name service"},
 		Route{"DELETE", PathISNSClients + "/{id}", ForOperators, nil, Done{}, "it may register again"},
@@ -23,7 +23,7 @@ func init() {
 		Route{"POST", PathISNSDomains, ForOperators, ISNSDomainSet{}, ISNSDomain{}, "a domain is made when it is not there"},
 		Route{"DELETE", PathISNSDomains + "/{name}", ForOperators, nil, Done{}, ""},
 		Route{"GET", PathISNSRegistration, ForReaders, nil, ISNSRegistration{}, "at somebody else's name server"},
-		Route{"POST", PathISNSRegistration, ForOperators, ISNSRegister{}, Done{}, "no request waits for that server"},
+		Route{"POST", PathISNSRegistration, ForAdmins, ISNSRegister{}, Done{}, "no request waits for that server"},
 	)
 }
 

@@ -1,23 +1,34 @@
 package api
 
-// Who says whom a route is for. A node of the cluster that calls, with its certificate,
-// does so for the person who is root there: what it may do is what that person may.
+// Who names the callers of a route. Root on a member counts as an administrator. Root on a witness
+// or on an evicted node counts as a viewer, so that people there can see what is wrong.
 type Who string
 
-// Whom routes are for.
+// The callers of routes.
 const (
-	// ForAnyone is also who has no certificate.
+	// ForAnyone includes callers without a certificate.
 	ForAnyone Who = "anyone"
-	// ForReaders are administrators, and everybody on the nodes of the cluster, one that
-	// was evicted and waits to be let in again included: people there must see why.
+	// ForReaders are viewers, operators and administrators.
 	ForReaders Who = "readers"
-	// ForOperators are administrators, and root on a member that has more than a vote.
+	// ForReadersAndTenants are readers, and tenants for their own objects.
+	ForReadersAndTenants Who = "readers+tenants"
+	// ForReadersAndTokens are readers, and tenants and hosts for their own objects.
+	ForReadersAndTokens Who = "readers+tokens"
+	// ForOperators are operators and administrators.
 	ForOperators Who = "operators"
-	// ForOwner is root on the node that is asked, and administrators: it is about that node.
-	ForOwner Who = "owner"
-	// ForHosts are operators, and hosts outside of the cluster that attach disks, for themselves.
+	// ForOperatorsAndTenants are operators, administrators, and tenants for their own objects.
+	ForOperatorsAndTenants Who = "operators+tenants"
+	// ForHosts are operators, administrators, hosts for their own disks, and tenants for the disks of
+	// their own hosts.
 	ForHosts Who = "hosts"
-	// ForRoot is root on the node that is asked, on its socket.
+	// ForAdmins are administrators.
+	ForAdmins Who = "admins"
+	// ForAdminsAndTenants are administrators, and tenants for their own objects.
+	ForAdminsAndTenants Who = "admins+tenants"
+	// ForOwner are administrators with a certificate, and root on the node that receives the request.
+	// The request is about that node.
+	ForOwner Who = "owner"
+	// ForRoot is root on the node that receives the request, on its socket.
 	ForRoot Who = "root"
 
 	// ForMembers are nodes alone, as members in their present incarnation.
@@ -57,65 +68,65 @@ var Routes = []Route{
 	{"POST", PathJoin, ForOwner, Join{}, Done{}, "only before the node is a member"},
 	{"POST", PathLeave, ForOwner, Leave{}, Done{}, ""},
 	{"GET", PathTokens, ForReaders, nil, List[Token]{}, "without their secrets"},
-	{"POST", PathTokens, ForOperators, TokenCreate{}, Token{}, ""},
-	{"DELETE", PathTokens + "/{id}", ForOperators, nil, Done{}, ""},
+	{"POST", PathTokens, ForAdmins, TokenCreate{}, Token{}, ""},
+	{"DELETE", PathTokens + "/{id}", ForAdmins, nil, Done{}, ""},
 
 	{"GET", PathNodes, ForReaders, nil, List[Node]{}, ""},
 	{"GET", PathNodes + "/{name}", ForReaders, nil, Node{}, ""},
-	{"DELETE", PathNodes + "/{name}", ForOperators, nil, Done{}, "a node that left or is fenced"},
+	{"DELETE", PathNodes + "/{name}", ForAdmins, nil, Done{}, "a node that left or is fenced"},
 	{"POST", PathNodes + "/{name}/address", ForOwner, NodeAddress{}, Done{},
 		"where the asked node finds it now; needs no quorum"},
-	{"POST", PathNodeSecrets, ForOperators, NodeSecretSet{}, Done{}, ""},
+	{"POST", PathNodeSecrets, ForAdmins, NodeSecretSet{}, Done{}, ""},
 	{"GET", PathNodeSecret, ForRoot, nil, NodeSecret{}, "of the node that is asked"},
 
 	{"GET", PathQuorum, ForReaders, nil, Quorum{}, ""},
-	{"POST", PathArbiter, ForOperators, ArbiterSet{}, Done{}, ""},
-	{"POST", PathExpected, ForOperators, ExpectedVotes{}, Done{}, ""},
+	{"POST", PathArbiter, ForAdmins, ArbiterSet{}, Done{}, ""},
+	{"POST", PathExpected, ForAdmins, ExpectedVotes{}, Done{}, ""},
 	{"GET", PathForce, ForReaders, nil, ForcePlan{}, "what the POST would mean now"},
 	{"POST", PathForce, ForRoot, Force{}, Done{}, "the log of the node that is asked becomes that of the cluster"},
 	{"GET", PathUpgrade, ForReaders, nil, Upgrade{}, ""},
-	{"POST", PathUpgrade, ForOperators, nil, Done{}, "the newest cluster format that every member knows is in force"},
+	{"POST", PathUpgrade, ForAdmins, nil, Done{}, "the newest cluster format that every member knows is in force"},
 
 	{"GET", PathKeys, ForReaders, nil, KeyChange{}, "how far the last change of the cluster's keys is"},
-	{"POST", PathKeys, ForOperators, RotateKeys{}, KeyChange{},
+	{"POST", PathKeys, ForAdmins, RotateKeys{}, KeyChange{},
 		"answered when the change has begun; one that is under way goes on"},
-	{"POST", PathCertificate, ForOperators, CertificateRequest{}, Certificate{},
+	{"POST", PathCertificate, ForAdmins, CertificateRequest{}, Certificate{},
 		"for an administrator on another machine"},
 
-	{"POST", PathSave, ForOperators, Save{}, Saved{}, "what a restore needs"},
+	{"POST", PathSave, ForAdmins, Save{}, Saved{}, "what a restore needs"},
 	{"POST", PathRestorePlan, ForRoot, Restore{}, RestorePlan{}, "only where the cluster's log is lost"},
 	{"POST", PathRestore, ForRoot, Restore{}, Done{}, "only where the cluster's log is lost"},
 
-	{"GET", PathVolumes, ForReaders, nil, List[Volume]{}, ""},
-	{"POST", PathVolumes, ForOperators, VolumeCreate{}, Volume{}, "answered when the copies are made"},
-	{"GET", PathVolumes + "/{name}", ForReaders, nil, Volume{}, ""},
-	{"DELETE", PathVolumes + "/{name}", ForOperators, nil, Done{}, "?now=1: it cannot be taken back"},
+	{"GET", PathVolumes, ForReadersAndTenants, nil, List[Volume]{}, ""},
+	{"POST", PathVolumes, ForOperatorsAndTenants, VolumeCreate{}, Volume{}, "answered when the copies are made"},
+	{"GET", PathVolumes + "/{name}", ForReadersAndTenants, nil, Volume{}, ""},
+	{"DELETE", PathVolumes + "/{name}", ForAdminsAndTenants, nil, Done{}, "?now=1: it cannot be taken back"},
 	{"GET", PathDeleted, ForReaders, nil, List[DeletedVolume]{}, "that can be taken back"},
-	{"DELETE", PathDeleted + "/{name}", ForOperators, nil, Done{}, "by name or uuid; its copies are erased"},
+	{"DELETE", PathDeleted + "/{name}", ForAdmins, nil, Done{}, "by name or uuid; its copies are erased"},
 	{"POST", PathDeleted + "/{name}/undelete", ForOperators, VolumeUndelete{}, Volume{}, "by name or uuid"},
 	{"GET", PathLost, ForReaders, nil, List[LostVolume]{}, "of which nodes have files, and the log knows nothing"},
-	{"POST", PathLost + "/{name}/adopt", ForOperators, VolumeAdopt{}, Volume{}, "by name or uuid"},
+	{"POST", PathLost + "/{name}/adopt", ForAdmins, VolumeAdopt{}, Volume{}, "by name or uuid"},
 	{"POST", PathVolumes + "/{name}/scrub", ForOperators, VolumeScrub{}, Done{}, ""},
 	{"POST", PathVolumes + "/{name}/verify", ForOperators, VolumeScrub{}, Done{}, "the in-sync copies are compared"},
 	{"POST", PathVolumes + "/{name}/handover", ForOperators, VolumeHandover{}, Done{},
 		"answered when the other node serves it"},
 	{"POST", PathVolumes + "/{name}/replicas", ForOperators, ReplicaAdd{}, Done{}, ""},
 	{"DELETE", PathVolumes + "/{name}/replicas/{node}", ForOperators, nil, Done{}, ""},
-	{"POST", PathVolumes + "/{name}/resize", ForOperators, VolumeResize{}, Volume{},
+	{"POST", PathVolumes + "/{name}/resize", ForOperatorsAndTenants, VolumeResize{}, Volume{},
 		"answered when every in-sync copy has the size"},
-	{"POST", PathVolumes + "/{name}/limit", ForOperators, VolumeLimits{}, Volume{}, "what is 0 has no limit"},
+	{"POST", PathVolumes + "/{name}/limit", ForOperatorsAndTenants, VolumeLimits{}, Volume{}, "what is 0 has no limit"},
 	{"POST", PathVolumes + "/{name}/cache", ForOperators, VolumeCache{}, Volume{}, "write-back is refused while a host is logged in"},
-	{"POST", PathVolumes + "/{name}/force", ForOperators, VolumeForce{}, Done{}, "a new lineage from one copy"},
+	{"POST", PathVolumes + "/{name}/force", ForAdmins, VolumeForce{}, Done{}, "a new lineage from one copy"},
 
 	{"GET", PathTargets, ForReaders, nil, List[Target]{}, ""},
 	{"POST", PathTargets, ForOperators, TargetCreate{}, Target{}, ""},
 	{"GET", PathTargets + "/{iqn}", ForReaders, nil, Target{}, ""},
 	{"POST", PathTargets + "/{iqn}", ForOperators, TargetSet{}, Target{}, ""},
-	{"DELETE", PathTargets + "/{iqn}", ForOperators, nil, Done{}, ""},
+	{"DELETE", PathTargets + "/{iqn}", ForAdmins, nil, Done{}, ""},
 	{"GET", PathLUNs, ForReaders, nil, List[LUN]{}, ""},
 	{"POST", PathLUNs, ForOperators, LUNCreate{}, LUN{}, ""},
 	{"POST", PathLUNs + "/{iqn}/{n}", ForOperators, LUNSet{}, LUN{}, ""},
-	{"DELETE", PathLUNs + "/{iqn}/{n}", ForOperators, nil, Done{}, ""},
+	{"DELETE", PathLUNs + "/{iqn}/{n}", ForAdmins, nil, Done{}, ""},
 	{"POST", PathACLs, ForOperators, ACLChange{}, Target{}, ""},
 	{"GET", PathAccounts, ForOperators, nil, List[Account]{}, "without their secrets"},
 	{"POST", PathAccounts, ForOperators, AccountCreate{}, Account{}, ""},
@@ -130,18 +141,18 @@ var Routes = []Route{
 
 	{"GET", PathFence, ForReaders, nil, List[Fence]{}, ""},
 	{"GET", PathFenceHistory, ForReaders, nil, List[FenceEvent]{}, ""},
-	{"POST", PathFenceAck, ForOperators, FenceAck{}, Done{}, ""},
+	{"POST", PathFenceAck, ForAdmins, FenceAck{}, Done{}, ""},
 	{"GET", PathFenceDevices, ForReaders, nil, List[FenceDevice]{}, "without their secrets"},
-	{"POST", PathFenceDevices, ForOperators, FenceDeviceSet{}, FenceDevice{}, ""},
-	{"DELETE", PathFenceDevices + "/{name}", ForOperators, nil, Done{}, ""},
+	{"POST", PathFenceDevices, ForAdmins, FenceDeviceSet{}, FenceDevice{}, ""},
+	{"DELETE", PathFenceDevices + "/{name}", ForAdmins, nil, Done{}, ""},
 	{"GET", PathFenceMethods, ForReaders, nil, List[FenceMethods]{}, ""},
-	{"POST", PathFenceMethods, ForOperators, FenceMethods{}, FenceMethods{}, ""},
-	{"POST", PathFenceRun, ForOperators, FenceRun{}, Done{}, ""},
-	{"POST", PathFenceTest, ForOperators, FenceTest{}, FenceTested{}, ""},
-	{"POST", PathFenceUnfence, ForOperators, Unfence{}, FenceTested{}, ""},
+	{"POST", PathFenceMethods, ForAdmins, FenceMethods{}, FenceMethods{}, ""},
+	{"POST", PathFenceRun, ForAdmins, FenceRun{}, Done{}, ""},
+	{"POST", PathFenceTest, ForAdmins, FenceTest{}, FenceTested{}, ""},
+	{"POST", PathFenceUnfence, ForAdmins, Unfence{}, FenceTested{}, ""},
 	{"GET", PathClusterConf, ForReaders, nil, ClusterConfExport{},
-		"?secrets=1, for operators: with the devices' passwords"},
-	{"POST", PathClusterConf, ForOperators, ClusterConfImport{}, ClusterConfImported{}, ""},
+		"?secrets=1, for administrators: with the devices' passwords"},
+	{"POST", PathClusterConf, ForAdmins, ClusterConfImport{}, ClusterConfImported{}, ""},
 }
 
 // serve adds the requests of a noun to Routes. Its file calls it from init.

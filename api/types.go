@@ -30,10 +30,12 @@ type Status struct {
 	Health     Health    `json:"health" yaml:"health"`
 	Stale      bool      `json:"stale" yaml:"stale"` // read without a quorum, as of Index
 	Problems   []Problem `json:"problems" yaml:"problems"`
-	Cluster    string    `json:"cluster" yaml:"cluster"`
-	UUID       string    `json:"uuid" yaml:"uuid"`
-	Node       string    `json:"node" yaml:"node"` // who answers
-	Version    string    `json:"version" yaml:"version"`
+	// Advice lists optional improvements. It affects neither Health nor the exit code of status --check.
+	Advice  []Problem `json:"advice,omitempty" yaml:"advice,omitempty"`
+	Cluster string    `json:"cluster" yaml:"cluster"`
+	UUID    string    `json:"uuid" yaml:"uuid"`
+	Node    string    `json:"node" yaml:"node"` // who answers
+	Version string    `json:"version" yaml:"version"`
 	// OldWorkers of the answering node run another program than its clusterd (UpgradeNode).
 	OldWorkers []string `json:"old_workers,omitempty" yaml:"old_workers,omitempty"`
 	Epoch      uint64   `json:"epoch" yaml:"epoch"`

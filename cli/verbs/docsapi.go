@@ -14,12 +14,17 @@ var callers = []struct {
 	who  api.Who
 	text string
 }{
-	{api.ForAnyone, "also who has no certificate"},
-	{api.ForReaders, "administrators, and root on any node of the cluster"},
-	{api.ForOperators, "administrators, and root on any member that is no witness"},
-	{api.ForHosts, "operators, and hosts with a token, for themselves"},
-	{api.ForOwner, "administrators, and root on the node that is asked"},
-	{api.ForRoot, "root on the node that is asked, on its socket"},
+	{api.ForAnyone, "any caller, even without a certificate"},
+	{api.ForReaders, "viewers, operators and administrators, and root on any node"},
+	{api.ForReadersAndTenants, "readers, and tenants for their own objects"},
+	{api.ForReadersAndTokens, "readers, and tenants and hosts for their own objects"},
+	{api.ForOperators, "operators and administrators, and root on any member except a witness"},
+	{api.ForOperatorsAndTenants, "operators, and tenants for their own objects"},
+	{api.ForHosts, "operators, hosts for their own disks, and tenants for the disks of their own hosts"},
+	{api.ForAdmins, "administrators, and root on any member except a witness"},
+	{api.ForAdminsAndTenants, "admins, and tenants for their own objects"},
+	{api.ForOwner, "administrators, and root on the node that receives the request"},
+	{api.ForRoot, "root on the node that receives the request, on its socket"},
 }
 
 // writeAPI writes the reference of the HTTP API, from the table that it is served by.

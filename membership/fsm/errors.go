@@ -34,7 +34,21 @@ type Error struct {
 	Object string  `json:"object,omitempty"` // what it was about: a name, a uuid
 	Why    string  `json:"why"`
 	Next   string  `json:"next,omitempty"` // the next command, where there is one
+	// Reason narrows Kind down for programs. It is one of the Reason constants, or empty.
+	Reason string `json:"reason,omitempty"`
 }
+
+// The values of Error.Reason. They reach clients unchanged as api.Reason, which explains them.
+const (
+	ReasonAttached   = "attached"
+	ReasonTooLarge   = "too_large"
+	ReasonNoNodes    = "no_nodes"
+	ReasonQuota      = "quota"
+	ReasonMismatch   = "mismatch"
+	ReasonStaleGrant = "stale_grant"
+	ReasonNotHeld    = "not_held"
+	ReasonRevoked    = "revoked"
+)
 
 // Error is "op object: why; next".
 func (e *Error) Error() string {

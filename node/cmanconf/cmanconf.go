@@ -126,7 +126,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 // Export answers with the cluster as a cluster.conf. Its secrets are for operators.
 func (cc *Conf) Export(r *http.Request) (any, error) {
 	open := r.URL.Query().Get("secrets") == "1"
-	if err := cc.Allows(web.CallerOf(r), api.ForOperators); open && err != nil {
+	if err := cc.Allows(web.CallerOf(r), api.ForAdmins); open && err != nil {
 		return nil, err
 	}
 

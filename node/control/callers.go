@@ -57,14 +57,19 @@ var rights = map[api.Who]struct {
 	root, admin bool
 	node        rank
 }{
-	api.ForReaders:    {true, true, rankWaiting},
-	api.ForOperators:  {true, true, rankMember},
-	api.ForHosts:      {true, true, rankMember},
-	api.ForOwner:      {true, true, rankNone},
-	api.ForRoot:       {true, false, rankNone},
-	api.ForMembers:    {false, false, rankMember},
-	api.ForItself:     {false, false, rankWaiting},
-	api.ForApplicants: {false, false, rankFormer},
+	api.ForReaders:             {true, true, rankWaiting},
+	api.ForOperators:           {true, true, rankMember},
+	api.ForHosts:               {true, true, rankMember},
+	api.ForAdmins:              {true, true, rankMember},
+	api.ForReadersAndTenants:   {true, true, rankWaiting},
+	api.ForReadersAndTokens:    {true, true, rankWaiting},
+	api.ForOperatorsAndTenants: {true, true, rankMember},
+	api.ForAdminsAndTenants:    {true, true, rankMember},
+	api.ForOwner:               {true, true, rankNone},
+	api.ForRoot:                {true, false, rankNone},
+	api.ForMembers:             {false, false, rankMember},
+	api.ForItself:              {false, false, rankWaiting},
+	api.ForApplicants:          {false, false, rankFormer},
 }
 
 // votesOnly tells of a node that it is there for its vote alone.
@@ -99,6 +104,16 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 		return nil, no.err
 	}
 
+	switch {
+	case c.Local:
+		c.Principal = api.Principal{Kind: api.KindRoot, Name: m.identity().Node, Role: api.RoleAdmin}
+	case c.ID.Role == pki.Node:
+		c.Principal = api.Principal{Kind: api.KindRoot, Name: c.ID.Name, Role: api.RoleAdmin}
+	case c.ID.Role == pki.Host:
+		c.Principal = api.Principal{Kind: api.KindHost, Name: c.ID.Name, Key: c.ID.Key}
+	default:
+		c.Principal = api.Principal{Kind: api.KindUser, Name: c.ID.Name, Role: api.RoleAdmin, Key: c.ID.Key}
+	}
 	r = r.WithContext(context.WithValue(r.Context(), web.KeyCaller, c))
 	switch {
 	case c.ID.Role == pki.Node:
@@ -170,7 +185,7 @@ func (m *member) allows(c web.Caller, who api.Who) *refusal {
 	case who == api.ForAnyone:
 		return nil
 	case c.Local && may.root:
-		if rec, _, known := m.holder(me); who == api.ForOperators && known && votesOnly(rec.Roles) {
+		if rec, _, known := m.holder(me); changes(who) && known && votesOnly(rec.Roles) {
 			return m.onlyVotes(me)
 		}
 		return nil
@@ -230,7 +245,7 @@ func (m *member) allowsNode(c web.Caller, who api.Who, least rank) *refusal {
 		return refuse("not-admitted", m.elsewhere(node),
 			"%s is %s in incarnation %d: only members change anything", node, rec.Status, rec.Incarnation)
 	}
-	if who == api.ForOperators && votesOnly(rec.Roles) {
+	if changes(who) && votesOnly(rec.Roles) {
 		return m.onlyVotes(node)
 	}
 	return nil
@@ -269,4 +284,8 @@ func (d *Daemon) asLocal(h http.Handler) http.Handler {
 		}
 		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), web.KeyCaller, web.Caller{Local: true})))
 	})
+}
+
+func changes(who api.Who) bool {
+	return who == api.ForOperators || who == api.ForAdmins || who == api.ForOperatorsAndTenants || who == api.ForAdminsAndTenants
 }

@@ -31,6 +31,9 @@ type Caller struct {
 	// Retired reports that an earlier authority of the cluster signed the certificate. Such a
 	// caller may only ask for the history of this node.
 	Retired bool
+	// Principal is the identity on whose behalf the request is made. If a follower has forwarded
+	// the request, ID names that follower and Principal names the follower's caller.
+	Principal api.Principal
 }
 
 func (c Caller) String() string {
@@ -130,7 +133,7 @@ func Error(err error) *api.Error {
 		next := strings.TrimPrefix(fe.Next, "run ")
 		short := *fe
 		short.Next = ""
-		return &api.Error{Code: codeOf(fe.Kind), Message: short.Error(), Next: next}
+		return &api.Error{Code: codeOf(fe.Kind), Message: short.Error(), Next: next, Reason: api.Reason(fe.Reason)}
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return &api.Error{Code: api.CodeTimeout, Message: err.Error()}

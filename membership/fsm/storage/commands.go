@@ -59,6 +59,7 @@ const (
 	kindVolumeMove
 	kindReplicasFound
 	kindVolumeCache
+	kindHostChange
 )
 
 // NewVolume is what a volume is made of. Config.Epoch is 1 and Others is empty.
@@ -250,7 +251,7 @@ func (*Machine) Kinds() []fsm.Kind {
 	later := func(n uint16, name string, mk func() any) fsm.Kind { // with fields since cluster format 2
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 2, Later: []uint32{2}, New: mk}
 	}
-	return []fsm.Kind{
+	kinds := slices.Concat(diskKinds(), hostKinds(), []fsm.Kind{
 		later(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
 		row(kindVolumeReady, "volume-ready", func() any { return new(VolumeReady) }),
 		row(kindVolumeCAS, "volume-cas", func() any { return new(VolumeCAS) }),
@@ -286,20 +287,15 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeAdopt) }},
 		{Number: kindVolumeLimit, Name: "volume-limit", Since: FormatWithLimits, MaxVersion: 1,
 			New: func() any { return new(VolumeLimit) }},
-		{Number: kindDiskAttach, Name: "disk-attach", Since: FormatWithDisks, MaxVersion: 1,
-			New: func() any { return new(DiskAttach) }},
-		{Number: kindDiskDetach, Name: "disk-detach", Since: FormatWithDisks, MaxVersion: 1,
-			New: func() any { return new(DiskDetach) }},
-		{Number: kindHostSet, Name: "host-set", Since: FormatWithDisks, MaxVersion: 1, New: func() any { return new(HostSet) }},
-		{Number: kindHostRemove, Name: "host-remove", Since: FormatWithDisks, MaxVersion: 1,
-			New: func() any { return new(HostRemove) }},
 		{Number: kindVolumeMove, Name: "volume-move", Since: FormatWithMoves, MaxVersion: 1,
 			New: func() any { return new(VolumeMove) }},
 		{Number: kindReplicasFound, Name: "replicas-found", Since: fsm.FormatWithRollbacks, MaxVersion: 1,
 			New: func() any { return new(ReplicasFound) }},
 		{Number: kindVolumeCache, Name: "volume-cache", Since: FormatWithCacheMode, MaxVersion: 1,
 			New: func() any { return new(VolumeCache) }},
-	}
+	})
+	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
+	return kinds
 }
 
 // NewIdentity makes the identity of a volume from random bytes. The proposer

@@ -102,6 +102,15 @@ func (DiskAttach) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindD
 // FSMKind implements fsm.Command.
 func (DiskDetach) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindDiskDetach, 1 }
 
+func diskKinds() []fsm.Kind {
+	return []fsm.Kind{
+		{Number: kindDiskAttach, Name: "disk-attach", Since: FormatWithDisks, MaxVersion: 1,
+			New: func() any { return new(DiskAttach) }},
+		{Number: kindDiskDetach, Name: "disk-detach", Since: FormatWithDisks, MaxVersion: 1,
+			New: func() any { return new(DiskDetach) }},
+	}
+}
+
 // Validate implements fsm.Validator.
 func (c *DiskAttach) Validate() error {
 	if name, err := CanonicalInitiator(c.Initiator); err != nil || name != c.Initiator {

@@ -33,6 +33,7 @@ type Machine struct {
 	s        *State
 	members  Members
 	reserved Reservations
+	tenants  Tenants
 
 	shared atomic.Pointer[State] // s for readers; nil when it has changed since
 }
@@ -241,10 +242,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.diskAttach(index, c)
 	case *DiskDetach:
 		return m.diskDetach(index, c)
-	case *HostSet:
-		return m.hostSet(index, c)
-	case *HostRemove:
-		return m.hostRemove(c)
+	case hostCommand:
+		return c.apply(m, index)
 	}
 	return nil, fmt.Errorf("storage: command %T has no handler", cmd)
 }

@@ -75,6 +75,11 @@ type Volume struct {
 	// WriteThrough makes every write durable on every replica before it is acknowledged. Hosts read
 	// WCE=0 and then send no flushes, so this must hold on whichever node serves the volume.
 	WriteThrough bool `json:"write_through,omitempty"`
+
+	// Since FormatWithTenants.
+
+	// Owner is the tenant that owns the volume, or empty. It never changes.
+	Owner string `json:"owner,omitempty"`
 }
 
 // Clone is a deep copy.
