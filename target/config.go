@@ -197,6 +197,10 @@ type ACL struct {
 	// Accounts are, by initiator name, the one CHAP account that may log in under it. A name
 	// whose account the target does not have logs in with none.
 	Accounts map[string]string
+	// ReadOnly are the initiator names for which every LUN is write-protected. Such an initiator also
+	// cannot change reservations or mode pages, or reset a logical unit. Adding or removing a name
+	// closes that initiator's sessions.
+	ReadOnly []string
 }
 
 // account is the one that an initiator must prove, if its name is bound to one.

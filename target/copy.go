@@ -137,7 +137,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 	switch {
 	case !fits(src.lu, g.SrcLBA, sb), !fits(dst.lu, g.DestLBA, db):
 		return 0, copyAborted(scsi.ASCNone)
-	case dst.readOnly, dst.lu.mode.writeProtected(), dst.lu.dev.Info().Caps.ReadOnly:
+	case x.s.writeProtected(dst):
 		return 0, scsi.Check(scsi.DataProtect, scsi.ASCWriteProtected)
 	case n == 0:
 		return 0, nil

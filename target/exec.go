@@ -101,8 +101,7 @@ func (t *task) check() *outcome {
 		if s := t.checkRange(); s != nil {
 			return bad(s)
 		}
-		if cmd.Effect == scsi.EffectWrite &&
-			(t.ent.readOnly || t.lu.mode.writeProtected() || t.lu.dev.Info().Caps.ReadOnly) {
+		if cmd.Effect == scsi.EffectWrite && t.s.writeProtected(t.ent) || t.s.readOnly && affectsWriters(&t.cdb) {
 			return bad(scsi.Check(scsi.DataProtect, scsi.ASCWriteProtected))
 		}
 		if t.cdb.TransferLength(t.lu.blockSize()) > maxTransfer && counted(cmd.Xfer) {

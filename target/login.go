@@ -120,7 +120,7 @@ func (s *session) allowed(a *ACL) bool {
 			return false
 		}
 	}
-	return true
+	return s.readOnly == a.readOnly(s.name)
 }
 
 // join adds a connection to the session of a login that succeeded.
@@ -202,9 +202,19 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 			s.mu.Unlock()
 			return 0, iscsi.StatusNotFound
 		}
-		x.tgt, x.limits = n, s.opt.limits(n.conf.Load())
+		// The access list or the accounts may have changed since the login began.
+		t := n.conf.Load()
+		if x.readOnly = t.ACL.readOnly(x.name); !t.ACL.Allows(x.name, c.remote.Addr()) {
+			s.mu.Unlock()
+			return 0, iscsi.StatusForbidden
+		}
+		if !s.stays(x, t) {
+			s.mu.Unlock()
+			return 0, iscsi.StatusAuthFailure
+		}
+		x.tgt, x.limits = n, s.opt.limits(t)
 		x.nexus = pr.Nexus{ID: scsi.TransportID{Name: id.InitiatorName, ISID: id.ISID, HasISID: true},
-			Port: n.conf.Load().RelPort}
+			Port: t.RelPort}
 		again := false
 		for _, o := range s.sessions {
 			switch {

@@ -280,7 +280,7 @@ func (m *modeState) sense(page, sub uint8, pc uint64) (out []scsi.ModePage) {
 
 func runModeSense(x *exec) error {
 	m := scsi.ModeData{
-		WriteProtect: x.ent.readOnly || x.lu.mode.writeProtected() || x.lu.dev.Info().Caps.ReadOnly,
+		WriteProtect: x.s.writeProtected(x.ent),
 		DPOFUA:       true,
 		Pages:        x.lu.mode.sense(uint8(x.cdb.Get(scsi.FPage)), uint8(x.cdb.Get(scsi.FSubpage)), x.cdb.Get(scsi.FPC)),
 	}

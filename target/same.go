@@ -22,7 +22,8 @@ func (t *Target) same(o *Target) bool {
 }
 
 func (a *ACL) same(o *ACL) bool {
-	return a.Open == o.Open && slices.Equal(a.Names, o.Names) && slices.Equal(a.Nets, o.Nets) && maps.Equal(a.Accounts, o.Accounts)
+	return a.Open == o.Open && slices.Equal(a.Names, o.Names) && slices.Equal(a.Nets, o.Nets) && maps.Equal(a.Accounts, o.Accounts) &&
+		slices.Equal(a.ReadOnly, o.ReadOnly)
 }
 
 func (a *Auth) same(o *Auth) bool {
@@ -60,6 +61,7 @@ func (t *Target) clone() *Target {
 		}
 	}
 	c.ACL.Names, c.ACL.Nets, c.ACL.Accounts = slices.Clone(t.ACL.Names), slices.Clone(t.ACL.Nets), maps.Clone(t.ACL.Accounts)
+	c.ACL.ReadOnly = slices.Clone(t.ACL.ReadOnly)
 	c.Auth.Accounts, c.Auth.Algorithms = slices.Clone(t.Auth.Accounts), slices.Clone(t.Auth.Algorithms)
 	for i := range c.Auth.Accounts {
 		c.Auth.Accounts[i].Secret = bytes.Clone(c.Auth.Accounts[i].Secret)

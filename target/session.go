@@ -35,9 +35,11 @@ type session struct {
 	since  time.Time
 	in     map[*logicalUnit]Incarnation // of each gate when the session was admitted; guarded by mu
 	log    *zap.Logger
-	stats  sessionStats   // its map is guarded by mu
-	lost   sync.Once      // nexus loss was done
-	remote netip.AddrPort // of the first connection
+	stats  sessionStats // its map is guarded by mu
+	lost   sync.Once    // nexus loss was done
+
+	readOnly bool           // ACL.ReadOnly named the initiator at its login
+	remote   netip.AddrPort // of the first connection
 	// loggedOut: its initiator has ended it.
 	loggedOut atomic.Bool
 	asked     atomic.Int64 // when a discovery session last asked something, ns since the server's start

@@ -35,6 +35,10 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 	complete := func() { s.afterAcks(c, func() { answer(iscsi.TaskComplete) }) }
 	c.log.Info("task management", zap.Stringer("function", p.Function), zap.Stringer("lun", p.LUN),
 		zap.Uint32("ref", p.RefTag))
+	if s.readOnly && abortsOthers(p.Function) {
+		answer(iscsi.TaskRejected)
+		return
+	}
 	var ent *entry
 	switch p.Function {
 	case iscsi.FuncAbortTask, iscsi.FuncAbortTaskSet, iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncClearACA:
