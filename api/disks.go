@@ -5,11 +5,12 @@ const PathDisks = "/v1/disks"
 
 func init() {
 	serve(
-		Route{"GET", PathDisks, ForReadersAndTokens, nil, List[Disk]{}, ""},
+		Route{"GET", PathDisks, ForReadersAndTokens, nil, List[Disk]{},
+			"a host gets its own disks, and a tenant those of its volumes"},
 		Route{"POST", PathDisks, ForHosts, DiskAttach{}, DiskGrant{},
-			"for the host that asks: a node, or one with a token"},
+			"for the calling node or host, or for the host that an operator or a tenant names"},
 		Route{"DELETE", PathDisks + "/{volume}/{host}", ForHosts, nil, Done{},
-			`host "-": the one that asks; ?process=NAME: only if that one has it`},
+			`host "-" is the caller; with ?process=NAME, only if that process has the disk`},
 	)
 }
 
@@ -25,6 +26,22 @@ type Disk struct {
 	Served bool `json:"served,omitempty" yaml:"served,omitempty"`
 	// Lost: the host cannot write any more, and another one may take the disk.
 	Lost bool `json:"lost,omitempty" yaml:"lost,omitempty"`
+	// UUID is the UUID of the volume.
+	UUID string `json:"uuid" yaml:"uuid"`
+	// ReadOnly is set if the disk is write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
+	// MaxHosts is the limit on the hosts of a shared disk, or 0 if there is none.
+	MaxHosts int `json:"max_hosts,omitempty" yaml:"max_hosts,omitempty"`
+	// Access is set only in the list that a host with a token gets.
+	Access *DiskAccess `json:"access,omitempty" yaml:"access,omitempty"`
+}
+
+// DiskAccess is what a host compares with an attached disk to detect a change. The fields have the
+// same meaning as in DiskGrant.
+type DiskAccess struct {
+	Grant   uint64       `json:"grant" yaml:"grant"`
+	WWID    string       `json:"wwid" yaml:"wwid"`
+	Portals []DiskPortal `json:"portals" yaml:"portals"`
 }
 
 // DiskAttach asks for a volume as the disk of a host. Unless Shared, it is refused while another host
@@ -37,18 +54,30 @@ type DiskAttach struct {
 	// had it since.
 	InUse bool   `json:"in_use,omitempty"`
 	Grant uint64 `json:"grant,omitempty"`
-	// Held: only if the host has it already, to hear the grant again.
+	// Held requests the grant of a disk that the host has already, and attaches nothing. With InUse,
+	// it is refused with ReasonStaleGrant unless the host has had the disk ever since Grant.
 	Held bool `json:"held,omitempty"`
 	// Process of the host gets the disk, not its kernel. It has a name of its own, up to 64 characters of
 	// 0-9 a-z. Of two processes of one host the second is refused, unless it names the first in After and
 	// knows that it is dead.
 	Process string `json:"process,omitempty"`
 	After   string `json:"after,omitempty"`
-	// Host is another one, on which nothing of ours runs. Only operators may name one.
+	// Host gets the disk instead of the caller. An operator may name any host that is not a node. A
+	// tenant must name one of its managed hosts.
 	Host string `json:"host,omitempty"`
+	// ReadOnly makes the disk write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty"`
+	// MaxHosts limits how many hosts may have a shared disk, and needs Shared. The first host sets the
+	// limit. Later hosts must give the same value or 0.
+	MaxHosts int `json:"max_hosts,omitempty"`
+	// Join names the host that has the disk exclusively, for a live migration. Both hosts then have
+	// the disk, and it is exclusive again when either one detaches. If no host has the disk, Join has
+	// no effect. A host with a token may not use it.
+	Join string `json:"join,omitempty"`
 }
 
-// DiskGrant is all that a host needs to log in to its disk.
+// DiskGrant is everything that a host needs to log in to its disk. A tenant gets it without User
+// and Secret.
 type DiskGrant struct {
 	APIVersion string       `json:"apiVersion" yaml:"apiVersion"`
 	Volume     string       `json:"volume" yaml:"volume"`
@@ -67,6 +96,13 @@ type DiskGrant struct {
 	// Service is the HA service that the volume belongs to, if any. For a shared disk it is set only on
 	// the node that runs the service.
 	Service string `json:"service,omitempty" yaml:"service,omitempty"`
+	// UUID is the UUID of the volume.
+	UUID string `json:"uuid,omitempty" yaml:"uuid,omitempty"`
+	// ReadOnly is set if the disk is write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
+	// SecretReplaced is set if a new token of the host has replaced User and Secret during this grant.
+	// The host has not lost the disk, so it may log in again under a mounted filesystem.
+	SecretReplaced bool `json:"secret_replaced,omitempty" yaml:"secret_replaced,omitempty"`
 }
 
 // DiskPortal is one path to a disk.

@@ -3,12 +3,16 @@ package disks
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"go.uber.org/goleak"
@@ -23,12 +27,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/keyring"
 	"github.com/blockhouse-san/blockhouse/node/lease"
+	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/node/part"
 	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
@@ -42,6 +48,8 @@ type leader struct {
 	t       *testing.T
 	cluster *machines.Cluster
 	format  uint32
+	// beforeApply runs once, between the proposer's checks and the next command.
+	beforeApply func()
 }
 
 func (l *leader) Self() host.Self            { return host.Self{Node: "n1"} }
@@ -50,6 +58,10 @@ func (l *leader) Cluster() *machines.Cluster { return l.cluster }
 func (l *leader) Current(context.Context) error { return nil }
 
 func (l *leader) Apply(_ context.Context, c fsm.Command) (fsm.Result, error) {
+	if f := l.beforeApply; f != nil {
+		l.beforeApply = nil
+		f()
+	}
 	b, err := fsm.Encode(c)
 	if err == nil {
 		err = l.cluster.Check(b, l.format, l.format)
@@ -65,9 +77,30 @@ func (l *leader) Apply(_ context.Context, c fsm.Command) (fsm.Result, error) {
 type lab struct {
 	*leader
 	here, there *web.Router
+	part        part.Part
+	picture     func(context.Context) status.Picture
+	leases      *lease.Table
+	keys        *keyring.Ring
 }
 
-func newLab(t *testing.T) *lab {
+// tenants are the tenants of a lab, with the key of each one's token.
+type tenants map[string]string
+
+func (x tenants) Quota(name string) (int64, bool)      { return 0, x[name] != "" }
+func (x tenants) ValidTenantKey(name, key string) bool { return x[name] == key }
+
+// keyOf returns a distinct key for each text.
+func keyOf(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
+
+// idOf returns the UUID of a volume of the lab.
+func idOf(volume string) string { return uuid.NewSHA1(uuid.Nil, []byte(volume)).String() }
+
+func newLab(t *testing.T) *lab { return newLabIn(t, machines.Format) }
+
+// newLabIn returns a cluster with the volumes db, logs, k8s.a and pve.a, and with the tenants k8s and
+// pve, which own the last two. From format 2 on, web1 and web2 have tokens. From format 3 on, the
+// tenants manage the hosts k8s.1, k8s.2 and pve.1.
+func newLabIn(t *testing.T, format uint32) *lab {
 	cluster, err := machines.New(zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
@@ -79,21 +112,24 @@ func newLab(t *testing.T) *lab {
 		"n2": {Name: "n2", Index: 2, Status: members.Member, Incarnation: 1, Roles: members.Roles{Host: true},
 			InitiatorName: "iqn.2026-11.x:n2"},
 	}, Removed: map[string]*members.Tombstone{}}
-	id := uuid.NewString()
-	identified, err := storage.NewIdentity(uuid.MustParse(id), bytes.NewReader(make([]byte, 64)))
-	if err != nil {
-		t.Fatal(err)
+	vol := storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{},
+		Gone: map[string]*storage.Gone{}}
+	for name, owner := range map[string]string{"db": "", "logs": "", "k8s.a": "k8s", "pve.a": "pve"} {
+		id := idOf(name)
+		identified, err := storage.NewIdentity(uuid.MustParse(id), bytes.NewReader(make([]byte, 64)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		vol.Volumes[id] = &storage.Volume{Name: name, Owner: owner, State: storage.Ready, Identity: identified,
+			Copies: []string{"n1"}, Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512, Epoch: 1,
+				Primary: "n1", ISR: []string{"n1"}, Lineage: "l"}}
 	}
-	vol := storage.State{Volumes: map[string]*storage.Volume{id: {Name: "db", State: storage.Ready,
-		Identity: identified, Copies: []string{"n1"},
-		Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: "n1", ISR: []string{"n1"},
-			Lineage: "l"}}},
-		Targets: map[string]*storage.Target{}, Gone: map[string]*storage.Gone{}}
 	cluster.Read(func(v machines.View) {
+		v.Storage.BindTenants(tenants{"k8s": keyOf("k8s"), "pve": keyOf("pve")})
 		for _, m := range []struct {
 			fsm.Machine
 			state any
-		}{{v.Members, s}, {v.Storage, vol}} {
+		}{{v.Members, s}, {v.Storage, vol}, {v.Settings, settings.State{Format: format, Values: map[string]*settings.Value{}}}} {
 			b, err := json.Marshal(m.state)
 			if err != nil {
 				t.Fatal(err)
@@ -106,18 +142,20 @@ func newLab(t *testing.T) *lab {
 		}
 	})
 
-	l := &lab{leader: &leader{t: t, cluster: cluster, format: machines.Format}}
+	l := &lab{leader: &leader{t: t, cluster: cluster, format: format}}
 	base := host.Base{Host: l.leader, Config: config.Default(), Clock: env.Real{}, Log: zap.NewNop()}
 	key, err := seal.New(strings.NewReader(strings.Repeat("k", 64)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	keys := &keyring.Ring{Base: base, ID: identity.Keep(identity.Identity{Node: "n1", ClusterKey: key}, t.TempDir())}
-	p := New(part.Needs{Base: base, Keys: keys, Table: lease.NewTable(detect.Config{}, env.Real{}),
-		Picture: func(context.Context) (p status.Picture) {
-			cluster.Read(func(v machines.View) { p.Members, p.Storage = v.Members.State(), v.Storage.State() })
-			return p
-		}})
+	l.picture = func(context.Context) (p status.Picture) {
+		cluster.Read(func(v machines.View) { p.Members, p.Storage, p.Format = v.Members.State(), v.Storage.State(), format })
+		return p
+	}
+	l.leases = lease.NewTable(detect.Config{TTL: time.Hour}, env.Real{})
+	p := New(part.Needs{Base: base, Keys: keys, Table: l.leases, Picture: l.picture})
+	l.part, l.keys = p, keys
 	router := func(on func(bool, http.Handler) http.Handler) *web.Router {
 		rt := web.NewRouter(func(r *http.Request, _ api.Who) (*http.Request, error) { return r, nil })
 		rt.OnLeader = on
@@ -129,11 +167,38 @@ func newLab(t *testing.T) *lab {
 	l.here = router(func(_ bool, h http.Handler) http.Handler { return h })
 	l.there = router(func(bool, http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // as node n2
-			l.here.ServeHTTP(w, by(httptest.NewRequest(r.Method, r.URL.Path, r.Body),
-				web.Caller{ID: pki.Identity{Role: pki.Node, Name: "n2"}}))
+			c := web.Caller{ID: pki.Identity{Role: pki.Node, Name: "n2"}, Principal: web.CallerOf(r).Principal}
+			if c.Principal.Kind == api.KindRoot || format < storage.FormatWithTenants {
+				c.Principal = api.Principal{Kind: api.KindRoot, Name: "n2", Role: api.RoleAdmin}
+			}
+			l.here.ServeHTTP(w, by(httptest.NewRequest(r.Method, r.URL.RequestURI(), r.Body), c))
 		})
 	})
+	if format >= storage.FormatWithDisks {
+		l.must(storage.HostSet{Name: "web1", Key: keyOf("web1")})
+		l.must(storage.HostSet{Name: "web2", Key: keyOf("web2")})
+	}
+	if format >= storage.FormatWithTenants {
+		for _, name := range []string{"k8s.1", "k8s.2", "pve.1"} {
+			l.must(storage.HostSet{Name: name, Key: keyOf(name), Tenant: name[:3]})
+		}
+	}
+	l.report(math.MaxUint64, false)
 	return l
+}
+
+// must applies a command.
+func (l *lab) must(c fsm.Command) {
+	l.t.Helper()
+	if _, err := l.Apply(l.t.Context(), c); err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// report renews the lease of n1, whose storage worker has applied index.
+func (l *lab) report(index uint64, draining bool) {
+	l.leases.Heard(lease.Renewal{Node: "n1", Incarnation: 1, Workers: map[string]api.Worker{string(link.Storage): {Index: index}},
+		Volumes: []link.VolumeReport{{UUID: idOf("db"), Draining: draining}}}, 1, nil)
 }
 
 func by(r *http.Request, c web.Caller) *http.Request {
@@ -144,12 +209,19 @@ func by(r *http.Request, c web.Caller) *http.Request {
 func ask[T any](t *testing.T, at *web.Router, c web.Caller, method, path string, in any) (out T, code api.Code,
 	text string) {
 	t.Helper()
+	out, e := call[T](t.Context(), t, at, c, method, path, in)
+	return out, e.Code, e.Message
+}
+
+// call sends a request and returns the answer, or the error, which is zero after a success.
+func call[T any](ctx context.Context, t *testing.T, at *web.Router, c web.Caller, method, path string, in any) (out T, _ api.Error) {
+	t.Helper()
 	b, err := json.Marshal(in)
 	if err != nil {
 		t.Fatal(err)
 	}
 	w := httptest.NewRecorder()
-	at.ServeHTTP(w, by(httptest.NewRequest(method, path, bytes.NewReader(b)), c))
+	at.ServeHTTP(w, by(httptest.NewRequestWithContext(ctx, method, path, bytes.NewReader(b)), c))
 	b, err = io.ReadAll(w.Body)
 	if err != nil {
 		t.Fatal(err)
@@ -159,19 +231,24 @@ func ask[T any](t *testing.T, at *web.Router, c web.Caller, method, path string,
 		if err := json.Unmarshal(b, &e); err != nil {
 			t.Fatalf("%d: %s", w.Code, b)
 		}
-		return out, e.Error.Code, e.Error.Message
+		return out, *e.Error
 	}
 	if err := json.Unmarshal(b, &out); err != nil {
 		t.Fatal(err)
 	}
-	return out, "", ""
+	return out, api.Error{}
 }
 
 var (
-	root = web.Caller{Local: true}
-	web1 = web.Caller{ID: pki.Identity{Role: pki.Host, Name: "web1"}}
-	web2 = web.Caller{ID: pki.Identity{Role: pki.Host, Name: "web2"}}
+	root = web.Caller{Local: true, Principal: api.Principal{Kind: api.KindRoot, Name: "n1", Role: api.RoleAdmin}}
+	web1 = hostCaller("web1", "web1", "")
+	web2 = hostCaller("web2", "web2", "")
+	k8s  = web.Caller{Principal: api.Principal{Kind: api.KindTenant, Name: "k8s", Tenant: "k8s", Key: keyOf("k8s")}}
 )
+
+func hostCaller(name, token, tenant string) web.Caller {
+	return web.Caller{Principal: api.Principal{Kind: api.KindHost, Name: name, Key: keyOf(token), Tenant: tenant}}
+}
 
 // A host hears all that it needs to log in, the same each time, whichever node it asks.
 func TestGrants(t *testing.T) {
@@ -191,9 +268,9 @@ func TestGrants(t *testing.T) {
 	if again.Secret != g.Secret || again.Grant != g.Grant {
 		t.Errorf("%+v, then %+v", g, again)
 	}
-	for _, c := range []web.Caller{web1, root} { // at n2, which does not lead
+	for c, holder := range map[web.Caller]string{web1: "another host", root: "n1"} { // at n2, which does not lead
 		if _, code, text := ask[api.DiskGrant](t, l.there, c, "POST", api.PathDisks, db); code != api.CodeRefused ||
-			!strings.Contains(text, "n1 has it") {
+			!strings.Contains(text, holder+" has it") {
 			t.Errorf("%v: %s %s", c, code, text)
 		}
 	}
@@ -217,7 +294,7 @@ func TestGrants(t *testing.T) {
 		t.Errorf("asked again: %+v", h)
 	}
 	if _, code, text := ask[api.DiskGrant](t, l.here, web2, "POST", api.PathDisks, db); code != api.CodeConflict ||
-		!strings.Contains(text, "web1 has it") {
+		!strings.Contains(text, "another host has it") {
 		t.Errorf("who does not have it: %s %s", code, text)
 	}
 	all, _, _ := ask[api.List[api.Disk]](t, l.here, root, "GET", api.PathDisks, nil)
@@ -264,8 +341,7 @@ func TestServedGrants(t *testing.T) {
 // A cluster that still has older nodes says what to do first.
 func TestOlderClusters(t *testing.T) {
 	t.Parallel()
-	l := newLab(t)
-	l.format = 1
+	l := newLabIn(t, 1)
 	_, code, text := ask[api.DiskGrant](t, l.here, root, "POST", api.PathDisks, api.DiskAttach{Volume: "db"})
 	if code != api.CodeRefused || !strings.Contains(text, "since cluster format 2") {
 		t.Errorf("%s %s", code, text)

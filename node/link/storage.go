@@ -42,6 +42,9 @@ type VolumeReport struct {
 	// PageCache is why the store uses the page cache although direct I/O is configured. It is
 	// reported since cluster format 3.
 	PageCache string `json:"page_cache,omitempty"`
+	// Draining is set while commands of a session that has lost its access may still be in the
+	// backend. It is reported since cluster format 3.
+	Draining bool `json:"draining,omitempty"`
 	// Replica is there for volumes with several copies.
 	Replica *replica.State `json:"replica,omitempty"`
 	// LeaseLeft is what was left of the volume's lease when control heard of it. The worker does

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/internal/fault"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -109,6 +110,11 @@ func (w *worker) given(c *target.Config, err error, draining []string) {
 	if w.reach = now; err == nil {
 		w.taken = c.Targets
 	}
+}
+
+// reportsDraining returns VolumeReport.Draining. A detach from a shared disk waits until it is false.
+func (w *worker) reportsDraining(want *desired, v *volume) bool {
+	return want.format >= fsmstorage.FormatWithTenants && slices.Contains(w.draining, v.uuid)
 }
 
 // reached is who may reach volumes through the target now. It is made only when a disk is on its way.

@@ -47,6 +47,13 @@ func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *sho
 		// the sessions that exist.
 		Offline: gate != "serving" || t.Offline,
 		ACL:     target.ACL{Open: t.ACL.Open, Names: t.ACL.Initiators, Accounts: t.ACL.Accounts}}
+	if v := want.storage.Volumes[t.Disk]; v != nil && v.Disk != nil {
+		for _, h := range v.Disk.Hosts { // the target's record changes whenever these hosts do
+			if h.ReadOnly {
+				x.conf.ACL.ReadOnly = append(x.conf.ACL.ReadOnly, h.Initiator)
+			}
+		}
+	}
 	for _, n := range t.ACL.CIDRs {
 		p, err := netip.ParsePrefix(n)
 		if err != nil {

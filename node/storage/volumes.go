@@ -308,7 +308,7 @@ func (w *worker) reports(want *desired, r *round) []link.VolumeReport {
 		if v.looked.rec == nil { // it is being closed
 			continue
 		}
-		if n++; !r.in(v) {
+		if n++; !r.in(v) && v.looked.report.Draining == w.reportsDraining(want, v) {
 			continue
 		}
 		was, now := v.looked.report, w.reportOf(want, v, v.looked.rec)
@@ -337,7 +337,7 @@ func (w *worker) reports(want *desired, r *round) []link.VolumeReport {
 }
 
 func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) link.VolumeReport {
-	r := link.VolumeReport{UUID: v.uuid, State: "standby"}
+	r := link.VolumeReport{UUID: v.uuid, State: "standby", Draining: w.reportsDraining(want, v)}
 	switch {
 	case v.err != nil:
 		r.State, r.Error = "error", v.err.Error()

@@ -110,7 +110,7 @@ func TestDiskAttach(t *testing.T) {
 		!strings.Contains(out, "2 of 2 paths, ext4 (new), mounted on /srv/db") {
 		t.Errorf("%s", out)
 	}
-	if out, err := two.Run(attachDB); err == nil || !strings.Contains(out, "web1 has it") {
+	if out, err := two.Run(attachDB); err == nil || !strings.Contains(out, "another host has it") {
 		t.Errorf("a second host: %v: %s", err, out)
 	}
 	step("attached to one, and refused to the other")

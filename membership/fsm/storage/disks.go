@@ -1,8 +1,6 @@
 package storage
 
 import (
-	"encoding/hex"
-	"fmt"
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -28,6 +26,9 @@ type Disk struct {
 	// still has it mounted goes on only if nobody had it in between.
 	Last  string `json:"last,omitempty"`
 	Grant uint64 `json:"grant,omitempty"` // log index
+
+	// MaxHosts limits the hosts of a shared disk, and 0 means no limit. Since FormatWithTenants.
+	MaxHosts int `json:"max_hosts,omitempty"`
 }
 
 // DiskHost is a host that has a disk.
@@ -39,6 +40,19 @@ type DiskHost struct {
 	Since     uint64 `json:"since"`            // log index
 	// Process of the host has the disk, by a name that no other one has; "": the host's kernel.
 	Process string `json:"process,omitempty"`
+
+	// Since FormatWithTenants.
+
+	// Grant is the host's own grant. Use Disk.GrantOf, which also handles older records.
+	Grant uint64 `json:"grant,omitempty"`
+	// ReadOnly is set if the disk is write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty"`
+	// Approved is set if an operator has attached the disk for this host.
+	Approved bool `json:"approved,omitempty"`
+	// Token is the key that the host's token had when the secret was created, or empty if unknown.
+	Token string `json:"token,omitempty"`
+	// SecretReplaced is set if a new token has replaced the account without ending the grant.
+	SecretReplaced bool `json:"secret_replaced,omitempty"`
 }
 
 func (d *Disk) clone() *Disk {
@@ -63,30 +77,38 @@ func (d *Disk) Host(name string) *DiskHost {
 	return nil
 }
 
-// Exclusive tells whether one host has the volume for itself.
+// Exclusive reports whether one host has the volume for itself. A second host may have joined it.
 func (d *Disk) Exclusive() bool { return d != nil && len(d.Hosts) > 0 && !d.Shared }
 
-// DiskAttach gives a host a volume as its disk: the target, the LUN, the account and who may log in
-// are made with it, or it is refused. Repeated, it is no change. Value: Volume.
-type DiskAttach struct {
-	Volume    string `json:"volume"` // uuid
-	Target    string `json:"target"` // iqn for a new one
-	Host      string `json:"host"`
-	Member    bool   `json:"member,omitempty"`
-	Initiator string `json:"initiator"`
-	Shared    bool   `json:"shared,omitempty"`
-	GFS2      bool   `json:"gfs2,omitempty"`
-	// InUse: a program of the host still has the disk, by the grant Grant.
-	InUse bool   `json:"in_use,omitempty"`
-	Grant uint64 `json:"grant,omitempty"`
-	// Process of the host gets the disk instead of its kernel, and is the successor of After, which
-	// is dead. Target is a new name then: After finds nothing under its own, should it live.
-	Process string `json:"process,omitempty"`
-	After   string `json:"after,omitempty"`
-	// Account, Sealed and Key are the account of a host that is new here.
-	Account string `json:"account"`
-	Sealed  []byte `json:"sealed"`
-	Key     string `json:"key"`
+// joined reports whether a second host has joined the holder of an exclusive disk.
+func (d *Disk) joined() bool { return !d.Shared && len(d.Hosts) > 1 }
+
+// MultiHost reports whether several hosts have the disk or may get it.
+func (d *Disk) MultiHost() bool { return d != nil && (d.Shared || d.joined()) }
+
+func (d *Disk) mode() string {
+	if d.Shared {
+		return "a shared disk"
+	}
+	return "an exclusive disk"
+}
+
+// GrantOf returns the grant of one of the disk's hosts. It stays the same for as long as the host
+// has the disk, whichever other hosts come and go.
+func (d *Disk) GrantOf(h *DiskHost) uint64 {
+	switch {
+	case h.Grant != 0:
+		return h.Grant
+	case d.Shared:
+		return h.Since
+	}
+	return d.Grant
+}
+
+// continues reports whether the host's access has been uninterrupted since it received grant. A
+// host that attached a shared disk in cluster format 2 may have received the grant of a later host.
+func (d *Disk) continues(h *DiskHost, grant uint64) bool {
+	return grant == d.GrantOf(h) || h.Grant == 0 && d.Shared && grant > h.Since && grant <= d.Grant
 }
 
 // DiskDetach takes a disk from a host; the target refuses it from then on. Value: Volume.
@@ -94,32 +116,30 @@ type DiskDetach struct {
 	Volume  string `json:"volume"` // uuid
 	Host    string `json:"host"`
 	Process string `json:"process,omitempty"` // only if this one has it
+	// By is the caller. Since version 2.
+	By DiskCaller `json:"by,omitzero"`
 }
 
 // FSMKind implements fsm.Command.
-func (DiskAttach) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindDiskAttach, 1 }
-
-// FSMKind implements fsm.Command.
-func (DiskDetach) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindDiskDetach, 1 }
-
-func diskKinds() []fsm.Kind {
-	return []fsm.Kind{
-		{Number: kindDiskAttach, Name: "disk-attach", Since: FormatWithDisks, MaxVersion: 1,
-			New: func() any { return new(DiskAttach) }},
-		{Number: kindDiskDetach, Name: "disk-detach", Since: FormatWithDisks, MaxVersion: 1,
-			New: func() any { return new(DiskDetach) }},
-	}
+func (c DiskDetach) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Storage, kindDiskDetach, c.By.version()
 }
 
 // Validate implements fsm.Validator.
-func (c *DiskAttach) Validate() error {
-	if name, err := CanonicalInitiator(c.Initiator); err != nil || name != c.Initiator {
-		return fmt.Errorf("attach disk: initiator name %q is not canonical", c.Initiator)
+func (c *DiskDetach) Validate() error {
+	if c.By.version() == 1 {
+		return nil
 	}
-	if b, err := hex.DecodeString(c.Key); err != nil || len(b) != 8 || len(c.Sealed) < 29 || len(c.Sealed) > 1024 {
-		return fmt.Errorf("attach disk: the secret of %s is not sealed", c.Host)
+	return c.By.validate(c.Host)
+}
+
+func diskKinds() []fsm.Kind {
+	return []fsm.Kind{
+		{Number: kindDiskAttach, Name: "disk-attach", Since: FormatWithDisks, MaxVersion: 2,
+			Later: []uint32{FormatWithTenants}, New: func() any { return new(DiskAttach) }},
+		{Number: kindDiskDetach, Name: "disk-detach", Since: FormatWithDisks, MaxVersion: 2,
+			Later: []uint32{FormatWithTenants}, New: func() any { return new(DiskDetach) }},
 	}
-	return first(validName("host", c.Host), validIQN(c.Target), validAccount(c.Account))
 }
 
 // out is what machine 1 knows of nodes that cannot write any more.
@@ -129,171 +149,6 @@ type out interface{ IsOut(node string) bool }
 func (m *Machine) isOut(h *DiskHost) bool {
 	o, ok := m.members.(out)
 	return ok && h.Member && o.IsOut(h.Name)
-}
-
-func (m *Machine) diskAttach(index uint64, c *DiskAttach) (any, error) {
-	const op = "attach disk"
-	v, err := m.volume(op, c.Volume)
-	if err != nil {
-		return nil, err
-	}
-	if c.Member && m.isOut(&DiskHost{Name: c.Host, Member: true}) {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Host + " is no active member",
-			Next: "run clusteradm status"}
-	}
-	if v.State != Ready {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
-			Why: "the volume is " + string(v.State), Next: "run clusteradm volume show " + v.Name}
-	}
-	d := v.Disk.clone()
-	if d == nil {
-		d = &Disk{}
-	}
-
-	h := d.Host(c.Host)
-	if h != nil && h.Member != c.Member {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
-			Why: "another host that is called " + c.Host + " has it", Next: "run clusteradm disk list"}
-	}
-	if h != nil && h.Process != c.Process && (h.Process == "" || h.Process != c.After) {
-		return nil, h.busy(v)
-	}
-	if h != nil && h.Initiator == c.Initiator && h.Process == c.Process {
-		return m.diskAgain(index, c, v, d)
-	}
-	if err := m.mayAttach(c, v, d); err != nil {
-		return nil, err
-	}
-	if a := m.s.Accounts[c.Account]; a != nil && d.Host(c.Host) == nil && !m.ofDisk(d, c.Account) {
-		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: v.Name, Why: "an account is called " + c.Account,
-			Next: "run clusteradm account delete " + c.Account}
-	}
-	if k := m.s.SealingKey(); k != "" && k != c.Key {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
-			Why: "the accounts are sealed with key " + k + ", this one with " + c.Key, Next: "try again"}
-	}
-
-	// Nobody is left of those who had it, unless they share it.
-	for _, h := range slices.Clone(d.Hosts) {
-		if h.Name == c.Host || m.isOut(&h) {
-			m.diskTake(d, h.Name)
-		}
-	}
-	m.diskGive(index, c, v, d)
-	return v.Clone(), nil
-}
-
-// busy refuses a disk to one part of a host while another part has it.
-func (h *DiskHost) busy(v *Volume) error {
-	why, next := h.Name+" has it as a disk of its kernel", "run clusteradm disk detach "+v.Name+", on "+h.Name
-	if h.Process != "" {
-		why = "a program of " + h.Name + " has it (clusteradm disk serve)"
-	}
-	return &fsm.Error{Kind: fsm.KindRefused, Op: "attach disk", Object: v.Name, Why: why, Next: next}
-}
-
-// diskAgain is for a host that has the disk already.
-func (m *Machine) diskAgain(index uint64, c *DiskAttach, v *Volume, d *Disk) (any, error) {
-	if c.InUse && c.Grant != 0 && c.Grant != d.Grant && !d.Shared {
-		return nil, diskStale(v, c.Host)
-	}
-	if d.Shared && !d.GFS2 && !c.Shared && !c.GFS2 && len(d.Hosts) > 1 {
-		return nil, diskMode(v, d)
-	}
-	d.Shared = d.Shared || c.Shared || c.GFS2
-	d.GFS2 = d.GFS2 || c.GFS2
-	if d.Shared != v.Disk.Shared || d.GFS2 != v.Disk.GFS2 {
-		v.Disk, v.Changed = d, index
-	}
-	return v.Clone(), nil
-}
-
-// diskStale refuses a host that would go on with what it has in memory of a disk that others had since.
-func diskStale(v *Volume, host string) error {
-	return &fsm.Error{Kind: fsm.KindRefused, Op: "attach disk", Object: v.Name,
-		Why:  host + " was shut out while it used the disk, and others may have written since: what it still has in memory would destroy that",
-		Next: "reboot " + host + ", or run there: clusteradm disk detach " + v.Name + " --force"}
-}
-
-func diskMode(v *Volume, d *Disk) error {
-	return &fsm.Error{Kind: fsm.KindRefused, Op: "attach disk", Object: v.Name,
-		Why:  d.Hosts[0].Name + " has it as a shared disk",
-		Next: "run clusteradm disk attach " + v.Name + " --shared, if its filesystem is made for several hosts"}
-}
-
-// mayAttach tells whether a host that does not have the disk may get it.
-func (m *Machine) mayAttach(c *DiskAttach, v *Volume, d *Disk) error {
-	refuse := func(why, next string) error {
-		return &fsm.Error{Kind: fsm.KindRefused, Op: "attach disk", Object: v.Name, Why: why, Next: next}
-	}
-	var others []DiskHost
-	for _, h := range d.Hosts {
-		if h.Name != c.Host && !m.isOut(&h) {
-			others = append(others, h)
-		}
-	}
-	shared := c.Shared || c.GFS2 || d.GFS2
-	switch {
-	case len(others) > 0 && !d.Shared:
-		return refuse(others[0].Name+" has it, and its filesystem would be destroyed if two hosts mounted it",
-			others[0].giveBack(v))
-	case len(others) > 0 && !shared:
-		return diskMode(v, d)
-	case c.InUse && !shared && (d.Last != c.Host || d.Grant != c.Grant):
-		return diskStale(v, c.Host)
-	}
-	if t := m.s.Targets[c.Target]; t != nil && t.Disk != c.Volume {
-		return refuse("there is a target "+c.Target+" already", "run clusteradm target delete "+c.Target)
-	}
-	if shared {
-		return nil
-	}
-	for _, l := range m.s.LUNsOf(c.Volume) {
-		if l.Target != d.Target {
-			return refuse(fmt.Sprintf("it is LUN %d of %s, where others may use it", l.Number, l.Target),
-				fmt.Sprintf("run clusteradm lun delete %s %d", l.Target, l.Number))
-		}
-	}
-	return nil
-}
-
-// diskGive puts a host into the record, with all that it needs to log in.
-func (m *Machine) diskGive(index uint64, c *DiskAttach, v *Volume, d *Disk) {
-	h := DiskHost{Name: c.Host, Member: c.Member, Initiator: c.Initiator, Account: c.Account, Since: index,
-		Process: c.Process}
-	if len(d.Hosts) == 0 {
-		d.Shared = c.Shared || c.GFS2 || d.GFS2
-	}
-	d.GFS2 = d.GFS2 || c.GFS2
-	if !c.InUse { // else it goes on with the grant that it has
-		d.Last, d.Grant = c.Host, index
-	}
-	d.Hosts = append(d.Hosts, h)
-	slices.SortFunc(d.Hosts, func(a, b DiskHost) int { return cmpString(a.Name, b.Name) })
-	if m.s.Accounts == nil {
-		m.s.Accounts = map[string]*Account{}
-	}
-	m.s.Accounts[c.Account] = &Account{Name: c.Account, Sealed: slices.Clone(c.Sealed), Key: c.Key, Created: index,
-		Request: fmt.Sprint("disk ", index)}
-
-	t := m.s.Targets[d.Target]
-	if t == nil {
-		tid := 1
-		for _, o := range m.s.ListTargets() { // by number
-			if o.TID == tid {
-				tid++
-			}
-		}
-		d.Target = c.Target
-		t = &Target{IQN: c.Target, TID: tid, Disk: c.Volume, LUNs: map[int]*LUN{}, Created: index,
-			Request: fmt.Sprint("disk ", index)}
-		m.s.Targets[t.IQN] = t
-		m.bind(t, LUN{Number: DiskLUN, Volume: c.Volume, Request: t.Request})
-	} else {
-		t = m.s.renewTarget(t)
-	}
-	m.letIn(t, d)
-	v.Disk, v.Changed = d, index
 }
 
 // letIn makes the hosts of d those that may log in to its target.
@@ -324,6 +179,9 @@ func (m *Machine) diskTake(d *Disk, host string) {
 		m.s.Accounts = nil
 	}
 	if d.Hosts = slices.Delete(d.Hosts, i, i+1); len(d.Hosts) > 0 {
+		if !d.Shared { // the disk was joined, and now belongs to the remaining host
+			d.Last, d.Grant = d.Hosts[0].Name, d.Hosts[0].Grant
+		}
 		if t := m.s.Targets[d.Target]; t != nil {
 			m.letIn(m.s.renewTarget(t), d)
 		}
@@ -331,18 +189,34 @@ func (m *Machine) diskTake(d *Disk, host string) {
 	}
 	delete(m.s.Targets, d.Target)
 	m.next()
-	d.Target, d.Hosts, d.Shared, d.GFS2 = "", nil, false, false // another filesystem may be made now
+	*d = Disk{Last: d.Last, Grant: d.Grant} // another filesystem may be made now
+}
+
+// CheckDetach returns the refusal that Apply would give c in the current state, or nil. Call it
+// inside fsm.FSM.View.
+func (m *Machine) CheckDetach(c *DiskDetach) error {
+	const op = "detach disk"
+	v, err := m.authorize(c.By, c.Host, c.Volume, m.s.Volumes[c.Volume])
+	if err != nil {
+		return err
+	}
+	if err := m.refuseManaged(op, c.By); err != nil {
+		return err
+	}
+	// A node and a host with a token can have the same name, and neither detaches the other's disk.
+	h := v.Disk.Host(c.Host)
+	if h == nil || c.Process != "" && h.Process != c.Process || !m.VisibleHost(c.By, h) || c.By.Kind == ByNode && !h.Member {
+		return &fsm.Error{Kind: fsm.KindNotFound, Reason: fsm.ReasonNotHeld, Op: op, Object: v.Name,
+			Why: c.Host + " does not have it", Next: "run clusteradm disk list"}
+	}
+	return nil
 }
 
 func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
-	v, err := m.volume("detach disk", c.Volume)
-	if err != nil {
+	if err := m.CheckDetach(c); err != nil {
 		return nil, err
 	}
-	if h := v.Disk.Host(c.Host); h == nil || c.Process != "" && h.Process != c.Process {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "detach disk", Object: v.Name,
-			Why: c.Host + " does not have it", Next: "run clusteradm disk list"}
-	}
+	v := m.s.renewVolume(m.s.Volumes[c.Volume])
 	d := v.Disk.clone()
 	m.diskTake(d, c.Host)
 	v.Disk, v.Changed = d, index
@@ -359,7 +233,7 @@ func (m *Machine) takeDisks(index uint64, node string) {
 // and what a program still has to write must not come over that when the node is back. Of kernels it is
 // known when they may come back.
 func (m *Machine) takeShared(index uint64, node string) {
-	m.takeDisksIf(index, node, func(d *Disk, h *DiskHost) bool { return d.Shared && h.Process != "" })
+	m.takeDisksIf(index, node, func(d *Disk, h *DiskHost) bool { return d.MultiHost() && h.Process != "" })
 }
 
 func (m *Machine) takeDisksIf(index uint64, node string, which func(*Disk, *DiskHost) bool) {
@@ -401,8 +275,8 @@ func (m *Machine) ownDisk(op string, t *Target) error {
 // held refuses what would show others a volume that is the disk of a host, or take it away.
 func (v *Volume) held(op string) error {
 	h := &v.Disk.Hosts[0]
-	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "it is the disk of " + h.Name,
-		Next: h.giveBack(v)}
+	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
+		Why: "it is the disk of " + h.Name, Next: h.giveBack(v)}
 }
 
 // giveBack is the command that ends that a host has a volume.

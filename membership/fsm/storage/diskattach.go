@@ -1,0 +1,400 @@
+package storage
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+)
+
+const opAttach = "attach disk"
+
+// MaxDiskHosts is the highest value of DiskAttach.MaxHosts.
+const MaxDiskHosts = 1024
+
+// DiskAttach gives a host a volume as its disk. It creates the target, the LUN, the account and
+// the access list, or it is refused. Repeating it changes nothing. Value: Volume.
+type DiskAttach struct {
+	Volume    string `json:"volume"` // uuid
+	Target    string `json:"target"` // iqn for a new one
+	Host      string `json:"host"`
+	Member    bool   `json:"member,omitempty"`
+	Initiator string `json:"initiator"`
+	Shared    bool   `json:"shared,omitempty"`
+	GFS2      bool   `json:"gfs2,omitempty"`
+	// InUse is set if a process of the host still has the disk open, under the grant Grant.
+	InUse bool   `json:"in_use,omitempty"`
+	Grant uint64 `json:"grant,omitempty"`
+	// Process gets the disk instead of the host's kernel. It succeeds the process After, which is
+	// dead. Target is then a new name, so After finds no target if it is still alive.
+	Process string `json:"process,omitempty"`
+	After   string `json:"after,omitempty"`
+	// Account, Sealed and Key are the account for a host that is new or needs a new secret.
+	Account string `json:"account"`
+	Sealed  []byte `json:"sealed"`
+	Key     string `json:"key"`
+
+	// Since version 2, which every command with By has.
+
+	By DiskCaller `json:"by,omitzero"`
+	// Held requires that the host has the disk already. The command then only replaces a secret
+	// that is older than the host's token.
+	Held bool `json:"held,omitempty"`
+	// ReadOnly makes the disk write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty"`
+	// MaxHosts limits the hosts of a shared disk. The first host sets it, and 0 means no limit.
+	MaxHosts int `json:"max_hosts,omitempty"`
+	// Join names the host that has the disk exclusively. The new host gets the disk next to it,
+	// and the disk belongs to the remaining host alone when either one detaches.
+	Join string `json:"join,omitempty"`
+}
+
+// FSMKind implements fsm.Command.
+func (c DiskAttach) FSMKind() (fsm.ID, uint16, uint32) {
+	return fsm.Storage, kindDiskAttach, c.By.version()
+}
+
+// Validate implements fsm.Validator.
+func (c *DiskAttach) Validate() error {
+	if name, err := CanonicalInitiator(c.Initiator); err != nil || name != c.Initiator {
+		return fmt.Errorf("attach disk: initiator name %q is not canonical", c.Initiator)
+	}
+	if b, err := hex.DecodeString(c.Key); err != nil || len(b) != 8 || len(c.Sealed) < 29 || len(c.Sealed) > 1024 {
+		return fmt.Errorf("attach disk: the secret of %s is not sealed", c.Host)
+	}
+	return first(validName("host", c.Host), validIQN(c.Target), validAccount(c.Account), c.validateVersion2())
+}
+
+func (c *DiskAttach) validateVersion2() error {
+	switch {
+	case c.By.version() == 1 && (c.Held || c.ReadOnly || c.MaxHosts != 0 || c.Join != ""):
+		return errors.New("attach disk: held, read_only, max_hosts and join need a caller")
+	case c.By.version() == 1:
+		return nil
+	case c.Member != (c.By.Kind == ByNode):
+		return errors.New("attach disk: only a node attaches its own disks")
+	case c.MaxHosts < 0 || c.MaxHosts > MaxDiskHosts:
+		return fmt.Errorf("attach disk: invalid max_hosts %d: must be 0 to %d", c.MaxHosts, MaxDiskHosts)
+	}
+	return c.By.validate(c.Host)
+}
+
+// AttachEffect is what a DiskAttach that is not refused does to the state.
+type AttachEffect int
+
+// The effects.
+const (
+	// AttachNothing means that the host already has the disk as requested.
+	AttachNothing AttachEffect = iota
+	// AttachUpdate means that the host has the disk, and only version 2 changes its record: it
+	// replaces the secret, or notes that an operator has approved the attachment.
+	AttachUpdate
+	// AttachShare means that the host has the disk, which becomes shared or is marked as GFS2.
+	AttachShare
+	// AttachNew means that the host gets the disk.
+	AttachNew
+)
+
+// CheckAttach returns what Apply would do with c in the current state, or its refusal. It changes
+// nothing. Call it inside fsm.FSM.View.
+func (m *Machine) CheckAttach(c *DiskAttach) (AttachEffect, error) {
+	v, err := m.authorize(c.By, c.Host, c.Volume, m.s.Volumes[c.Volume])
+	if err != nil {
+		return 0, err
+	}
+	effect, err := m.attachEffect(c, v)
+	if err != nil {
+		return 0, err
+	}
+	if effect == AttachNew || m.replacesSecret(c, v.Disk.Host(c.Host)) {
+		return max(effect, AttachUpdate), m.checkAccount(c, v)
+	}
+	return effect, nil
+}
+
+func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
+	if c.Held {
+		h, err := m.Attachment(c.By, v, c.Host, c.Member, c.Process)
+		if err == nil && c.InUse && !v.Disk.continues(h, c.Grant) {
+			err = diskStale(v, c.Host)
+		}
+		return AttachNothing, err
+	}
+	if err := m.refuseManaged(opAttach, c.By); err != nil {
+		return 0, err
+	}
+	if c.Member && m.isOut(&DiskHost{Name: c.Host, Member: true}) {
+		return 0, refuseAttach(v, "", c.Host+" is no active member", "run clusteradm status")
+	}
+	if v.State != Ready {
+		return 0, &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
+			Why: "the volume is " + string(v.State), Next: "run clusteradm volume show " + v.Name}
+	}
+	h := v.Disk.Host(c.Host)
+	switch {
+	case h == nil:
+	case h.Member != c.Member:
+		return 0, refuseAttach(v, fsm.ReasonAttached, "another host that is called "+c.Host+" has it", "run clusteradm disk list")
+	case h.Process != c.Process && (h.Process == "" || h.Process != c.After):
+		return 0, h.busy(v)
+	case h.ReadOnly != c.ReadOnly:
+		return 0, accessMismatch(v, h)
+	case h.Initiator == c.Initiator && h.Process == c.Process:
+		return m.checkAgain(c, v, h)
+	}
+	return AttachNew, m.checkNewHost(c, v, cmp.Or(v.Disk, &Disk{}))
+}
+
+// checkAgain checks the request of a host that has the disk already. The host keeps a volume that
+// its token could not attach today, because an operator or an earlier release has granted it.
+func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffect, error) {
+	d, shared := v.Disk, c.Shared || c.GFS2
+	switch {
+	case c.InUse && c.Grant != 0 && !d.Shared && !d.continues(h, c.Grant):
+		return 0, diskStale(v, c.Host)
+	case c.By.Kind == ByTenant && c.Shared != d.Shared, shared && d.joined():
+		return 0, mismatch(v, c.Host+" has it as "+d.mode(), "run clusteradm disk detach "+v.Name+" first")
+	case d.Shared && !d.GFS2 && !shared && len(d.Hosts) > 1:
+		return 0, m.sharedByOthers(c, v, fsm.ReasonMismatch)
+	case d.Shared && c.MaxHosts != 0 && c.MaxHosts != d.MaxHosts:
+		return 0, limitMismatch(v)
+	case shared && !d.Shared, c.GFS2 && !d.GFS2:
+		return AttachShare, nil
+	case c.By.Kind == ByOperator && !h.Approved:
+		return AttachUpdate, nil
+	}
+	return AttachNothing, nil
+}
+
+// checkNewHost checks the request of a host, or of a process, that does not have the disk yet.
+func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
+	if c.By.HasToken() && d.Host(c.Host) == nil && m.Protected(v) {
+		return refuseAttach(v, fsm.ReasonAttached,
+			"a service or another target uses the volume, so a token cannot attach it",
+			"run clusteradm disk attach "+v.Name+" --shared --print "+c.Host+" on a node, if the volume is meant to be shared")
+	}
+	shared := c.Shared || c.GFS2 || d.GFS2
+	others := slices.DeleteFunc(slices.Clone(d.Hosts), func(h DiskHost) bool { return h.Name == c.Host || m.isOut(&h) })
+	if len(others) > 0 {
+		if err := m.checkOthers(c, v, others, shared); err != nil {
+			return err
+		}
+	}
+	if c.InUse && !shared && (d.Last != c.Host || d.Grant != c.Grant || len(others) > 0) {
+		return diskStale(v, c.Host)
+	}
+	if t := m.s.Targets[c.Target]; t != nil && t.Disk != c.Volume {
+		if c.By.HasToken() {
+			return refuseAttach(v, "", "the name of its target is taken", "run clusteradm target list, on a node")
+		}
+		return refuseAttach(v, "", "there is a target "+c.Target+" already", "run clusteradm target delete "+c.Target)
+	}
+	if shared {
+		return nil
+	}
+	if l := m.foreignLUN(v); l != nil {
+		if c.By.HasToken() {
+			return m.sharedByOthers(c, v, fsm.ReasonMismatch)
+		}
+		return refuseAttach(v, fsm.ReasonAttached, fmt.Sprintf("it is LUN %d of %s, where others may use it", l.Number, l.Target),
+			fmt.Sprintf("run clusteradm lun delete %s %d", l.Target, l.Number))
+	}
+	return nil
+}
+
+// checkOthers checks whether a host may get a disk next to the hosts that have it.
+func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, shared bool) error {
+	d, holder := v.Disk, &others[0]
+	// A host token never joins, because only the owner of both hosts can coordinate their writes.
+	joins := c.Join == holder.Name && len(others) == 1 && !shared && c.By.Kind != ByHost && m.VisibleHost(c.By, holder)
+	switch {
+	case !d.Shared && !joins:
+		next := "run clusteradm disk list, on a node"
+		if m.VisibleHost(c.By, holder) {
+			next = holder.giveBack(v)
+		}
+		return refuseAttach(v, fsm.ReasonAttached,
+			m.nameFor(c.By, holder)+" has it, and its filesystem would be destroyed if two hosts mounted it", next)
+	case d.Shared && !shared:
+		return m.sharedByOthers(c, v, fsm.ReasonAttached)
+	case d.Shared && c.MaxHosts != 0 && c.MaxHosts != d.MaxHosts:
+		return limitMismatch(v)
+	case d.MaxHosts != 0 && len(others) >= d.MaxHosts:
+		return refuseAttach(v, fsm.ReasonAttached, fmt.Sprintf("the disk has reached its limit of %d hosts", d.MaxHosts),
+			"run clusteradm disk list, and detach the disk from one host")
+	case c.By.version() > 1 && slices.ContainsFunc(others, func(h DiskHost) bool { return h.Initiator == c.Initiator }):
+		return refuseAttach(v, fsm.ReasonAttached, "another host has it under the initiator name "+c.Initiator,
+			"run clusteradm disk list -o wide, on a node")
+	}
+	return nil
+}
+
+// checkAccount checks whether the command's account can be created.
+func (m *Machine) checkAccount(c *DiskAttach, v *Volume) error {
+	d := cmp.Or(v.Disk, &Disk{})
+	h := d.Host(c.Host)
+	taken := m.s.Accounts[c.Account] != nil && h == nil && !m.ofDisk(d, c.Account)
+	if c.By.version() > 1 && h != nil {
+		// Sessions end only if the name of their account disappears, so a new secret needs a new name.
+		taken = m.s.Accounts[c.Account] != nil && (h.Account != c.Account || m.replacesSecret(c, h))
+	}
+	if taken {
+		return &fsm.Error{Kind: fsm.KindExists, Op: opAttach, Object: v.Name, Why: "an account is called " + c.Account,
+			Next: "run clusteradm account delete " + c.Account}
+	}
+	if k := m.s.SealingKey(); k != "" && k != c.Key {
+		return &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
+			Why: "the accounts are sealed with key " + k + ", this one with " + c.Key, Next: "try again"}
+	}
+	return nil
+}
+
+// replacesSecret reports whether c is the first request with a new token for the disk of h.
+func (m *Machine) replacesSecret(c *DiskAttach, h *DiskHost) bool {
+	return h != nil && c.By.Kind == ByHost && m.s.SecretOutdated(h)
+}
+
+func refuseAttach(v *Volume, reason, why, next string) error {
+	return &fsm.Error{Kind: fsm.KindRefused, Reason: reason, Op: opAttach, Object: v.Name, Why: why, Next: next}
+}
+
+// mismatch refuses a request for a disk that is attached with other parameters.
+func mismatch(v *Volume, why, next string) error {
+	return &fsm.Error{Kind: fsm.KindExists, Reason: fsm.ReasonMismatch, Op: opAttach, Object: v.Name, Why: why, Next: next}
+}
+
+func accessMismatch(v *Volume, h *DiskHost) error {
+	if h.ReadOnly {
+		return mismatch(v, h.Name+" has it read-only", "add --read-only, or run clusteradm disk detach "+v.Name+" first")
+	}
+	return mismatch(v, h.Name+" has it with write access", "run clusteradm disk detach "+v.Name+" first")
+}
+
+func limitMismatch(v *Volume) error {
+	return mismatch(v, fmt.Sprintf("it is shared with max_hosts %d", v.Disk.MaxHosts), "repeat the request with that value")
+}
+
+// busy refuses a disk to one part of a host while another part has it.
+func (h *DiskHost) busy(v *Volume) error {
+	why := h.Name + " has it as a disk of its kernel"
+	if h.Process != "" {
+		why = "a program of " + h.Name + " has it (clusteradm disk serve)"
+	}
+	return refuseAttach(v, fsm.ReasonAttached, why, "run clusteradm disk detach "+v.Name+", on "+h.Name)
+}
+
+// diskStale refuses a host that would continue with cached data of a disk that others have had since.
+func diskStale(v *Volume, host string) error {
+	return refuseAttach(v, fsm.ReasonStaleGrant,
+		host+" was shut out while it used the disk, and others may have written since: what it still has in memory would destroy that",
+		"reboot "+host+", or run there: clusteradm disk detach "+v.Name+" --force")
+}
+
+// sharedByOthers refuses a request for exclusive access to a shared disk.
+func (m *Machine) sharedByOthers(c *DiskAttach, v *Volume, reason string) error {
+	return refuseAttach(v, reason, m.nameFor(c.By, &v.Disk.Hosts[0])+" has it as a shared disk",
+		"run clusteradm disk attach "+v.Name+" --shared, if its filesystem is made for several hosts")
+}
+
+func (m *Machine) diskAttach(index uint64, c *DiskAttach) (any, error) {
+	effect, err := m.CheckAttach(c)
+	if err != nil {
+		return nil, err
+	}
+	v := m.s.Volumes[c.Volume]
+	if effect == AttachNothing {
+		return v.Clone(), nil
+	}
+	d := cmp.Or(v.Disk.clone(), &Disk{})
+	if c.By.version() > 1 && !d.Shared {
+		for i := range d.Hosts { // another host may change d.Grant from now on
+			d.Hosts[i].Grant = d.GrantOf(&d.Hosts[i])
+		}
+	}
+	if effect == AttachNew {
+		m.diskGive(index, c, d)
+	} else {
+		m.diskUpdate(index, c, d)
+	}
+	v = m.s.renewVolume(v)
+	v.Disk, v.Changed = d, index
+	return v.Clone(), nil
+}
+
+// diskUpdate applies the request of a host that has the disk already.
+func (m *Machine) diskUpdate(index uint64, c *DiskAttach, d *Disk) {
+	h := d.Host(c.Host)
+	if !c.Held {
+		if !d.Shared && (c.Shared || c.GFS2) {
+			d.Shared, d.MaxHosts = true, c.MaxHosts
+		}
+		d.GFS2 = d.GFS2 || c.GFS2
+		h.Approved = h.Approved || c.By.Kind == ByOperator
+	}
+	if m.replacesSecret(c, h) {
+		delete(m.s.Accounts, h.Account)
+		h.Account, h.Token, h.SecretReplaced = c.Account, c.By.Key, true
+		m.putDiskAccount(index, c)
+		m.letIn(m.s.renewTarget(m.s.Targets[d.Target]), d)
+	}
+}
+
+// diskGive adds a host to the record, with everything that it needs to log in.
+func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
+	h := DiskHost{Name: c.Host, Member: c.Member, Initiator: c.Initiator, Account: c.Account, Since: index,
+		Process: c.Process, ReadOnly: c.ReadOnly, Approved: c.By.Kind == ByOperator}
+	for _, old := range slices.Clone(d.Hosts) {
+		if old.Name == c.Host || m.isOut(&old) {
+			m.diskTake(d, old.Name)
+		}
+	}
+	if len(d.Hosts) == 0 {
+		if d.Shared = c.Shared || c.GFS2 || d.GFS2; d.Shared {
+			d.MaxHosts = c.MaxHosts
+		}
+	}
+	d.GFS2 = d.GFS2 || c.GFS2
+	if !c.InUse { // otherwise the host continues under its grant
+		d.Last, d.Grant = c.Host, index
+	}
+	if c.By.version() > 1 {
+		if h.Grant = index; !d.Shared {
+			h.Grant = d.Grant
+		}
+		if rec := m.s.Hosts[c.Host]; rec != nil && !c.Member {
+			h.Token = rec.Key
+		}
+	}
+	d.Hosts = append(d.Hosts, h)
+	slices.SortFunc(d.Hosts, func(a, b DiskHost) int { return cmpString(a.Name, b.Name) })
+	m.putDiskAccount(index, c)
+
+	t := m.s.Targets[d.Target]
+	if t == nil {
+		tid := 1
+		for _, o := range m.s.ListTargets() { // by number
+			if o.TID == tid {
+				tid++
+			}
+		}
+		d.Target = c.Target
+		t = &Target{IQN: c.Target, TID: tid, Disk: c.Volume, LUNs: map[int]*LUN{}, Created: index,
+			Request: fmt.Sprint("disk ", index)}
+		m.s.Targets[t.IQN] = t
+		m.bind(t, LUN{Number: DiskLUN, Volume: c.Volume, Request: t.Request})
+	} else {
+		t = m.s.renewTarget(t)
+	}
+	m.letIn(t, d)
+}
+
+func (m *Machine) putDiskAccount(index uint64, c *DiskAttach) {
+	if m.s.Accounts == nil {
+		m.s.Accounts = map[string]*Account{}
+	}
+	m.s.Accounts[c.Account] = &Account{Name: c.Account, Sealed: slices.Clone(c.Sealed), Key: c.Key, Created: index,
+		Request: fmt.Sprint("disk ", index)}
+}
