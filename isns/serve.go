@@ -81,17 +81,8 @@ func address(a net.Addr) netip.Addr {
 func (s *Server) add(c net.Conn, from netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.crowd.Add(c, from)
-	var out net.Conn
-	if s.crowd.Of(from) > maxOfOne {
-		out = s.crowd.Oldest(from)
-	} else if s.crowd.Len() > maxConns {
-		most, _ := s.crowd.Largest()
-		out = s.crowd.Oldest(most)
-	}
-	if out != nil {
-		s.crowd.Remove(out)
-		_ = out.Close()
+	if evicted, ok := s.crowd.Admit(c, from, crowd.Limits{Total: maxConns, PerSource: maxOfOne}); ok {
+		_ = evicted.Close()
 	}
 }
 

@@ -26,18 +26,23 @@ var (
 
 // makeRoom decides about a new connection that is not logged in yet when there are as many
 // as may be. It is taken in the place of one whose source has more of them; where every
-// source has the same, who came first is let finish. Server.mu is held.
+// source has the same, who came first is let finish. A source that has logged in to a target
+// before also displaces any source that has not. Server.mu is held.
 func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 	if s.logins.Len() < s.opt.MaxLogins {
 		return nil, true
 	}
 	from, n := s.logins.Largest()
-	if s.logins.Of(crowd.Source(remote))+1 >= n {
-		return nil, false
+	switch source := crowd.Source(remote); {
+	case s.logins.Of(source)+1 < n:
+		out, ok = s.logins.Oldest(from), true
+	case s.loggedIn.Has(source):
+		out, ok = s.logins.OldestUnknown(&s.loggedIn)
 	}
-	out = s.logins.Oldest(from)
-	s.logins.Remove(out)
-	return out, true
+	if ok {
+		s.logins.Remove(out)
+	}
+	return out, ok
 }
 
 // discovered counts a discovery session and returns the connection of the one that ends for

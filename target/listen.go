@@ -156,6 +156,9 @@ func (s *Server) accept(l *listener) {
 func (s *Server) loginDone(c *conn) {
 	s.mu.Lock()
 	s.logins.Remove(c)
+	if c.s != nil && c.s.tgt != nil {
+		s.loggedIn.Add(crowd.Source(c.remote.Addr()))
+	}
 	s.mu.Unlock()
 }
 

@@ -71,6 +71,7 @@ type Server struct {
 	seq       uint64
 
 	logins, discoveries crowd.Crowd[*conn] // connections that are not logged in yet; discovery sessions
+	loggedIn            crowd.Known        // loggedIn has the sources that have logged in to a target.
 }
 
 // servedTarget is a target with what its sessions see.

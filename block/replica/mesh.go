@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
@@ -55,6 +56,9 @@ type Mesh struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
+	events *crowd.Log
+	gate   *crowd.Gate
+
 	mu struct {
 		sync.Mutex
 		volumes map[string]*Volume
@@ -89,7 +93,8 @@ func NewMesh(o MeshOptions) *Mesh {
 	if o.Log == nil {
 		o.Log = zap.NewNop()
 	}
-	m := &Mesh{o: o}
+	m := &Mesh{o: o, events: crowd.NewLog(o.Log)}
+	m.gate = crowd.NewGate(crowd.Handshakes, m.events)
 	m.run, m.stop = context.WithCancel(context.Background())
 	m.mu.volumes, m.mu.routes = map[string]*Volume{}, map[string]*route{}
 	m.o.Server = wholeRecords(o.Server)
@@ -142,6 +147,7 @@ func (m *Mesh) accept() {
 			}
 			continue
 		}
+		m.gate.Add(c)
 		m.wg.Go(func() { m.welcome(c) })
 	}
 }
@@ -153,6 +159,7 @@ func (m *Mesh) welcome(raw net.Conn) {
 	defer quit()
 	v, h, c, err := m.greet(raw)
 	if err != nil {
+		m.gate.Remove(raw)
 		m.o.Log.Debug("a stream of another storage worker was refused", zap.Stringer("from", raw.RemoteAddr()), zap.Error(err))
 		return
 	}
@@ -173,12 +180,16 @@ func (m *Mesh) greet(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
 	_ = raw.SetDeadline(time.Now().Add(handshake))
 	c := tls.Server(raw, m.o.Server)
 	if err := c.HandshakeContext(m.run); err != nil {
+		if m.run.Err() == nil {
+			m.gate.Failed(tcp, err)
+		}
 		return nil, nil, nil, err
 	}
 	node, err := m.o.Peer(c.ConnectionState())
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	m.gate.Authenticated(tcp)
 	h, err := wire.ReadHello(c)
 	if err != nil {
 		return nil, nil, nil, err
@@ -346,6 +357,7 @@ func (m *Mesh) Close() error {
 	m.stop()
 	err := m.o.Listen.Close()
 	m.wg.Wait()
+	m.events.Close()
 	return err
 }
 

@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
+	stdlog "log"
 	"net"
 	"net/http"
 	"os"
@@ -20,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -40,6 +43,12 @@ type swapRequest struct {
 }
 
 const recordsPath = "/v1/records/"
+
+// maxHeader is the size limit of a request's header, in bytes.
+const maxHeader = 16 << 10
+
+// connKey is the context key of a request's TCP connection.
+type connKey struct{}
 
 // Service is `clusterd --arbiter`: a folder with one file for each cluster, changed
 // one at a time and durable before the answer. It trusts who has its token, and is
@@ -183,11 +192,38 @@ func (s *Service) Close() error { return s.lock.Close() }
 
 // Serve answers on ln until ctx ends.
 func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
+	events := crowd.NewLog(s.log.Named("arbiter"))
+	defer events.Close()
+	gate := crowd.NewGate(crowd.Handshakes, events)
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+recordsPath+"{cluster}", func(w http.ResponseWriter, r *http.Request) { s.handle(w, r, false) })
-	mux.HandleFunc("POST "+recordsPath+"{cluster}", func(w http.ResponseWriter, r *http.Request) { s.handle(w, r, true) })
-	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
-		TLSConfig: s.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols), ErrorLog: zap.NewStdLog(s.log.Named("arbiter"))}
+	for method, swap := range map[string]bool{"GET": false, "POST": true} {
+		mux.HandleFunc(method+" "+recordsPath+"{cluster}", func(w http.ResponseWriter, r *http.Request) {
+			proof := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+			if subtle.ConstantTimeCompare([]byte(proof), []byte(s.proof)) != 1 {
+				events.Warn("refused a request without the arbiter's token", zap.String("peer", r.RemoteAddr))
+				s.respond(w, http.StatusForbidden, reply{Error: "the token is not this arbiter's"})
+				return
+			}
+			gate.Authenticated(r.Context().Value(connKey{}).(net.Conn))
+			s.handle(w, r, swap)
+		})
+	}
+	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
+		WriteTimeout: 10 * time.Second, MaxHeaderBytes: maxHeader,
+		TLSConfig: s.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols), ErrorLog: stdlog.New(events, "", 0),
+		// The gate gets the TCP connection, because closing a TLS connection can block.
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			tcp := c.(*tls.Conn).NetConn()
+			gate.Add(tcp)
+			return context.WithValue(ctx, connKey{}, tcp)
+		},
+		ConnState: func(c net.Conn, state http.ConnState) {
+			if state == http.StateClosed {
+				gate.Remove(c.(*tls.Conn).NetConn())
+			}
+		}}
+	// Nodes send one request on a connection. Other clients must not keep theirs open either.
+	srv.SetKeepAlivesEnabled(false)
 	srv.Protocols.SetHTTP1(true) // nobody speaks HTTP/2 to it
 
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
@@ -200,39 +236,35 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 	return nil
 }
 
+func (s *Service) respond(w http.ResponseWriter, status int, rep reply) {
+	rep.Machine = s.machine
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(rep) // the peer is gone; it will read again
+}
+
+// handle serves a request that carried the arbiter's token.
 func (s *Service) handle(w http.ResponseWriter, r *http.Request, swap bool) {
-	answer := func(status int, rep reply) {
-		rep.Machine = s.machine
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(rep) // the peer is gone; it will read again
-	}
-	proof := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if subtle.ConstantTimeCompare([]byte(proof), []byte(s.proof)) != 1 {
-		s.log.Warn("refused a request without the arbiter's token", zap.String("peer", r.RemoteAddr))
-		answer(http.StatusForbidden, reply{Error: "the token is not this arbiter's"})
-		return
-	}
 	id, err := uuid.Parse(r.PathValue("cluster"))
 	if err != nil {
-		answer(http.StatusBadRequest, reply{Error: "no uuid of a cluster: " + err.Error()})
+		s.respond(w, http.StatusBadRequest, reply{Error: "no uuid of a cluster: " + err.Error()})
 		return
 	}
 	var q swapRequest
 	if swap {
 		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16))
 		if err := d.Decode(&q); err != nil || q.Next.Cluster != id.String() {
-			answer(http.StatusBadRequest, reply{Error: fmt.Sprintf("no swap of this cluster's record: %v", err)})
+			s.respond(w, http.StatusBadRequest, reply{Error: fmt.Sprintf("no swap of this cluster's record: %v", err)})
 			return
 		}
 	}
 	rec, err := s.apply(id.String(), swap, q)
 	if err != nil {
 		s.log.Error("cannot keep the record of a cluster", zap.String("cluster", id.String()), zap.Error(err))
-		answer(http.StatusInternalServerError, reply{Error: err.Error()})
+		s.respond(w, http.StatusInternalServerError, reply{Error: err.Error()})
 		return
 	}
-	answer(http.StatusOK, reply{Record: rec})
+	s.respond(w, http.StatusOK, reply{Record: rec})
 }
 
 // apply reads, and with swap compares and sets.

@@ -1,5 +1,6 @@
-// Package crowd says which connection ends when there are too many of a kind: the oldest of
-// the source that has the most. Who comes in numbers turns nobody else away.
+// Package crowd limits the connections and the log lines of clients that have not authenticated.
+// When a limit is reached, the oldest connection of the source that has the most is closed, so a
+// flood displaces its own connections and not those of other clients.
 package crowd
 
 import "net/netip"

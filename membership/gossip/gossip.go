@@ -23,6 +23,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
 // Meta is what a node tells of itself with every alive message; at most 512
@@ -86,6 +88,8 @@ type Gossip struct {
 	log    *zap.Logger
 	events chan Event
 
+	rejected *crowd.Log // rejected summarizes invalid packets and connections.
+
 	self   string
 	hangUp context.CancelFunc // ends every stream that was dialled, and each new one
 	once   sync.Once
@@ -113,7 +117,7 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: keyring: %w", err)
 	}
-	g := &Gossip{ring: ring, log: cfg.Log, events: make(chan Event, 256)}
+	g := &Gossip{ring: ring, log: cfg.Log, events: make(chan Event, 256), rejected: crowd.NewLog(cfg.Log)}
 	g.mu.meta = cfg.Meta
 	g.mu.alive = make(map[string]Peer)
 	mc := memberlist.DefaultLANConfig()
@@ -130,14 +134,14 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Keyring = ring
 	mc.GossipVerifyIncoming, mc.GossipVerifyOutgoing = true, true
 	mc.Delegate, mc.Events = (*delegate)(g), (*events)(g)
-	mc.Logger = log.New(logLines{cfg.Log}, "", 0)
+	mc.Logger = log.New(logLines{cfg.Log, g.rejected}, "", 0)
 	mc.LogOutput = nil
 	if cfg.Tune != nil {
 		cfg.Tune(mc)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	g.hangUp = cancel
-	tr, err := newTransport(ctx, mc)
+	tr, err := newTransport(ctx, mc, g.rejected)
 	if err != nil {
 		cancel()
 		return nil, fmt.Errorf("start gossip: %w", err)
@@ -146,6 +150,7 @@ func Start(cfg Config) (*Gossip, error) {
 	if g.list, err = memberlist.Create(mc); err != nil {
 		cancel()
 		err = errors.Join(err, tr.Shutdown())
+		g.rejected.Close()
 		return nil, fmt.Errorf("start gossip on %s: %w", cfg.Bind, err)
 	}
 	n := g.list.LocalNode()
@@ -263,6 +268,7 @@ func (g *Gossip) Close(patience time.Duration) error {
 		}
 		g.hangUp()
 		g.err = g.list.Shutdown()
+		g.rejected.Close()
 	})
 	return g.err
 }
@@ -318,7 +324,17 @@ func (e *events) NotifyUpdate(n *memberlist.Node) { e.send(Updated, n) }
 func (e *events) NotifyLeave(n *memberlist.Node)  { e.send(Failed, n) }
 
 // logLines turns memberlist's "[LEVEL] memberlist: text" lines into zap's.
-type logLines struct{ z *zap.Logger }
+type logLines struct {
+	z        *zap.Logger
+	rejected *crowd.Log
+}
+
+// aboutInput reports whether a line of memberlist concerns a received packet or connection. Any
+// client can cause such lines.
+func aboutInput(line string) bool {
+	return strings.Contains(line, "from=") || strings.Contains(line, "Remote node state size") ||
+		strings.Contains(line, "Could not set the deadline")
+}
 
 func (w logLines) Write(p []byte) (int, error) {
 	s := strings.TrimRight(string(p), "\n")
@@ -331,12 +347,14 @@ func (w logLines) Write(p []byte) (int, error) {
 	if strings.HasPrefix(s, "Refuting ") {
 		level = "DEBUG" // how a node that was restarted says that it lives
 	}
-	switch level {
-	case "DEBUG", "TRACE":
+	switch {
+	case level == "DEBUG", level == "TRACE":
 		w.z.Debug(s)
-	case "WARN":
+	case aboutInput(string(p)):
+		w.rejected.Warn("gossip message rejected", crowd.Text("error", s))
+	case level == "WARN":
 		w.z.Warn(s)
-	case "ERR", "ERROR":
+	case level == "ERR", level == "ERROR":
 		w.z.Error(s)
 	default:
 		w.z.Info(s)

@@ -187,7 +187,7 @@ func TestStartRefusals(t *testing.T) {
 func TestLogLines(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zapcore.DebugLevel)
-	w := logLines{zap.New(core)}
+	w := logLines{z: zap.New(core)}
 	for _, s := range []string{"[ERR] memberlist: bad\n", "[WARN] memberlist: odd\n", "[DEBUG] memberlist: fine\n", "plain\n"} {
 		if n, err := w.Write([]byte(s)); n != len(s) || err != nil {
 			t.Fatal(n, err)

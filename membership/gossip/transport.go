@@ -3,10 +3,14 @@ package gossip
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
 // transport is memberlist's, but what it has dialled ends with ctx: a peer behind a cut
@@ -14,10 +18,23 @@ import (
 type transport struct {
 	*memberlist.NetTransport
 	ctx context.Context
+
+	gate    *crowd.Gate
+	streams chan net.Conn // streams has the accepted connections that the gate counts.
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
 }
 
+// streamLimits limits the incoming TCP connections. memberlist does not report which of them
+// authenticated, so all of them count. A member's connection lasts for one exchange.
+var streamLimits = crowd.Limits{Total: 256, PerSource: 32}
+
+// maxStream is the number of bytes read from one incoming connection. memberlist would buffer
+// 20 MiB before it authenticates a message. The state of one node takes less than 1 KiB.
+const maxStream = 256 << 10
+
 // newTransport binds as memberlist does by itself.
-func newTransport(ctx context.Context, mc *memberlist.Config) (*transport, error) {
+func newTransport(ctx context.Context, mc *memberlist.Config, events *crowd.Log) (*transport, error) {
 	tries := 1
 	if mc.BindPort == 0 {
 		tries = 10 // the port must be free for UDP and TCP
@@ -37,7 +54,56 @@ func newTransport(ctx context.Context, mc *memberlist.Config) (*transport, error
 		mc.BindPort = t.GetAutoBindPort()
 		mc.AdvertisePort = mc.BindPort
 	}
-	return &transport{t, ctx}, nil
+	running, stop := context.WithCancel(context.Background())
+	out := &transport{NetTransport: t, ctx: ctx, gate: crowd.NewGate(streamLimits, events),
+		streams: make(chan net.Conn), stop: stop}
+	out.wg.Go(func() { out.forward(running) })
+	return out, nil
+}
+
+// forward applies the limits to each accepted connection and passes it to memberlist.
+func (t *transport) forward(running context.Context) {
+	for {
+		select {
+		case c := <-t.NetTransport.StreamCh():
+			t.gate.Add(c)
+			in := &incoming{Conn: c, limited: io.LimitReader(c, maxStream), gate: t.gate}
+			select {
+			case t.streams <- in:
+			case <-t.ctx.Done():
+				_ = in.Close()
+			}
+		case <-running.Done():
+			return
+		}
+	}
+}
+
+// StreamCh implements memberlist.Transport.
+func (t *transport) StreamCh() <-chan net.Conn { return t.streams }
+
+// Shutdown implements memberlist.Transport.
+func (t *transport) Shutdown() error {
+	err := t.NetTransport.Shutdown() // It waits for the accept loop, which needs forward to run.
+	t.stop()
+	t.wg.Wait()
+	return err
+}
+
+// incoming is an accepted connection.
+type incoming struct {
+	net.Conn
+	limited io.Reader
+	gate    *crowd.Gate
+}
+
+// Read implements net.Conn.
+func (c *incoming) Read(p []byte) (int, error) { return c.limited.Read(p) }
+
+// Close implements net.Conn.
+func (c *incoming) Close() error {
+	c.gate.Remove(c.Conn)
+	return c.Conn.Close()
 }
 
 // DialTimeout implements memberlist.Transport.

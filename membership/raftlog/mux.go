@@ -16,6 +16,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
@@ -74,6 +76,8 @@ type Handler func(ctx context.Context, peer Peer, conn net.Conn)
 type Mux struct {
 	cfg     MuxConfig
 	log     *zap.Logger
+	events  *crowd.Log // events summarizes the refusals of clients without a valid certificate.
+	gate    *crowd.Gate
 	refused *prometheus.CounterVec
 	accepts *prometheus.CounterVec
 	ctx     context.Context
@@ -118,6 +122,8 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 			Name: "blockhouse_stream_accepted_total", Help: "Cluster streams accepted, by protocol.",
 		}, []string{"protocol"}),
 	}
+	m.events = crowd.NewLog(cfg.Log)
+	m.gate = crowd.NewGate(crowd.Handshakes, m.events)
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.mu.handlers = make(map[string]Handler)
 	m.mu.conns = make(map[net.Conn][]*x509.Certificate)
@@ -224,6 +230,7 @@ func (m *Mux) accept(ln net.Listener) {
 			return
 		}
 		thin(c)
+		m.gate.Add(c)
 		m.wg.Go(func() {
 			defer m.untrack(c)
 			m.serve(c)
@@ -298,6 +305,7 @@ func (m *Mux) Recheck() {
 }
 
 func (m *Mux) untrack(c net.Conn) {
+	m.gate.Remove(c)
 	_ = c.Close()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -319,7 +327,8 @@ func (m *Mux) serve(raw net.Conn) {
 	if err := c.HandshakeContext(m.ctx); err != nil {
 		if m.ctx.Err() == nil {
 			m.refused.WithLabelValues("", string(BadFrame), "here").Inc()
-			m.log.Warn("cluster stream refused", zap.String("reason", "tls"), zap.Stringer("remote", raw.RemoteAddr()), zap.Error(err))
+			m.events.WarnReason("cluster stream refused", "tls", zap.Stringer("remote", raw.RemoteAddr()),
+				crowd.Text("error", err.Error()))
 		}
 		return
 	}
@@ -331,12 +340,13 @@ func (m *Mux) serve(raw net.Conn) {
 	// after a refusal is no reset that takes the answer with it.
 	hello, rerr := readHello(c)
 	peer := Peer{Hello: hello, Addr: raw.RemoteAddr(), ALPN: cs.NegotiatedProtocol}
-	if err := m.judge(cs, peer, rerr); err != nil {
+	id, certErr := m.cfg.Files.Verify(cs.PeerCertificates, m.cfg.Now(), pki.Want{Role: pki.Node})
+	if certErr == nil {
+		m.gate.Authenticated(raw)
+	}
+	if err := m.judge(id, certErr, peer, rerr); err != nil {
 		m.refused.WithLabelValues(peer.ALPN, string(err.Reason), "here").Inc()
-		m.log.Warn("cluster stream refused",
-			zap.String("reason", string(err.Reason)), zap.String("why", err.Text), zap.String("protocol", peer.ALPN),
-			zap.Stringer("remote", raw.RemoteAddr()), zap.String("node", hello.Node), zap.String("cluster", hello.Cluster),
-			zap.Uint64("incarnation", hello.Incarnation), zap.String("boot_id", hello.BootID))
+		m.logRefusal(peer, err, certErr == nil)
 		_, _ = c.Write(encodeAnswer(err.Reason, err.Text, Hello{Life: m.cfg.Life}))
 		_ = c.Close()
 		return
@@ -354,12 +364,23 @@ func (m *Mux) serve(raw net.Conn) {
 	_ = c.Close()
 }
 
-// judge decides on an accepted stream. A certificate is judged before what the
-// peer says.
-func (m *Mux) judge(cs tls.ConnectionState, p Peer, frame *RefusedError) *RefusedError {
-	id, err := m.cfg.Files.Verify(cs.PeerCertificates, m.cfg.Now(), pki.Want{Role: pki.Node})
-	if err != nil {
-		return certRefused(err)
+// logRefusal logs a refused stream. Refusals of unauthenticated clients are summarized.
+func (m *Mux) logRefusal(p Peer, r *RefusedError, authenticated bool) {
+	fields := []zap.Field{zap.String("why", printable.Line(fmt.Sprintf("%.1000s", r.Text))),
+		zap.String("protocol", p.ALPN), zap.Stringer("remote", p.Addr), crowd.Text("node", p.Node),
+		crowd.Text("cluster", p.Cluster), zap.Uint64("incarnation", p.Incarnation), crowd.Text("boot_id", p.BootID)}
+	if !authenticated {
+		m.events.WarnReason("cluster stream refused", string(r.Reason), fields...)
+		return
+	}
+	m.log.Warn("cluster stream refused", slices.Insert(fields, 0, zap.String("reason", string(r.Reason)))...)
+}
+
+// judge returns the reason to refuse an accepted stream, or nil. id and certErr are the result of
+// verifying the peer's certificate, which takes precedence over the peer's hello.
+func (m *Mux) judge(id pki.Identity, certErr error, p Peer, frame *RefusedError) *RefusedError {
+	if certErr != nil {
+		return certRefused(certErr)
 	}
 	if frame != nil {
 		return frame
@@ -600,6 +621,7 @@ func (m *Mux) Close() error {
 	}
 	m.mu.Unlock()
 	m.wg.Wait()
+	m.events.Close()
 	if m.cfg.Registerer != nil {
 		m.cfg.Registerer.Unregister(m.refused)
 		m.cfg.Registerer.Unregister(m.accepts)

@@ -3,14 +3,13 @@ package peers
 import (
 	"context"
 	"crypto/tls"
-	"errors"
-	"io"
 	"net"
 	"sync"
-	"syscall"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
 // Port is one on which workers of other nodes speak several protocols, told apart by ALPN. Close it
@@ -19,6 +18,8 @@ type Port struct {
 	ln     net.Listener
 	conf   *tls.Config
 	log    *zap.Logger
+	events *crowd.Log
+	gate   *crowd.Gate
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -33,6 +34,8 @@ const greeting = 5 * time.Second
 // Share begins to accept on ln. conf offers every protocol, as ServerTLS makes it.
 func Share(ln net.Listener, conf *tls.Config, log *zap.Logger) *Port {
 	p := &Port{ln: ln, conf: conf, log: log, hears: map[string]*protocol{}}
+	p.events = crowd.NewLog(log)
+	p.gate = crowd.NewGate(crowd.Handshakes, p.events)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.wg.Go(p.accept)
 	return p
@@ -43,6 +46,7 @@ func (p *Port) Close() error {
 	p.cancel()
 	err := p.ln.Close()
 	p.wg.Wait()
+	p.events.Close()
 	return err
 }
 
@@ -70,6 +74,7 @@ func (p *Port) accept() {
 				return
 			}
 		}
+		p.gate.Add(raw)
 		p.wg.Go(func() { p.greet(raw) })
 	}
 }
@@ -81,13 +86,12 @@ func (p *Port) greet(raw net.Conn) {
 	c := tls.Server(raw, p.conf)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		say := p.log.Info
-		if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || p.ctx.Err() != nil {
-			say = p.log.Debug // every few seconds somebody sees whether the port is open
+		if p.ctx.Err() == nil {
+			p.gate.Failed(raw, err)
 		}
-		say("refused the worker of another node", zap.Stringer("remote", raw.RemoteAddr()), zap.Error(err))
 		return
 	}
+	p.gate.Authenticated(raw)
 	p.mu.Lock()
 	l := p.hears[c.ConnectionState().NegotiatedProtocol]
 	p.mu.Unlock()

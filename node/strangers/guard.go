@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -28,56 +27,59 @@ const (
 // somebody with a certificate made them. It understands HTTP/1.1 over TLS: one request at
 // a time on a connection.
 type Guard struct {
-	Log *Log // for what strangers cause
+	Log *crowd.Log // Log summarizes the events that unauthenticated clients cause.
 
 	patience time.Duration
 	knows    func(*tls.ConnectionState) bool
 	refuse   func(http.ResponseWriter, error)
 
-	mu       sync.Mutex
-	arriving limited // no request yet
-	asking   limited // a request, and no certificate
+	arriving *crowd.Gate // arriving counts the connections that have not sent a request.
+	asking   *crowd.Gate // asking counts the requests without a certificate.
+	mu       sync.Mutex  // mu guards guest.done.
 }
+
+// requests limits the concurrent requests without a certificate.
+var requests = crowd.Limits{Total: 128, PerSource: 32}
+
+// Text returns a log field with text that an unauthenticated client chose.
+func Text(key, text string) zap.Field { return crowd.Text(key, text) }
 
 // New makes a guard. knows tells whether a peer has shown a certificate that counts;
 // refuse answers a request that is too long.
 func New(log *zap.Logger, knows func(*tls.ConnectionState) bool, refuse func(http.ResponseWriter, error)) *Guard {
-	return &Guard{Log: &Log{log: log}, patience: Patience, knows: knows, refuse: refuse,
-		arriving: limited{all: 1024, each: 256}, asking: limited{all: 128, each: 32}}
+	l := crowd.NewLog(log)
+	return &Guard{Log: l, patience: Patience, knows: knows, refuse: refuse,
+		arriving: crowd.NewGate(crowd.Handshakes, l), asking: crowd.NewGate(requests, l)}
 }
 
 // guest is one connection.
 type guest struct {
 	net.Conn
 	guard *Guard
-	from  netip.Addr
-	in    *limited    // nil: it is known, or gone
-	end   *time.Timer // closes it
+	done  bool        // done is set once the connection has authenticated or was closed.
+	end   *time.Timer // end closes the connection.
 }
 
 // Close implements net.Conn.
 func (g *guest) Close() error {
-	g.guard.move(g, nil)
+	g.guard.release(g)
 	return g.Conn.Close()
 }
 
-// move puts a connection into a crowd that counts it, or out of all for good. If there are
-// too many in it, one is closed: strangers are not told.
-func (d *Guard) move(g *guest, to *limited) {
+// release stops counting a connection and cancels its timeout.
+func (d *Guard) release(g *guest) {
 	d.mu.Lock()
-	var out *guest
-	if g.in != nil {
-		g.in.Remove(g)
-		if g.in = to; to != nil {
-			out = to.add(g)
-		} else {
-			g.end.Stop()
-		}
-	}
+	g.done = true
+	g.end.Stop()
 	d.mu.Unlock()
-	if out != nil {
-		_ = out.Close() // it is a stranger's
-	}
+	d.arriving.Remove(g)
+	d.asking.Remove(g)
+}
+
+// authenticated lifts the limits of a connection and remembers its source.
+func (d *Guard) authenticated(g *guest) {
+	d.release(g)
+	d.arriving.Authenticated(g)
 }
 
 // Listen is ln with its connections counted.
@@ -94,19 +96,12 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &guest{Conn: c, guard: l.d, from: network(c.RemoteAddr()), in: &l.d.arriving}
+	g := &guest{Conn: c, guard: l.d}
+	l.d.mu.Lock() // The timer must not fire before g.end is set.
 	g.end = time.AfterFunc(l.d.patience, func() { _ = g.Close() })
-	l.d.move(g, &l.d.arriving)
+	l.d.mu.Unlock()
+	l.d.arriving.Add(g)
 	return g, nil
-}
-
-// network is whom a connection counts for.
-func network(a net.Addr) netip.Addr {
-	ap, err := netip.ParseAddrPort(a.String())
-	if err != nil {
-		return netip.Addr{}
-	}
-	return crowd.Source(ap.Addr())
 }
 
 type key struct{}
@@ -131,12 +126,13 @@ func (d *Guard) Handler(h http.Handler) http.Handler {
 			return
 		}
 		if d.knows(r.TLS) {
-			d.move(g, nil)
+			d.authenticated(g)
 			h.ServeHTTP(w, r)
 			return
 		}
 
-		d.move(g, &d.asking)
+		d.asking.Add(g)
+		d.arriving.Remove(g)
 		w.Header().Set("Connection", "close")
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxBody))
 		if err != nil {
@@ -154,14 +150,14 @@ func (d *Guard) Handler(h http.Handler) http.Handler {
 func (d *Guard) known(g *guest) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return g.in == nil
+	return g.done
 }
 
 // heard gives a stranger whose request is here the time for its answer.
 func (d *Guard) heard(g *guest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if g.in != nil {
+	if !g.done {
 		g.end.Reset(waiting)
 	}
 }
@@ -169,6 +165,6 @@ func (d *Guard) heard(g *guest) {
 // Welcome ends the limits of the connection on which r came: its caller is no stranger.
 func (d *Guard) Welcome(r *http.Request) {
 	if g, ok := r.Context().Value(key{}).(*guest); ok {
-		d.move(g, nil)
+		d.authenticated(g)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,7 +15,6 @@ import (
 
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -233,22 +231,14 @@ func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
 	t.Parallel()
 	p := serve(t, long)
 	keep := []net.Conn{p.dial(t, true, slow), p.dial(t, false, "GET /welcome HTTP/1.1\r\nHost: x\r\n\r\n")}
-	for { // until the second one is welcome
-		p.mu.Lock()
-		n := p.arriving.Len() + p.asking.Len()
-		p.mu.Unlock()
-		if n == 0 {
-			break
-		}
+	for p.arriving.Len()+p.asking.Len() > 0 { // until the second one is welcome
 		time.Sleep(time.Millisecond)
 	}
 	first := p.dial(t, false, half)
-	for n := 0; n == 0; time.Sleep(time.Millisecond) { // until it is counted, which makes it the oldest
-		p.mu.Lock()
-		n = p.asking.Len()
-		p.mu.Unlock()
+	for p.asking.Len() == 0 { // until it is counted, which makes it the oldest
+		time.Sleep(time.Millisecond)
 	}
-	for range p.asking.each + 10 {
+	for range requests.PerSource + 10 {
 		p.dial(t, false, half)
 	}
 	if a := answer(t, first, long); a != "closed" {
@@ -257,69 +247,13 @@ func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
 	if a := answer(t, p.dial(t, false, full), long); a != "200" {
 		t.Errorf("the next stranger: %q", a)
 	}
-	p.mu.Lock()
-	if n := p.asking.Of(netip.MustParseAddr("127.0.0.1")); n > p.asking.each {
-		t.Errorf("%d are counted, %d may be", n, p.asking.each)
+	if n := p.asking.Len(); n > requests.PerSource {
+		t.Errorf("%d are counted, %d may be", n, requests.PerSource)
 	}
-	p.mu.Unlock()
 	close(p.slow)
 	for i, c := range keep {
 		if a := answer(t, c, long); a != "200" {
 			t.Errorf("%d: %q", i, a)
 		}
-	}
-}
-
-func TestWhoComesInNumbersGoes(t *testing.T) {
-	t.Parallel()
-	c := limited{all: 10, each: 8}
-	one, many := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	alone := &guest{from: one}
-	c.add(alone)
-	var first *guest
-	for i := range 8 {
-		g := &guest{from: many}
-		if out := c.add(g); out != nil {
-			t.Fatalf("connection %d: %v has to go", i, out.from)
-		}
-		if i == 0 {
-			first = g
-		}
-	}
-	if out := c.add(&guest{from: one}); out != nil {
-		t.Errorf("%v has to go", out.from)
-	}
-	if out := c.add(&guest{from: netip.MustParseAddr("192.0.2.3")}); out != first {
-		t.Errorf("not the oldest of the many has to go, but %v", out)
-	}
-	for _, a := range []string{"[2001:db8::1]:1", "[2001:db8::ffff:2%eth0]:2"} {
-		ap := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(a))
-		if n := network(ap); n != netip.MustParseAddr("2001:db8::") {
-			t.Errorf("%s counts for %v", a, n)
-		}
-	}
-}
-
-func TestTheLogSaysItOnce(t *testing.T) {
-	t.Parallel()
-	core, seen := observer.New(zap.InfoLevel)
-	l := &Log{log: zap.New(core)}
-	for i := range 1000 {
-		l.Warn("refused", zap.Int("i", i), Text("said", strings.Repeat("é", 1000)))
-	}
-	l.Warn("another")
-	l.again("refused") // a minute later
-	l.again("refused") // nothing came since
-	l.Warn("refused")
-	l.Close()
-	var got []string
-	for _, e := range seen.All() {
-		got = append(got, fmt.Sprint(e.Message, e.ContextMap()["times"]))
-		if s, ok := e.ContextMap()["said"].(string); ok && (len(s) > maxText+len("…") || strings.Contains(s, "\uFFFD")) {
-			t.Errorf("%d bytes: %s", len(s), s)
-		}
-	}
-	if want := "[refused<nil> another<nil> refused, again999 refused<nil>]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
 	}
 }
