@@ -70,6 +70,9 @@ func (db *DB) Explain(c Call) (response *wire.Message, after *DB, cause string) 
 		return answer, db, answer.Status.Error()
 	}
 	attrs, err := do(next, who)
+	if err == nil && next != db {
+		err = db.Quota.check(db, next)
+	}
 	if err != nil {
 		answer.Status = statusOf(err)
 		return answer, db, err.Error()

@@ -7,6 +7,8 @@
 //	query.go     DevAttrQry, DevGetNext
 //	domains.go   discovery domains and their sets: who sees whom
 //	notice.go    what nodes are told when something changes
+//	quota.go     how much each client may store
+//	conflicts.go registrations of the server's own names and portals
 //	serve.go     the server's connections, and what strangers may cost it
 //	client.go    requests to a server, and questions of a server to its clients
 //
@@ -178,6 +180,10 @@ type Rules struct {
 	Period uint32 // seconds for which a registration lasts
 	Prefix string // of identifiers that the server makes
 	MinESI uint32 // seconds
+	Quota  Quota
+	// Reserved lists normalized names that belong to the server although its own entity does not
+	// publish them, such as those of offline targets.
+	Reserved []string
 }
 
 // DB is a picture of what is known. It is never changed, only replaced.
@@ -189,6 +195,7 @@ type DB struct {
 	Last     Last
 
 	zones map[string][]uint32 // active domains by the name of a node
+	own   *ownParts           // own is computed on first use.
 }
 
 // New makes an empty picture.
@@ -200,6 +207,7 @@ func New(r Rules) *DB {
 func (db *DB) clone() *DB {
 	c := *db
 	c.Entities, c.Domains, c.Sets, c.zones = maps.Clone(db.Entities), maps.Clone(db.Domains), maps.Clone(db.Sets), nil
+	c.own = nil
 	return &c
 }
 
@@ -218,7 +226,7 @@ func (db *DB) index() uint32 {
 // ofNode is the entity that has a node, nil if none.
 func (db *DB) ofNode(name string) *Entity {
 	for _, e := range db.Entities {
-		if i := e.node(name); i >= 0 && !e.Nodes[i].Gone {
+		if i := e.node(name); i >= 0 && db.listed(e, e.Nodes[i]) {
 			return e
 		}
 	}

@@ -55,6 +55,7 @@ func (db *DB) zone(node string) []uint32 {
 // Prepare makes what several calls at a time may share.
 func (db *DB) Prepare() *DB {
 	db.zone("")
+	db.ownParts()
 	return db
 }
 

@@ -27,7 +27,7 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 		m := map[string]change{}
 		for _, e := range d.Entities {
 			for _, n := range e.Nodes {
-				if !n.Gone {
+				if d.listed(e, n) {
 					m[n.Object.Get(wire.NodeName).Str()] = change{e: e, node: n.Object}
 				}
 			}
@@ -40,7 +40,7 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 		switch {
 		case !there:
 			x.bits = wire.ObjectAdded
-		case x.e != y.e && !x.e.Own() && !same(x.e, y.e):
+		case x.e.Own() != y.e.Own(), x.e != y.e && !x.e.Own() && !same(x.e, y.e):
 			x.bits = wire.ObjectUpdated
 		case !slices.Equal(db.zone(n), old.zone(n)):
 			x.bits = wire.ObjectUpdated
@@ -72,7 +72,7 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 		}
 		for _, n := range e.Nodes {
 			bits := n.Object.Get(wire.NodeSCNs).Num()
-			if n.Gone || bits == 0 {
+			if !db.listed(e, n) || bits == 0 {
 				continue
 			}
 			me := n.Object.Get(wire.NodeName)

@@ -126,7 +126,7 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 		mine := c.may || c.owns(e)
 		var nodes []Object
 		for _, n := range e.Nodes {
-			if !n.Gone && db.sees(c, e, n.Object) && (kind != wire.Node || n.Object.matches(key)) {
+			if db.listed(e, n) && db.sees(c, e, n.Object) && (kind != wire.Node || n.Object.matches(key)) {
 				nodes = append(nodes, n.Object)
 			}
 		}
@@ -139,7 +139,7 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 		behind := map[int][]Object{}
 		by := map[int][]Object{} // and each node with its portals
 		for _, p := range e.Portals {
-			if p.Gone || kind == wire.Portal && !p.Object.matches(key) {
+			if !db.listed(e, p) || kind == wire.Portal && !p.Object.matches(key) {
 				continue
 			}
 			at := len(portals)

@@ -119,8 +119,12 @@ func (db *DB) subject(c *caller, key, attrs []wire.Attr) (e *Entity, id string, 
 	return e, e.ID(), nil
 }
 
-// find is the node or portal that a key names, and its entity; nil if there is none.
-func (db *DB) find(key []wire.Attr) (e *Entity, node, portal int) {
+// find returns the listed node or portal that a key names, and its entity. The entity is nil if
+// there is none.
+func (db *DB) find(key []wire.Attr) (e *Entity, node, portal int) { return db.findFunc(key, db.listed) }
+
+// findFunc is find for the nodes and portals that accept reports true for.
+func (db *DB) findFunc(key []wire.Attr, accept func(*Entity, Part) bool) (e *Entity, node, portal int) {
 	if len(key) == 0 || len(key[0].Value) == 0 {
 		return nil, -1, -1
 	}
@@ -141,7 +145,7 @@ func (db *DB) find(key []wire.Attr) (e *Entity, node, portal int) {
 		case wire.PortalIndex:
 			portal = by(e.Portals)
 		}
-		if node >= 0 && !e.Nodes[node].Gone || portal >= 0 && !e.Portals[portal].Gone {
+		if node >= 0 && accept(e, e.Nodes[node]) || portal >= 0 && accept(e, e.Portals[portal]) {
 			return e, node, portal
 		}
 	}
@@ -210,6 +214,9 @@ func (r *registration) node(a wire.Attr) error {
 	n := name(a)
 	if n == "" {
 		return refuse(wire.InvalidRegistration, "a node has no iSCSI name")
+	}
+	if r.db.ownParts().names[n] {
+		return refuse(wire.InvalidRegistration, "node %q is already registered: it is a target of this server", n)
 	}
 	if o := r.db.ofNode(n); o != nil && o.ID() != r.e.ID() {
 		if !r.c.owns(o) {
@@ -409,7 +416,11 @@ func (db *DB) deregister(c *caller) ([]wire.Attr, error) {
 		case wire.EntityID:
 			e = db.Entities[strings.ToLower(key[0].Str())]
 		case wire.NodeName, wire.NodeIndex, wire.PortalIP, wire.PortalIndex:
-			e, node, portal = db.find(key)
+			// A client may withdraw its own part of a conflict.
+			e, node, portal = db.findFunc(key, func(e *Entity, p Part) bool { return db.conflicts(e, p) && c.owns(e) })
+			if e == nil {
+				e, node, portal = db.find(key)
+			}
 		default:
 			continue // Windows also says what the object is like
 		}

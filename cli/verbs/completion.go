@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
 type completer = func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective)
@@ -27,7 +28,10 @@ func complete[T any](a *app, path string, name func(T) string) completer {
 		}
 		var s []cobra.Completion
 		for _, it := range l.Items {
-			s = append(s, name(it))
+			// A name with control characters would reach the terminal unfiltered.
+			if n := name(it); printable.Line(n) == n {
+				s = append(s, n)
+			}
 		}
 		return s, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -134,6 +134,9 @@ same on every node. iSNS proves nobody's name; only who may log in decides about
 		}
 		return a.printDone(d, "client "+args[0]+" is out of the name service until it registers again")
 	})
+	remove.Long = `Remove the registration of an iSNS client. The client can register again. CLIENT is an
+identifier from "clusteradm isns clients", or the @HASH that "clusteradm status" prints
+for an identifier with special characters.`
 	remove.ValidArgsFunction = complete(a, api.PathISNSClients, func(c api.ISNSClient) string { return c.ID })
 	var off bool
 	register := a.verb("register [SERVER[:PORT]]", "register the cluster's targets at another name server", func(ctx context.Context, args []string) error {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -248,7 +249,7 @@ func (a Attr) Check() error {
 		return fmt.Errorf("%s has %d bytes: %d are the most", s.Name, len(text), s.Most-1)
 	case strings.Trim(rest, "\x00") != "":
 		return fmt.Errorf("%s goes on behind its end", s.Name)
-	case !utf8.ValidString(text), strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }):
+	case !utf8.ValidString(text), strings.ContainsFunc(text, unicode.IsControl):
 		return fmt.Errorf("%s is no text: %q", s.Name, text)
 	}
 	return nil

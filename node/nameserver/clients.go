@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
@@ -172,11 +173,11 @@ func (s *server) drop(ctx context.Context, id string, ip netip.Addr, port uint32
 	db := s.picture()
 	if err := s.keep(ctx, db, db.Drop(id, ip, port)); err != nil {
 		if ctx.Err() == nil {
-			s.Log.Warn("cannot take a client out of the name service", zap.String("client", id), zap.Error(err))
+			s.Log.Warn("cannot take a client out of the name service", crowd.Text("client", id), zap.Error(err))
 		}
 		return
 	}
-	s.Log.Info("a client is out of the name service", zap.String("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
+	s.Log.Info("a client is out of the name service", crowd.Text("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
 }
 
 // ask calls the portals whose turn it is, and gives those that were silent too often.

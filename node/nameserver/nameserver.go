@@ -7,6 +7,7 @@
 //	records.go     what is known, from the log and into it
 //	clients.go     the leader: who has fallen silent, who is told what
 //	elsewhere.go   and registers the cluster's targets at another server
+//	conflicts.go   clients that registered the cluster's own names or portals
 //	routes.go      what operators see and change
 //
 // Any node answers questions, from its copy of the log. What changes something is done by the
@@ -27,6 +28,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
@@ -85,7 +87,7 @@ func New(n part.Needs) part.Part {
 			{Name: "register at another name server", Every: time.Second, Run: s.aside(5*time.Second, s.announce)}},
 		Name:     noun,
 		Says:     s.says,
-		Problems: problems,
+		Problems: s.problems,
 	}
 }
 
@@ -240,8 +242,9 @@ const (
 	mostDelay = 10 // seconds
 )
 
-// wait returns when a host may change something more.
+// wait delays a change until the rate limit of its source allows it.
 func (s *server) wait(ctx context.Context, from netip.Addr) error {
+	from = crowd.Source(from)
 	s.mu.Lock()
 	now := s.Clock.Now()
 	p := s.mu.pace[from]

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/fnv"
 	"maps"
@@ -35,8 +34,10 @@ const (
 	keySet    = "isns.set."
 )
 
-// maxRecords is how many bytes clients may have the log keep.
-const maxRecords = 4 << 20
+// quota limits what the name service keeps in the cluster state. SourceBytes admits the largest
+// entity that isns accepts, and ReservedBytes the registration of an ordinary host.
+var quota = isns.Quota{SourceEntities: 128, SourceBytes: 1 << 20, EntityBytes: 4 << 20, ReservedBytes: 4 << 10,
+	DomainBytes: 4 << 20}
 
 // period is how long a registration lasts, in seconds, unless its client says something.
 const period = 600
@@ -62,7 +63,8 @@ func (s *server) picture() *isns.DB {
 		c, values, nodes, st = configOf(v), v.Settings.State(), v.Members.State().List(), v.Storage.Shared()
 		name, _, _, _ = v.Members.Cluster()
 	})
-	db := isns.New(isns.Rules{Period: period, MinESI: 10, Control: c.control, Allows: allows(st)})
+	db := isns.New(isns.Rules{Period: period, MinESI: 10, Control: c.control, Allows: allows(st), Quota: quota,
+		Reserved: slices.Collect(maps.Keys(st.Targets))})
 	for _, k := range values.Keys() {
 		if err := load(db, k, values.Values[k].Value); err != nil {
 			s.Log.Warn("a record of the name service cannot be read and is passed over", zap.String("key", k), zap.Error(err))
@@ -221,16 +223,11 @@ func (s *server) keep(ctx context.Context, old, db *isns.DB) error {
 		}
 	}
 
-	versions, size := map[string]uint64{}, 0
+	versions := map[string]uint64{}
 	s.Cluster().Read(func(v machines.View) {
 		for _, w := range writes {
 			x, _ := v.Settings.Get(w.key)
 			versions[w.key] = x.Version
-		}
-		for k, x := range v.Settings.State().Values {
-			if strings.HasPrefix(k, keyConfig+".") {
-				size += len(x.Value)
-			}
 		}
 	})
 	for _, w := range writes {
@@ -239,9 +236,6 @@ func (s *server) keep(ctx context.Context, old, db *isns.DB) error {
 			b, err := json.Marshal(w.value)
 			if err != nil {
 				return err
-			}
-			if size += len(b); size > maxRecords {
-				return errors.New("the name service has no room for more")
 			}
 			c = settings.Set{Key: w.key, Value: string(b), Version: versions[w.key]}
 		} else if versions[w.key] == 0 {

@@ -8,7 +8,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/blockhouse-san/blockhouse/internal/crowd"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
@@ -45,9 +47,9 @@ func (l *refusalLog) admit(source refusalSource, now env.Boot) bool {
 
 // logRefusal logs a refused request with its cause. Clients such as tgtd do not report a refusal.
 func (s *server) logRefusal(from netip.Addr, m *wire.Message, cause string) {
-	if s.refusals.admit(refusalSource{from, m.Function == wire.DevAttrReg}, s.Clock.Now()) {
-		s.Log.Warn("iSNS request refused", zap.Stringer("from", from), zap.String("name", m.Source()),
-			zap.Stringer("request", m.Function), zap.String("why", cause))
+	if s.refusals.admit(refusalSource{crowd.Source(from), m.Function == wire.DevAttrReg}, s.Clock.Now()) {
+		s.Log.Warn("iSNS request refused", zap.Stringer("from", from), crowd.Text("name", m.Source()),
+			zap.Stringer("request", m.Function), zap.String("why", printable.Line(cause)))
 	}
 }
 

@@ -70,7 +70,10 @@ func servers(p status.Picture, on bool) []api.ISNSServer {
 	return out
 }
 
-func problems(p status.Picture) (out []api.Problem) {
+func (s *server) problems(p status.Picture) (out []api.Problem) {
+	if !p.Stale && s.settings().On {
+		out = conflictProblems(s.picture())
+	}
 	for _, r := range p.Members.List() {
 		w, _ := lease.Said[word](p.Leases[r.Name], noun)
 		if p.Stale || p.Leases[r.Name].Left <= 0 {
@@ -224,10 +227,11 @@ func (s *server) done(text string) (any, error) {
 
 func (s *server) clientRemove(r *http.Request) (any, error) {
 	id := r.PathValue("id")
-	if e := s.picture().Entities[strings.ToLower(id)]; e == nil || e.Own() {
+	e := findClient(s.picture(), id)
+	if e == nil {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "no client %s has registered at the name service", id)
 	}
-	if err := s.admin(r.Context(), wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, id)); err != nil {
+	if err := s.admin(r.Context(), wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, e.ID())); err != nil {
 		return nil, err
 	}
 	return s.done("client " + id + " is out of the name service until it registers again")
@@ -300,7 +304,7 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 	}
 	name := wire.Str(wire.DomainName, q.Name)
 	if q.Name == "" || name.Check() != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "domain %q: a name of 1 to 255 bytes is needed", q.Name)
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "domain %q: a name of 1 to 255 bytes without control characters is needed", q.Name)
 	}
 	add, err := s.memberAttrs(q.Add)
 	if err != nil {
@@ -322,7 +326,9 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 		err = s.admin(r.Context(), wire.DDDereg, append(key, remove...)...)
 	}
 	if errors.Is(err, wire.Busy) || errors.Is(err, wire.InvalidRegistration) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list", "domain %s: there are too many domains, or members in it", q.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
+			"domain %s: the limit of domains, of members in a domain or of their total size (%d MiB) is reached",
+			q.Name, quota.DomainBytes>>20)
 	}
 	if err != nil {
 		return nil, err
