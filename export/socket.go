@@ -2,18 +2,17 @@ package export
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // ErrTaken means that another process has what was asked for.
@@ -22,63 +21,13 @@ var ErrTaken = errors.New("taken")
 // maxSocket is sizeof(sun_path) less the final zero (unix(7)).
 const maxSocket = 107
 
-// dying is how long a process that was killed may hold what it had.
-const dying = 2 * time.Second
-
-// Claim makes this the only process of its machine that uses a volume under an initiator's name, until the
-// claim is closed or the process has ended. ErrTaken names the one that does.
-func Claim(volume, initiator string) (io.Closer, error) {
-	return claim("volume " + volume + " for " + initiator)
-}
-
-func (e *Export) claim(volume, initiator string) error {
-	c, err := Claim(volume, initiator)
-	if err == nil {
-		e.claims = append(e.claims, c)
-	}
-	return err
-}
-
-// claim takes a name that one process of this machine can have. It is a socket without a file, which goes with
-// its process, however that ends.
-func claim(what string) (io.Closer, error) {
-	addr := fmt.Sprintf("@blockhouse-export-%x", sha256.Sum256([]byte(what)))
-	l, err := net.Listen("unix", addr)
-	for began := time.Now(); errors.Is(err, syscall.EADDRINUSE) && time.Since(began) < dying; {
-		time.Sleep(dying / 20)
-		l, err = net.Listen("unix", addr)
-	}
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, &ServedError{listener(addr)}
-	}
-	return l, err
-}
-
-// ServedError is an ErrTaken that names the process which has it, or "?".
-type ServedError struct{ PID string }
-
-func (e *ServedError) Error() string {
-	return fmt.Sprintf("%v: process %s serves it already", ErrTaken, e.PID)
-}
-
-func (e *ServedError) Unwrap() error { return ErrTaken }
-
-// listener is the process that listens on a unix socket, as far as can be known.
+// listener returns the ID of the process that listens on a Unix socket, or "?".
 func listener(addr string) string {
-	c, err := net.Dial("unix", addr)
+	owner, err := sockname.Owner(addr)
 	if err != nil {
 		return "?"
 	}
-	defer c.Close()
-	pid := "?"
-	if rc, err := c.(*net.UnixConn).SyscallConn(); err == nil {
-		_ = rc.Control(func(fd uintptr) {
-			if u, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-				pid = fmt.Sprint(u.Pid)
-			}
-		})
-	}
-	return pid
+	return fmt.Sprint(owner.Pid)
 }
 
 // listen opens a socket that only this user can use. One that was left by a process that is gone is replaced.
@@ -90,7 +39,7 @@ func (e *Export) listen(path string) (net.Listener, error) {
 	if len(path) > maxSocket {
 		return nil, fmt.Errorf("the path %s is %d characters too long for a unix socket", path, len(path)-maxSocket)
 	}
-	c, err := claim("socket " + path)
+	c, err := claim("socket "+path, nil)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

@@ -25,9 +25,12 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 const (
@@ -159,21 +162,47 @@ func Serve(ctx context.Context, s Source) error {
 		defer ln.Close()
 		defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 		wg.Go(func() {
-			for {
-				c, err := ln.AcceptUnix()
-				if err != nil {
-					return
-				}
-				wg.Go(func() {
-					defer c.Close()
-					_ = c.SetDeadline(time.Now().Add(5 * time.Second))
-					_ = answer(c, s, a == OrderSocket) // whoever asked has gone
-				})
-			}
+			accept(ln, func(c *net.UnixConn) {
+				_ = c.SetDeadline(time.Now().Add(5 * time.Second))
+				_ = answer(c, s, a == OrderSocket) // whoever asked has gone
+			})
 		})
 	}
 	<-ctx.Done()
 	return nil
+}
+
+// maxUnprivileged is the number of concurrent connections to one socket from users other than
+// root. Any user can connect to an abstract socket.
+const maxUnprivileged = 16
+
+// accept calls handle for each connection. It returns when ln is closed and all calls have returned.
+func accept(ln *net.UnixListener, handle func(*net.UnixConn)) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var unprivileged atomic.Int32
+	for {
+		c, err := ln.AcceptUnix()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil { // The process is out of file descriptors.
+			time.Sleep(100 * time.Millisecond)
+			continue
+		}
+		counted := !sockname.IsRoot(c)
+		if counted && unprivileged.Add(1) > maxUnprivileged {
+			unprivileged.Add(-1)
+			_ = c.Close()
+			continue
+		}
+		wg.Go(func() {
+			handle(c)
+			_ = c.Close()
+			if counted {
+				unprivileged.Add(-1)
+			}
+		})
+	}
 }
 
 type head struct {
@@ -207,16 +236,6 @@ func (h *head) reply(data int, body []byte) []byte {
 	return append(b, body...)
 }
 
-func isRoot(c *net.UnixConn) bool {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return false
-	}
-	var u *unix.Ucred
-	cerr := raw.Control(func(fd uintptr) { u, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	return cerr == nil && err == nil && u.Uid == 0
-}
-
 func answer(c *net.UnixConn, s Source, orders bool) error {
 	b := make([]byte, headLen)
 	if _, err := io.ReadFull(c, b); err != nil {
@@ -227,7 +246,7 @@ func answer(c *net.UnixConn, s Source, orders bool) error {
 		return err
 	}
 	if orders {
-		if h.command == cmdFenceAck && isRoot(c) {
+		if h.command == cmdFenceAck && sockname.IsRoot(c) {
 			s.FenceAck(h.name)
 		}
 		return nil

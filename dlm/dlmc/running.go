@@ -5,7 +5,7 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
 // ControldRuns reports whether dlm_controld drives the kernel's lock manager on this machine.
@@ -14,15 +14,7 @@ func ControldRuns() bool { return listenerOf(OrderSocket) == "dlm_controld" }
 
 // listenerOf returns the name of the process that listens on a Unix socket, or "".
 func listenerOf(address string) string {
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = unix.Close(fd) }()
-	if unix.Connect(fd, &unix.SockaddrUnix{Name: address}) != nil {
-		return ""
-	}
-	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	peer, err := sockname.Owner(address)
 	if err != nil || peer.Uid != uint32(os.Geteuid()) {
 		return ""
 	}

@@ -16,10 +16,9 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
-)
 
-// keeperAddr is in the abstract namespace: one keeper for the kernel, whoever starts it.
-const keeperAddr = "@blockhouse-dlm"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
+)
 
 // Owner says for whom the kernel's lock manager is kept.
 type Owner struct {
@@ -33,11 +32,11 @@ type Owner struct {
 // does nothing else, so there is nothing to upgrade in it. It ends with ctx, or when its
 // owner says that nothing is left to keep.
 func Keep(ctx context.Context, runDir string) error {
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: keeperAddr, Net: "unix"})
+	sockets, err := listenAsKeeper(keeperName)
 	if err != nil {
 		return fmt.Errorf("keep the kernel's lock manager: %w", err)
 	}
-	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
+	defer sockets.close()
 	events, err := uevents()
 	if err != nil {
 		return err
@@ -52,30 +51,15 @@ func Keep(ctx context.Context, runDir string) error {
 	if err != nil {
 		return err
 	}
-	for {
-		c, err := ln.AcceptUnix()
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("keep the kernel's lock manager: %w", err)
-		}
-		end := serve(c, hello, events)
-		_ = c.Close()
-		if end {
-			return nil
-		}
+	if err := sockets.serve(ctx, func(c *net.UnixConn) bool { return serve(c, hello, events) }); err != nil {
+		return fmt.Errorf("keep the kernel's lock manager: %w", err)
 	}
+	return nil
 }
 
 // serve tells whether the keeper was sent home.
 func serve(c *net.UnixConn, hello []byte, events int) bool {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return false
-	}
-	var cred *unix.Ucred
-	if cerr := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); cerr != nil || err != nil || cred.Uid != 0 {
+	if !sockname.IsRoot(c) {
 		return false
 	}
 	_ = c.SetDeadline(time.Now().Add(5 * time.Second))
@@ -111,7 +95,7 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 }
 
 func ask(runDir string) (*Events, error) {
-	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: keeperAddr, Net: "unix"})
+	c, err := dialKeeper(keeperName)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +127,7 @@ func ask(runDir string) (*Events, error) {
 
 // Release sends the keeper home: there is no lockspace any more.
 func Release() error {
-	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: keeperAddr, Net: "unix"})
+	c, err := dialKeeper(keeperName)
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
 	"github.com/blockhouse-san/blockhouse/dlm/kctl"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
@@ -41,7 +41,7 @@ func (k *kernel) take(ctx context.Context, s link.State) (*control.Engine, error
 	if err := kctl.Usable(); err != nil {
 		return nil, err
 	}
-	if c, err := net.Dial("unix", dlmc.OrderSocket); err == nil {
+	if c, err := sockname.DialRoot(dlmc.OrderSocket); err == nil {
 		_ = c.Close()
 		return nil, fmt.Errorf("%w: dlm_controld drives it; stop it to let this cluster do so", kctl.ErrNone)
 	}

@@ -1,0 +1,55 @@
+package dlmc
+
+import (
+	"context"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/sockname/socknametest"
+)
+
+func TestUnprivilegedConnectionsAreLimited(t *testing.T) {
+	t.Parallel()
+	name := socknametest.Name()
+	var conns []net.Conn
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	dial := func() error {
+		c, err := net.Dial("unix", name)
+		if err == nil {
+			conns = append(conns, c)
+			t.Cleanup(func() { _ = c.Close() })
+			err = c.SetDeadline(time.Now().Add(time.Minute))
+		}
+		return err
+	}
+	for range maxUnprivileged + 1 {
+		socknametest.AsNobody(t, dial)
+	}
+	if err := dial(); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		accept(ln, func(c *net.UnixConn) {
+			_, _ = c.Write([]byte{1})
+			<-ctx.Done()
+		})
+	}()
+	for i, c := range conns {
+		if _, err := io.ReadFull(c, make([]byte, 1)); (err != nil) != (i == maxUnprivileged) {
+			t.Errorf("connection %d: %v", i, err)
+		}
+	}
+	cancel()
+	_ = ln.Close()
+	<-done
+}
