@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
@@ -182,7 +184,33 @@ func (h *Host) mountUnitText(w *Wish, clustered bool) string {
 		admit := strings.Replace(admitUnit, "@", "@"+w.WWID, 1)
 		requires = "Requires=" + admit + "\nAfter=" + admit + "\n"
 	}
-	return fmt.Sprintf(mountText, w.Volume, bootUnit, byID(w.WWID), w.Mount, options, requires)
+	return fmt.Sprintf(mountText, w.Volume, bootUnit, byID(w.WWID), unitValue(w.Mount), unitValue(options), requires)
+}
+
+// unitValue escapes the specifiers that systemd would expand in the value of a setting.
+func unitValue(s string) string { return strings.ReplaceAll(s, "%", "%%") }
+
+// checkUnitValues refuses a mount point or mount options that a unit file cannot express. It
+// accepts the values that are stored in before, so that a disk which is attached stays usable.
+func checkUnitValues(w, before *Wish) error {
+	for _, v := range []struct{ what, value, stored string }{
+		{"mount point", w.Mount, before.Mount}, {"mount options", w.Options, before.Options},
+	} {
+		var problem string
+		switch {
+		case v.value == v.stored:
+			continue
+		case !utf8.ValidString(v.value) || strings.ContainsFunc(v.value, unicode.IsControl):
+			problem = "must be UTF-8 without control characters"
+		case strings.HasSuffix(v.value, " ") || strings.HasSuffix(v.value, `\`):
+			problem = "must not end with a space or a backslash"
+		default:
+			continue
+		}
+		return api.Errorf(api.CodeUsage, "clusteradm disk attach --help",
+			"invalid %s %q: %s, because the value goes into a systemd mount unit", v.what, v.value, problem)
+	}
+	return nil
 }
 
 // startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because every

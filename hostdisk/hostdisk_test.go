@@ -134,7 +134,7 @@ func TestScript(t *testing.T) {
 		User:      "disk:db@web1", Secret: "a-secret_x",
 		Portals: []api.DiskPortal{{Node: "n1", Address: "192.0.2.1:3260", Group: 1},
 			{Node: "n2", Address: "[2001:db8::1]:3260", Group: 2}}})
-	for _, want := range []string{"192.0.2.1:3260,1 [2001:db8::1]:3260,2", "'a-secret_x'", "-lun-1;",
+	for _, want := range []string{"192.0.2.1:3260,1 [2001:db8::1]:3260,2", " = a-secret_x\n", "-lun-1;",
 		"echo /dev/disk/by-id/dm-uuid-mpath-3602"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)

@@ -5,10 +5,45 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-// Script is what Attach does to get the device, for the shell of a host on which nothing of ours runs.
-// It has the secret of the disk in it.
+// secretSetting is the setting of an open-iscsi record that holds the CHAP secret.
+const secretSetting = "node.session.auth.password"
+
+// secretScript writes the CHAP secret into the target's records under open-iscsi's lock, because
+// every user can read the arguments of iscsiadm.
+const secretScript = `lock=%[1]s
+mkdir -p "${lock%%/*}"
+touch "$lock"
+tries=0
+until ln "$lock" "$lock.write" 2>/dev/null; do
+	tries=$((tries + 1))
+	[ $tries -lt 30 ] || { echo "another process holds $lock.write: run this script again later" >&2; exit 1; }
+	sleep 1
+done
+trap 'rm -f "$lock.write"' EXIT
+found=
+for record in %[2]s/nodes/%[4]s/*/%[5]s %[3]s/nodes/%[4]s/*/%[5]s; do
+	[ -f "$record" ] || continue
+	found=yes
+	{
+		sed -e '/^%[6]s *=/d' -e '/^# END RECORD/d' "$record"
+		cat <<'END'
+%[6]s = %[7]s
+# END RECORD
+END
+	} >"$record.new"
+	sync "$record.new"
+	mv "$record.new" "$record"
+done
+rm -f "$lock.write"
+trap - EXIT
+[ -n "$found" ] || { echo "open-iscsi has no record of %[4]s in %[2]s or %[3]s" >&2; exit 1; }
+`
+
+// Script returns a shell script that attaches a disk on a host without clusteradm. The script
+// contains the CHAP secret of the disk.
 func Script(g *api.DiskGrant) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `#!/bin/sh
@@ -22,13 +57,18 @@ cat >%[7]s <<'END'
 %[8]sEND
 iscsiadm -m iface -I %[5]s -o new >/dev/null 2>&1 || true
 iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
-for portal in`, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
+`, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Initiator,
 		multipathFileOf(g.WWID), multipathDisk(g.WWID))
+	loop := "for portal in"
 	for _, p := range g.Portals {
-		fmt.Fprintf(&b, " %s,%d", p.Address, p.Group)
+		loop += fmt.Sprintf(" %s,%d", p.Address, p.Group)
 	}
-	fmt.Fprintf(&b, "; do\n\tn=\"iscsiadm -m node -T %s -p $portal -I %s\"\n\t$n -o new\n", g.Target, iface)
+	loop += fmt.Sprintf("; do\n\tn=\"iscsiadm -m node -T %s -p $portal -I %s\"\n", g.Target, iface)
+	b.WriteString(loop + "\t$n -o new\n")
 	for _, l := range settings(g) {
+		if l[0] == secretSetting {
+			continue
+		}
 		if l[0] == "node.startup" {
 			l[1] = "automatic"
 		}
@@ -38,6 +78,10 @@ for portal in`, g.Volume, g.Host, multipathFile, multipathShared(), iface, g.Ini
 		}
 		fmt.Fprintf(&b, "\t$n -o update -n '%s' -v '%s'\n", l[0], l[1])
 	}
+	b.WriteString("done\n")
+	fmt.Fprintf(&b, secretScript, openiscsi.RecordLock, openiscsi.Dir, openiscsi.RecordDir, g.Target, iface,
+		secretSetting, g.Secret)
+	b.WriteString(loop)
 	fmt.Fprintf(&b, `	$n -l || echo "no path over $portal yet" >&2
 done
 multipathd reconfigure
