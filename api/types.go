@@ -190,6 +190,10 @@ type Volume struct {
 	// Integrity: a checksum of every 4 KiB is kept, and verified on read.
 	Integrity bool       `json:"integrity,omitempty" yaml:"integrity,omitempty"`
 	Checksums *Checksums `json:"checksums,omitempty" yaml:"checksums,omitempty"` // what they told, while the volume is open
+	// Tenant owns the volume. It is empty for a volume of the cluster itself.
+	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
+	// Labels are notes of users and programs, by which lists can be filtered.
+	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 }
 
 // Checksums is what the checksums of the served copy told since it was opened.
@@ -238,6 +242,14 @@ type VolumeCreate struct {
 	// size is taken; with it an empty Node is the one that is asked.
 	Store     string `json:"store,omitempty"`
 	Integrity bool   `json:"integrity,omitempty"` // keep checksums
+	// MinReplicas allows the creation while only this many of the Replicas have a node that is
+	// online. The other replicas are filled when their nodes return. 0 means all of them.
+	MinReplicas int `json:"min_replicas,omitempty"`
+	// Tenant owns the new volume, whose name must be TENANT.NAME. Only administrators need it: a
+	// tenant always owns the volumes that it creates.
+	Tenant string `json:"tenant,omitempty"`
+	// Labels is a pointer so that VolumeCreate stays comparable.
+	Labels *Labels `json:"labels,omitempty"`
 }
 
 // Target is an iSCSI target.
@@ -375,6 +387,8 @@ type LUNCreate struct {
 	// its size.
 	Store     string `json:"store,omitempty"`
 	Integrity bool   `json:"integrity,omitempty"` // of a new volume
+	// MinReplicas is VolumeCreate.MinReplicas for a new volume.
+	MinReplicas int `json:"min_replicas,omitempty"`
 }
 
 // LUNSet changes a LUN; nil leaves as it is.
@@ -553,6 +567,10 @@ type List[T any] struct {
 	Stale      bool   `json:"stale" yaml:"stale"`
 	Index      uint64 `json:"index" yaml:"index"`
 	Items      []T    `json:"items" yaml:"items"`
+	// Total is the number of items on all pages. It is set if the request asked for a page.
+	Total int `json:"total,omitempty" yaml:"total,omitempty"`
+	// Next is the value of ?after= for the next page. It is empty on the last page.
+	Next string `json:"next,omitempty" yaml:"next,omitempty"`
 }
 
 // Done answers a change: at Index it is committed, and applied on the node that

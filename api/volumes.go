@@ -38,6 +38,9 @@ type DeletedVolume struct {
 	Cause string    `json:"cause,omitempty" yaml:"cause,omitempty"` // why it cannot be taken back
 	Store string    `json:"store,omitempty" yaml:"store,omitempty"` // as Volume has it
 	LV    string    `json:"lv,omitempty" yaml:"lv,omitempty"`       // likewise
+	// Tenant and Labels are as in Volume.
+	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
+	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 }
 
 // VolumeUndelete takes a deleted volume back.

@@ -337,7 +337,8 @@ func (s *session) freeName(b string) string {
 		name = name[:100]
 	}
 	try := name
-	for i := 2; s.volume(try) != nil; i++ {
+	taken := func(v api.Volume) bool { return strings.EqualFold(v.Name, try) }
+	for i := 2; len(try) == 36 && uuid.Validate(try) == nil || slices.ContainsFunc(s.st.Volumes, taken); i++ {
 		try = name + "-" + strconv.Itoa(i)
 	}
 	return try

@@ -39,7 +39,7 @@ func (a *app) volumeAdoptCmd() *cobra.Command {
 			return err
 		}
 		a.warn(v.Warning)
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	c.Long = `Make a volume again of the files that nodes still have of it, with its data and its WWID,
 after every copy of the cluster's log was lost and no "cluster save" is there. Without

@@ -25,7 +25,7 @@ func (a *app) volumeCacheCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	c.Long = `A write-back volume acknowledges a write before it is durable, and hosts flush when they
 need durability. A write-through volume makes every write durable first, on whichever

@@ -23,7 +23,7 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	c.Long = `Limit the reads and writes that all hosts together do with a volume, by number, by
 bytes or both. What is too much waits; nothing fails. What is not given has no limit.

@@ -99,10 +99,11 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 
 func (a *app) lunCmd() *cobra.Command {
 	var (
-		sz  sizeFlag
-		req api.LUNCreate
+		sz     sizeFlag
+		req    api.LUNCreate
+		create *cobra.Command
 	)
-	create := a.verb("create VOLUME", "give a volume a number under a target; with --size or --store make the volume too", func(ctx context.Context, args []string) error {
+	create = a.verb("create VOLUME", "give a volume a number under a target; with --size or --store make the volume too", func(ctx context.Context, args []string) error {
 		switch {
 		case req.Target == "":
 			return usagef("clusteradm target list", "lun create: --target is missing")
@@ -110,8 +111,9 @@ func (a *app) lunCmd() *cobra.Command {
 			return usagef("", "lun create: --lun %d: a LUN is 0 to 16383", req.LUN)
 		case sz == 0 && req.Store == "" && (req.Node != "" || req.Integrity):
 			return usagef("", "lun create: --node and --integrity are of a new volume; without --size or --store none is made")
-		case req.Replicas < 1:
-			return usagef("", "lun create: --replicas %d: at least one copy", req.Replicas)
+		}
+		if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
+			return err
 		}
 		if err := storeSize("lun create", args[0], req.Store, int64(sz), false); err != nil {
 			return err
@@ -136,6 +138,7 @@ Sizes: ` + size.Help + `.`
 	f.Var(&sz, "size", "also make the volume: "+size.Help)
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block of a new volume: 512 or 4096")
 	f.IntVar(&req.Replicas, "replicas", 1, "copies of a new volume, on different nodes: 1 to 3")
+	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
 	f.StringVar(&req.Node, "node", "", "node of a new volume's first copy, or the nodes of several with commas (default: chosen)")
 	f.StringVar(&req.Store, "store", "", "of a new volume: "+storeHelp)
 	f.BoolVar(&req.Integrity, "integrity", false, "of a new volume: keep a checksum of every 4 KiB and verify it on read")

@@ -198,7 +198,7 @@ for how long the volume stood still when the primary last changed.`
 			return err
 		}
 		a.warn(v.Warning)
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	resize.Long = "Make a volume larger. Every in-sync copy grows first; then initiators are told that the\ncapacity has changed. A volume never shrinks, but a size that the in-sync copies have\nnot all reached yet can be replaced by a smaller one.\n\nA volume on a store of your own (--store) grows after the store: without --size it gets\nall of it.\n\nSizes: " + size.Help + "."
 	resize.Flags().Var(&sz, "size", "the new size: "+size.Help)

@@ -173,7 +173,7 @@ func TestChanges(t *testing.T) {
 	empty := map[string]any{"open": false, "initiators": nil, "addresses": nil}
 	who := map[string]any{"open": false, "initiators": []any{"iqn.1993-08.org.debian:01:abc"}, "addresses": []any{"192.0.2.7/32", "10.0.0.0/8", "2001:db8::1/128"}}
 	lun := map[string]any{"target": iqnPath, "volume": "v1", "size": 64.0 * (1 << 20), "block_size": 4096.0, "replicas": 1.0, "node": "n3", "lun": -1.0, "read_only": false, "if_not_exists": false}
-	vol := map[string]any{"name": "v1", "size": 1.5 * (1 << 30), "block_size": 512.0, "replicas": 1.0, "node": "", "if_not_exists": true}
+	vol := map[string]any{"name": "v1", "size": 1.5 * (1 << 30), "block_size": 512.0, "replicas": 0.0, "node": "", "if_not_exists": true}
 	for _, c := range []struct {
 		args, line string
 		body       map[string]any

@@ -3,6 +3,7 @@ package verbs
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -14,8 +15,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
-func volumeView() view[api.Volume] {
-	return view[api.Volume]{
+// volumeView returns the view of the given volumes. It has columns for the tenant and the labels only
+// if one of the volumes needs them.
+func volumeView(volumes ...api.Volume) view[api.Volume] {
+	out := view[api.Volume]{
 		kind: "Volume",
 		name: func(v api.Volume) string { return v.Name },
 		cols: []col[api.Volume]{
@@ -39,6 +42,16 @@ func volumeView() view[api.Volume] {
 			{head: "CACHE", wide: true, cell: cacheMode},
 		},
 	}
+	var more []col[api.Volume]
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Tenant != "" }) {
+		more = append(more, col[api.Volume]{head: "TENANT", cell: func(v api.Volume) string { return dash(v.Tenant) }})
+	}
+	if slices.ContainsFunc(volumes, func(v api.Volume) bool { return len(v.Labels) > 0 }) {
+		more = append(more, col[api.Volume]{head: "LABELS", cell: labelsCell})
+	}
+	cause := slices.IndexFunc(out.cols, func(c col[api.Volume]) bool { return c.head == "CAUSE" })
+	out.cols = slices.Insert(out.cols, cause, more...)
+	return out
 }
 
 // causeOf says what is wrong with a volume, and while it is down what to type next.
@@ -139,21 +152,61 @@ func checkBlockSize(cmd string, n int) error {
 	return nil
 }
 
+const minReplicasHelp = "create the volume even if only this many replicas have a node online; " +
+	"the others are filled when their nodes return (default: all)"
+
+// checkReplicas checks --replicas and --min-replicas. With --if-not-exists it clears a number of
+// replicas that the user did not give, so that a volume that has gained replicas still matches.
+func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool) error {
+	switch {
+	case *replicas < 1:
+		return usagef("", "%s: --replicas %d: at least one copy", what(c), *replicas)
+	case c.Flags().Changed("min-replicas") && (least < 1 || least > *replicas):
+		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d", what(c), least, *replicas)
+	case ifNotExists && !c.Flags().Changed("replicas"):
+		*replicas = 0
+	}
+	return nil
+}
+
+// refuseEmptyFlags returns an error if one of the flags was given an empty value, which is usually
+// an unset shell variable.
+func refuseEmptyFlags(c *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+			return usagef(c.CommandPath()+" --help", "%s: --%s is empty", what(c), name)
+		}
+	}
+	return nil
+}
+
 func (a *app) volumeCmd() *cobra.Command {
 	var (
 		sz      sizeFlag
 		req     api.VolumeCreate
+		labels  []string
+		create  *cobra.Command
 		volumes = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	)
-	create := a.verb("create NAME", "make a volume", func(ctx context.Context, args []string) error {
+	create = a.verb("create NAME", "make a volume", func(ctx context.Context, args []string) error {
 		if err := storeSize("volume create", args[0], req.Store, int64(sz), true); err != nil {
 			return err
 		}
 		if err := checkBlockSize("volume create", req.BlockSize); err != nil {
 			return err
 		}
-		if req.Replicas < 1 {
-			return usagef("", "volume create: --replicas %d: at least one copy", req.Replicas)
+		if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
+			return err
+		}
+		if err := refuseEmptyFlags(create, "tenant"); err != nil {
+			return err
+		}
+		if len(labels) > 0 {
+			parsed, err := parseLabels(create, labels)
+			if err != nil {
+				return err
+			}
+			req.Labels = &parsed
 		}
 		req.Name, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
 		v, err := post[api.Volume](ctx, a, api.PathVolumes, req)
@@ -161,41 +214,28 @@ func (a *app) volumeCmd() *cobra.Command {
 			return err
 		}
 		a.warn(v.Warning)
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	create.Long = "Make a volume: bytes without a LUN number. \"clusteradm lun create\" makes volume and\nLUN in one step.\n\nSizes: " + size.Help + ".\n\nWith --store it lies on a file, device or export that exists, and which stays when\nthe volume is deleted (stores.md of the manual). With --integrity a crc32c of every 4 KiB is\nkept and verified on read."
 	f := create.Flags()
 	f.Var(&sz, "size", size.Help)
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block in bytes: 512 or 4096")
 	f.IntVar(&req.Replicas, "replicas", 1, "copies on different nodes: 1 to 3")
+	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
+	f.StringVar(&req.Tenant, "tenant", "", "create the volume for this tenant; its name must be TENANT.NAME")
+	f.StringArrayVar(&labels, "label", nil, "set the label `KEY=VALUE`; may be repeated")
 	f.StringVar(&req.Node, "node", "", "node of the first copy, or the nodes of several with commas (default: chosen)")
 	f.StringVar(&req.Store, "store", "", storeHelp)
 	f.BoolVar(&req.Integrity, "integrity", false, "keep a checksum of every 4 KiB and verify it on read")
-	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the same volume is there already")
+	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the volume exists with the same parameters")
 	a.completeNodes(create, "node")
 
-	var deleted bool
-	list := a.verb("list", "list the volumes", func(ctx context.Context, _ []string) error {
-		if deleted {
-			l, err := get[api.List[api.DeletedVolume]](ctx, a, api.PathDeleted)
-			if err != nil {
-				return err
-			}
-			return printList(a, l, deletedView())
-		}
-		l, err := get[api.List[api.Volume]](ctx, a, api.PathVolumes)
-		if err != nil {
-			return err
-		}
-		return printList(a, l, volumeView())
-	})
-	list.Flags().BoolVar(&deleted, "deleted", false, "list those that were deleted and can be taken back")
 	show := a.verb("show NAME", "show everything known of a volume", func(ctx context.Context, args []string) error {
 		v, err := get[api.Volume](ctx, a, volumePath(args[0]))
 		if err != nil {
 			return err
 		}
-		return printOne(a, v, volumeView())
+		return printOne(a, v, volumeView(v))
 	})
 	del := a.volumeDeleteCmd()
 	var (
@@ -216,10 +256,10 @@ func (a *app) volumeCmd() *cobra.Command {
 	scrub.Example = "  clusteradm volume scrub v1 --rate 50M"
 	scrub.Flags().Var(&rate, "rate", "bytes a second at most (default: no limit): "+size.Help)
 	scrub.Flags().BoolVar(&stop, "stop", false, "end a scrub that runs")
-	limit, cache := a.volumeLimitCmd(), a.volumeCacheCmd()
-	cache.ValidArgsFunction = volumes
+	limit, cache, label := a.volumeLimitCmd(), a.volumeCacheCmd(), a.volumeLabelCmd()
+	cache.ValidArgsFunction, label.ValidArgsFunction = volumes, volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes, volumes, volumes
-	cmds := append([]*cobra.Command{create, alias(list, "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache},
+	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache, label},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "volumes: the bytes", Aliases: []string{"vol"}}, cmds...)
 }

@@ -12,6 +12,8 @@ type Admin struct {
 	part.Needs
 
 	queue queue // of changes
+	// naming is held from the check of a volume's name until the Raft log has recorded the name.
+	naming nameLock
 }
 
 // nouns are those of storage, which their own files have added.

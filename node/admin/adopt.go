@@ -168,13 +168,22 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
 			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
 	}
-	res, err := m.Apply(r.Context(), storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv})
-	if _, err := web.Value[storage.Volume](res, err); err != nil {
+	if m.tenantExists(label.Owner) {
+		nv.Owner = label.Owner
+	}
+	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
+	if err := m.applyNamed(r.Context(), adopt, func(s *storage.Machine) error {
+		return checkName(s, principalOf(r), nv.Name, nv.Owner, "clusteradm volume adopt "+l.UUID+" --as NAME")
+	}); err != nil {
 		return nil, err
 	}
 	m.Event("volume.adopted", fmt.Sprintf("volume %s is made again of the files on %v", nv.Name, nodes),
 		map[string]any{"volume": nv.Name, "uuid": l.UUID})
-	return m.back(r.Context(), l.UUID)
+	a, err := m.back(r.Context(), l.UUID)
+	if nv.Owner != label.Owner {
+		a.Warning = warnings(a.Warning, "the volume belongs to the cluster now, because its tenant "+label.Owner+" does not exist")
+	}
+	return a, err
 }
 
 // lostOne finds a lost volume by name or uuid. As is the name that it is to have; empty: its own.

@@ -86,8 +86,9 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 			return nil, err
 		}
 	}
-	res, err := m.Apply(r.Context(), c)
-	if _, err := web.Value[storage.Volume](res, err); err != nil {
+	if err := m.applyNamed(r.Context(), c, func(s *storage.Machine) error {
+		return checkName(s, principalOf(r), c.Name, d.Owner, "clusteradm volume undelete "+c.UUID+" --as NAME")
+	}); err != nil {
 		return nil, err
 	}
 	return m.back(r.Context(), d.Config.UUID)
@@ -99,16 +100,21 @@ func (m *Admin) madeBy(request string) (id string) {
 	return id
 }
 
-// back answers for a volume that was taken back: when it is served, or after a while. One whose
-// copies are away is back all the same, and says what it waits for.
-func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
+// awaitServed waits until the primary serves a volume, but at most for four lease periods.
+func (m *Admin) awaitServed(ctx context.Context, id string) {
 	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
 		var now storage.Volume
 		m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(id) })
 		if m.served(id, now.Config.Primary) || m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			break
+			return
 		}
 	}
+}
+
+// back answers for a volume that was taken back: when it is served, or after a while. One whose
+// copies are away is back all the same, and says what it waits for.
+func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
+	m.awaitServed(ctx, id)
 	a, err := status.Volume(m.Picture(ctx), id)
 	if err == nil && a.Health == api.HealthFaulted {
 		a.Warning = "it is not served yet: " + a.Cause

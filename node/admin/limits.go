@@ -5,7 +5,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
 func (m *Admin) volumeLimit(r *http.Request, v *storage.Volume, q api.VolumeLimits) (any, error) {
@@ -21,5 +20,5 @@ func (m *Admin) volumeLimit(r *http.Request, v *storage.Volume, q api.VolumeLimi
 	if _, err := m.Apply(r.Context(), c); err != nil {
 		return nil, err
 	}
-	return status.Volume(m.Picture(r.Context()), v.Config.UUID)
+	return showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
 }

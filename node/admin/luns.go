@@ -1,13 +1,9 @@
 package admin
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
-
-	"github.com/google/uuid"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -26,66 +22,96 @@ func (m *Admin) lunCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.RequestID == "" {
-		q.RequestID = uuid.NewString()
+	if q.Size > 0 || q.Store != "" {
+		return m.lunOfNewVolume(r, iqn, q)
 	}
-	var lv string
-	if err := m.probeStore(r, newStore{q.Volume, &q.Store, &q.Node, &q.Size, q.BlockSize, &q.Integrity, &lv}); err != nil {
-		return nil, err
+	if q.MinReplicas != 0 {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "min_replicas applies only to a new volume")
 	}
-	if q.Size > 0 {
-		nv, err := m.newVolume(r.Context(), q.Volume, q.Size, q.BlockSize, q.Replicas, q.Node, q.Store)
-		if err != nil {
-			return nil, err
-		}
-		nv.Store, nv.Integrity, nv.LV = q.Store, q.Integrity, lv
-		res, err := m.Apply(r.Context(), storage.LunCreateVolume{Request: q.RequestID, Volume: nv, Target: iqn, Number: q.LUN, ReadOnly: q.ReadOnly})
-		if q.IfNotExists && errors.Is(err, fsm.ErrExists) {
-			v, err := m.existingVolume(r.Context(), q.Volume, nv)
-			if err != nil {
-				return nil, err
-			}
-			for _, l := range v.LUNs {
-				if n, ok := strings.CutPrefix(l, iqn+"/"); ok {
-					num, err := strconv.Atoi(n)
-					if err != nil {
-						return nil, err
-					}
-					return status.LUN(m.Picture(r.Context()), iqn, num)
-				}
-			}
-			return nil, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn, "volume %s exists, without a LUN under %s", q.Volume, iqn)
-		}
-		mp, err := web.Value[storage.Mapped](res, err)
-		if err != nil {
-			return nil, err
-		}
-		if err := m.waitVolume(r.Context(), mp.Volume.Config.UUID); err != nil {
-			return nil, err
-		}
-		p := m.Picture(r.Context())
-		l, err := status.LUN(p, iqn, mp.LUN.Number)
-		if err != nil {
-			return nil, err
-		}
-		made, _ := status.Volume(p, mp.Volume.Config.UUID)
-		l.Warning = warnings(m.thinWarning(&made, 0), cacheWarning(&made), voteWarning(VotersIn(p), q.Replicas))
-		return l, nil
-	}
-	id, err := m.volumeID(q.Volume)
+	v, err := m.findVolume(principalOf(r), q.Volume)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.refuseLUNOfService(id); err != nil {
+	if q.RequestID, err = requestID("", q.RequestID); err != nil {
 		return nil, err
 	}
-	res, err := m.Apply(r.Context(), storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: id, ReadOnly: q.ReadOnly})
-	l, err := web.Value[storage.LUN](res, err)
+	if err := m.refuseLUNOfService(v.Config.UUID); err != nil {
+		return nil, err
+	}
+	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
+	unlock, err := m.naming.lock(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	m.Settle(r.Context(), res.Index)
+	l, err := existingLUN(m.storageState(), iqn, &v, q)
+	if l == nil && err == nil {
+		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
+		l = new(storage.LUN)
+		*l, err = web.Value[storage.LUN](m.Apply(r.Context(), c))
+	}
+	unlock()
+	if err != nil {
+		return nil, err
+	}
+	m.Settle(r.Context(), m.Cluster().Index())
 	return status.LUN(m.Picture(r.Context()), iqn, l.Number)
+}
+
+// lunOfNewVolume creates a volume and its LUN in one step.
+func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (any, error) {
+	c := creation{VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
+		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
+		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity}}
+	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+		return storage.LunCreateVolume{Request: c.RequestID, Volume: nv, Target: iqn, Number: q.LUN, ReadOnly: q.ReadOnly}
+	})
+	if err != nil {
+		return nil, err
+	}
+	p := m.Picture(r.Context())
+	q.RequestID = c.RequestID
+	found, err := existingLUN(p.Storage, iqn, v, q)
+	if err != nil {
+		return nil, err
+	}
+	if found == nil {
+		return nil, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
+			"volume %s exists, without a LUN under %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
+	}
+	l, err := status.LUN(p, iqn, found.Number)
+	if err != nil {
+		return nil, err
+	}
+	made, _ := status.Volume(p, v.Config.UUID)
+	l.Warning = m.creationWarning(p, &made)
+	return l, nil
+}
+
+// existingLUN returns the LUN that q repeats, by its request ID or by if_not_exists. It returns nil
+// if there is none, and an error if that LUN differs from the request.
+func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreate) (*storage.LUN, error) {
+	t := s.Targets[iqn]
+	if t == nil {
+		return nil, nil
+	}
+	var differs error
+	for _, n := range t.Numbers() {
+		l := t.LUNs[n]
+		repeated, sameVolume := l.Request == q.RequestID, l.Volume == v.Config.UUID
+		if !repeated && !(q.IfNotExists && sameVolume) {
+			continue
+		}
+		if sameVolume && l.ReadOnly == q.ReadOnly && (q.LUN == storage.NextFree || q.LUN == n) {
+			return l, nil
+		}
+		// A request for a free number adds a second LUN to an existing volume.
+		if repeated || q.LUN == storage.NextFree || q.LUN == n || q.Size > 0 || q.Store != "" {
+			differs = api.Errorf(api.CodeConflict, fmt.Sprintf("clusteradm lun show %s/%d", iqn, n),
+				"LUN %d of %s exists, but its number, volume or read-only setting differs from the request", n, iqn).
+				WithReason(api.ReasonMismatch)
+		}
+	}
+	return nil, differs
 }
 
 // refuseLUNOfService returns an error if a service needs a volume for itself. The service could

@@ -32,6 +32,9 @@ func (m *Admin) useless(v *storage.Volume, node string) bool {
 // The old one goes first: a store that is missing is never made anew as long as the record
 // says that data lie there.
 func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
+	if err := m.guardLastData(r, v, node); err != nil {
+		return nil, err
+	}
 	if !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Node == node && s.Online }) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%s is not online, and no other storage node can take its copy of volume %s", node, v.Name)
 	}

@@ -54,28 +54,9 @@ func (m *Admin) replicaRoutes(mux *web.Router) {
 	mux.Handle("POST "+PathScrub, web.Handler(m.scrubHandler))
 }
 
-// place chooses the nodes of n copies. One that has just begun to run is waited for: who
-// makes a cluster and at once a volume must not be told that nodes are missing.
-func (m *Admin) place(ctx context.Context, given []string, n int, size int64) (nodes []string, err error) {
-	for end := m.Clock.Now().Add(placement.Settle); ; {
-		spots, _ := m.Lead.Spots()
-		nodes, err = placement.Choose(spots, given, n, size)
-		if err == nil || !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Starting }) ||
-			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
-			return nodes, err
-		}
-	}
-}
-
-// record of a volume by the name in a request's path.
+// volumeOf returns the record of the volume that the path of a request names.
 func (m *Admin) volumeOf(r *http.Request) (storage.Volume, error) {
-	id, err := m.volumeID(r.PathValue("name"))
-	if err != nil {
-		return storage.Volume{}, err
-	}
-	var v storage.Volume
-	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(id) })
-	return v, nil
+	return m.findVolume(principalOf(r), r.PathValue("name"))
 }
 
 // ofVolume is a handler that gets its request's body and the record of the volume in
@@ -210,7 +191,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return nil, err // those that are online have no place for it
 		case err != nil:
-			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no storage node without a copy of volume %s is online", v.Name)
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no storage node without a copy of volume %s is online", v.Name).
+				WithReason(api.ReasonNoNodes)
 		}
 		q.Node = ns[0]
 	}
@@ -250,6 +232,9 @@ func copyBar(v *storage.Volume, q api.ReplicaAdd) error {
 func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	v, err := m.volumeOf(r)
 	if err != nil {
+		return nil, err
+	}
+	if err := m.guardLastData(r, &v, r.PathValue("node")); err != nil {
 		return nil, err
 	}
 	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {

@@ -42,7 +42,7 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	if now.Config.Size != v.Config.Size {
 		m.Event("volume.resized", fmt.Sprintf("volume %s has %d bytes now, it had %d", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
-	a, err := status.Volume(m.Picture(r.Context()), v.Config.UUID)
+	a, err := showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
 	a.Warning = m.thinWarning(&a, v.Config.Size)
 	return a, err
 }
@@ -53,15 +53,16 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	if *size == 0 && v.Store == "" {
 		return api.Errorf(api.CodeUsage, "clusteradm volume resize "+v.Name+" --size 2GiB", "volume resize: --size is missing")
 	}
-	if *size < 0 || *size > MaxSize {
-		return api.Errorf(api.CodeUsage, "", "size %d: must be 1 byte to 8 PiB", *size)
+	if err := checkSize(*size); err != nil && *size != 0 {
+		return err
 	}
 	*size = roundUp(*size, v.Config.BlockSize)
 	if v.Store == "" {
 		switch {
 		case *size < v.Config.Size:
 			return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm volume create %s-new --size %d, and copy what is needed", v.Name, *size),
-				"volume %s has %s, which hosts may already use: a volume only grows. Room on disk is taken only by what was written", v.Name, status.Bytes(v.Config.Size))
+				"volume %s has %s, which hosts may already use: a volume only grows. Room on disk is taken only by what was written", v.Name, status.Bytes(v.Config.Size)).
+				WithReason(api.ReasonMismatch)
 		case *size == v.Config.Size:
 			return nil
 		}
@@ -86,7 +87,8 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		*size = has
 	case *size > has:
 		return api.Errorf(api.CodeRefused, "make the store larger first, then repeat this",
-			"%s has %s (%d bytes), less than the %s that volume %s is to have", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name)
+			"%s has %s (%d bytes), less than the %s that volume %s is to have", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name).
+			WithReason(api.ReasonTooLarge)
 	}
 	return m.refuseSegments(r.Context(), v, *size)
 }

@@ -36,6 +36,11 @@ func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScru
 // volumeVerify has the in-sync copies of a volume compared with each other, with
 // q.From as the right one.
 func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+	if q.From != "" {
+		if err := requireAdmin(principalOf(r), "overwrite replicas with the one on "+q.From); err != nil {
+			return nil, err
+		}
+	}
 	show := "clusteradm volume status " + v.Name
 	switch {
 	case len(v.Config.ISR) < 2:

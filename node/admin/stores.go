@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,84 +118,77 @@ func (m *Admin) storeProbeHandler(r *http.Request) (any, error) {
 	return m.probe(r.Context(), q)
 }
 
-// newStore is the part of a request that says where a new volume lies.
-type newStore struct {
-	volume    string
-	store     *string
-	node      *string
-	size      *int64
-	blockSize int
-	integrity *bool
-	lv        *string // of the volume, for storage.NewVolume
-}
-
 // probeStore completes a request for a volume on a store: the URL in its one
-// form, the node that the user asked, and the size of the store.
-func (m *Admin) probeStore(r *http.Request, q newStore) error {
-	if *q.store == "" {
-		return nil
+// form, the node that the user asked, and the size of the store. It returns the UUID of the
+// logical volume if the store is a shared one.
+func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err error) {
+	if q.Store == "" {
+		return lv, nil
 	}
-	u, err := storeurl.Parse(*q.store)
+	if err := requireAdmin(principalOf(r), "create a volume on a backing store"); err != nil {
+		return "", err
+	}
+	u, err := storeurl.Parse(q.Store)
 	if err != nil {
-		return api.Errorf(api.CodeUsage, "", "%v", err)
+		return "", api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	switch u.WantsIntegrity() {
 	case "on":
-		*q.integrity = true
+		q.Integrity = true
 	case "off":
-		if *q.integrity {
-			return api.Errorf(api.CodeUsage, "", "the store says integrity=off, the request asks for it")
+		if q.Integrity {
+			return "", api.Errorf(api.CodeUsage, "", "the store says integrity=off, the request asks for it")
 		}
 	}
-	*q.store = u.String()
+	q.Store = u.String()
 	if !u.OwnSize() {
 		switch {
-		case *q.size == 0:
-			return api.Errorf(api.CodeUsage, "", "%s has no size of its own: give one", *q.store)
-		case *q.integrity:
-			return api.Errorf(api.CodeUsage, "", "checksums of a store in memory protect nothing")
+		case q.Size == 0:
+			return "", api.Errorf(api.CodeUsage, "", "%s has no size of its own: give one", q.Store)
+		case q.Integrity:
+			return "", api.Errorf(api.CodeUsage, "", "checksums of a store in memory protect nothing")
 		}
-		return nil
+		return lv, nil
 	}
-	if *q.node == "" {
-		if *q.node = r.Header.Get(web.Forwarded); *q.node == "" {
-			*q.node = m.Self().Node
+	if q.Node == "" {
+		if q.Node = r.Header.Get(web.Forwarded); q.Node == "" {
+			q.Node = m.Self().Node
 		}
 	}
 	if u.Base().Scheme == storeurl.LVM { // one that is shared may be served by another node than was asked for
-		seen, err := m.probeOn(r.Context(), *q.node, StoreProbe{Store: *q.store, BlockSize: q.blockSize, Look: true})
+		seen, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize, Look: true})
 		if err == nil {
-			*q.lv = seen.LV
+			lv = seen.LV
 		}
 	}
 	// A store that serves is not opened a second time.
 	var other *storage.Volume
 	m.Cluster().Read(func(v machines.View) {
 		s := v.Storage.State()
-		if other = s.VolumeOfLV(*q.lv); other == nil {
-			other = s.VolumeOn(*q.store, *q.node)
+		if other = s.VolumeOfLV(lv); other == nil {
+			other = s.VolumeOn(q.Store, q.Node)
 		}
 	})
 	if other != nil {
-		if other.Name != q.volume {
-			return api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is the store of volume %s", *q.store, other.Config.Primary, other.Name)
+		if other.Name != q.Name {
+			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is the store of volume %s", q.Store, other.Config.Primary, other.Name)
 		}
-		*q.size = other.Config.Size // a repeated request: the FSM knows it
-		return nil
+		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request
+		return lv, nil
 	}
-	got, err := m.probeOn(r.Context(), *q.node, StoreProbe{Store: *q.store, BlockSize: q.blockSize})
+	got, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize})
 	if err != nil {
-		return err
+		return "", err
 	}
-	if *q.lv = got.LV; *q.lv != "" && *q.integrity {
-		return api.Errorf(api.CodeUsage, "leave out --integrity",
-			"%s can be served by every node, and its checksums would lie on one", *q.store)
+	if lv = got.LV; lv != "" && q.Integrity {
+		return "", api.Errorf(api.CodeUsage, "leave out --integrity",
+			"%s can be served by every node, and its checksums would lie on one", q.Store)
 	}
-	if *q.size != 0 && *q.size != got.Size {
-		return api.Errorf(api.CodeUsage, "leave the size out: it is the store's", "%s has %d bytes, not %d", *q.store, got.Size, *q.size)
+	if q.Size != 0 && q.Size != got.Size {
+		return "", api.Errorf(api.CodeUsage, "leave the size out: it is the store's", "%s has %d bytes, not %d", q.Store, got.Size, q.Size)
 	}
-	*q.size = got.Size
-	return nil
+	q.Size = got.Size
+	return lv, nil
 }
 
 // storeFailed says which node of a new volume cannot make or serve its store, and why;

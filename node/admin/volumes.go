@@ -2,19 +2,14 @@ package admin
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -102,86 +97,26 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 	return res.Index, err
 }
 
-func (m *Admin) getVolume(r *http.Request) (any, error) {
-	return status.Volume(m.Picture(r.Context()), r.PathValue("name"))
-}
-
-func (m *Admin) volumeCreate(r *http.Request) (any, error) {
-	q, err := web.Decode[api.VolumeCreate](r)
-	if err != nil {
-		return nil, err
-	}
-	var lv string
-	if err := m.probeStore(r, newStore{q.Name, &q.Store, &q.Node, &q.Size, q.BlockSize, &q.Integrity, &lv}); err != nil {
-		return nil, err
-	}
-	nv, err := m.newVolume(r.Context(), q.Name, q.Size, q.BlockSize, q.Replicas, q.Node, q.Store)
-	if err != nil {
-		return nil, err
-	}
-	nv.Store, nv.Integrity, nv.LV = q.Store, q.Integrity, lv
-	if q.RequestID == "" {
-		q.RequestID = uuid.NewString()
-	}
-	res, err := m.Apply(r.Context(), storage.VolumeCreate{Request: q.RequestID, Volume: nv})
-	if q.IfNotExists && errors.Is(err, fsm.ErrExists) {
-		return m.existingVolume(r.Context(), q.Name, nv)
-	}
-	v, err := web.Value[storage.Volume](res, err)
-	if err != nil {
-		return nil, err
-	}
-	if err := m.waitVolume(r.Context(), v.Config.UUID); err != nil {
-		return nil, err
-	}
-	p := m.Picture(r.Context())
-	a, err := status.Volume(p, v.Config.UUID)
-	a.Warning = warnings(m.thinWarning(&a, 0), cacheWarning(&a), voteWarning(VotersIn(p), q.Replicas))
-	return a, err
-}
-
 // MaxSize of a volume: 8 PiB, 44-bit block numbers of 512 bytes.
 const MaxSize = 1 << 53
 
 // maxReplicas: more copies cost each write more and protect against nothing new.
 const maxReplicas = 3
 
-func roundUp(size int64, block int) int64 {
-	return (size + int64(block) - 1) / int64(block) * int64(block)
+// checkSize refuses a size that no volume can have.
+func checkSize(size int64) error {
+	if size > 0 && size <= MaxSize {
+		return nil
+	}
+	err := api.Errorf(api.CodeUsage, "", "size %d: must be 1 byte to 8 PiB", size)
+	if size > MaxSize {
+		err.Reason = api.ReasonTooLarge
+	}
+	return err
 }
 
-// newVolume makes the record of a volume to be created. node may name the nodes of
-// several copies, with commas. On a store that the user names it takes no room of ours.
-func (m *Admin) newVolume(ctx context.Context, name string, size int64, blockSize, replicas int, node, store string) (storage.NewVolume, error) {
-	var nv storage.NewVolume
-	if blockSize == 0 {
-		blockSize = 512
-	}
-	if blockSize != 512 && blockSize != 4096 {
-		return nv, api.Errorf(api.CodeUsage, "", "block size %d: must be 512 or 4096", blockSize)
-	}
-	if size <= 0 || size > MaxSize {
-		return nv, api.Errorf(api.CodeUsage, "", "size %d: must be 1 byte to 8 PiB", size)
-	}
-	size = roundUp(size, blockSize)
-	if replicas > maxReplicas {
-		return nv, api.Errorf(api.CodeUsage, "", "%d copies: 1 to %d are possible", replicas, maxReplicas)
-	}
-	needs := size // of the folder for volumes
-	if store != "" {
-		needs = 0
-	}
-	nodes, err := m.place(ctx, strings.FieldsFunc(node, func(r rune) bool { return r == ',' }), max(replicas, 1), needs)
-	if err != nil {
-		return nv, err
-	}
-	id := uuid.New()
-	ident, err := storage.NewIdentity(id, rand.Reader)
-	if err != nil {
-		return nv, err
-	}
-	return storage.NewVolume{Name: name, Identity: ident, Config: replica.Config{UUID: id.String(), Size: size, BlockSize: blockSize,
-		Epoch: 1, Primary: nodes[0], ISR: nodes, Lineage: uuid.NewString()}}, nil
+func roundUp(size int64, block int) int64 {
+	return (size + int64(block) - 1) / int64(block) * int64(block)
 }
 
 // VotersIn is the part of status that tells of votes.
@@ -198,21 +133,6 @@ func voteWarning(s *api.Status, replicas int) string {
 		return ""
 	}
 	return fmt.Sprintf("%d copies do not survive the loss of a node yet: the cluster has %d votes and needs a third one to decide who takes over; join a third node, a witness is enough (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
-}
-
-// existingVolume answers --if-not-exists: the volume there is, if it is what was
-// asked for.
-func (m *Admin) existingVolume(ctx context.Context, name string, nv storage.NewVolume) (api.Volume, error) {
-	v, err := status.Volume(m.Picture(ctx), name)
-	if err == nil && (v.Integrity != nv.Integrity || v.Store != nv.Store) {
-		return v, api.Errorf(api.CodeConflict, "clusteradm volume show "+name,
-			"volume %s exists, on another store or with another choice of checksums", name)
-	}
-	if err == nil && (v.Size != nv.Config.Size || v.BlockSize != nv.Config.BlockSize) {
-		return v, api.Errorf(api.CodeConflict, "clusteradm volume show "+name,
-			"volume %s exists with %d bytes in blocks of %d", name, v.Size, v.BlockSize)
-	}
-	return v, err
 }
 
 // served tells whether the primary has reported that it serves the volume.
@@ -251,21 +171,6 @@ func (m *Admin) waitVolume(ctx context.Context, id string) error {
 	}
 }
 
-func (m *Admin) volumeID(name string) (string, error) {
-	var id string
-	m.Cluster().Read(func(v machines.View) {
-		if x := v.Storage.Shared().VolumeByName(name); x != nil {
-			id = x.Config.UUID
-		} else if _, ok := v.Storage.Volume(name); ok {
-			id = name
-		}
-	})
-	if id == "" {
-		return "", api.Errorf(api.CodeNotFound, "clusteradm volume list", "no volume is called %s", name)
-	}
-	return id, nil
-}
-
 // refuseServed keeps the data of a service, also while that is stopped.
 func (m *Admin) refuseServed(id string) (err error) {
 	m.Cluster().Read(func(v machines.View) {
@@ -279,21 +184,27 @@ func (m *Admin) refuseServed(id string) (err error) {
 }
 
 func (m *Admin) volumeDelete(r *http.Request) (any, error) {
-	id, err := m.volumeID(r.PathValue("name"))
+	who := principalOf(r)
+	now := !slices.Contains([]string{"", "0", "false"}, r.URL.Query().Get("now"))
+	if now {
+		if err := requireAdmin(who, "erase a volume immediately"); err != nil {
+			return nil, err
+		}
+	}
+	v, err := m.volumeOf(r)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.refuseServed(id); err != nil {
-		return nil, err
-	}
+	id := v.Config.UUID
 	cmd := storage.VolumeRemove{UUID: id}
-	if r.URL.Query().Get("now") == "" {
-		cmd.Keep = m.Lead.Keep()
+	if !now {
+		cmd.Keep = m.keepFor(who)
 	}
-	res, err := m.Apply(r.Context(), cmd)
-	v, err := web.Value[storage.Volume](res, err)
+	if err = m.refuseServed(id); err == nil {
+		_, err = m.Apply(r.Context(), cmd)
+	}
 	if err != nil {
-		return nil, err
+		return nil, m.explainInUse(who, &v, err)
 	}
 	// The primary drains and says so; then the record goes, and replicas erase or keep.
 	for {
@@ -327,7 +238,9 @@ func init() {
 
 // volumeRoutes are the handlers of volumes and their copies.
 func (m *Admin) volumeRoutes(mux *web.Router) {
-	part.ReadList(m.Picture, mux, api.PathVolumes, "VolumeList", status.Volumes)
+	mux.Read(api.PathVolumes, m.listVolumes)
+	mux.Read(api.PathCapacity, m.capacity)
+	m.change(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
 	mux.Read(api.PathVolumes+"/{name}", m.getVolume)
 	m.change(mux, "POST "+api.PathVolumes, m.volumeCreate)
 	m.change(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)

@@ -75,9 +75,11 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 	rest = able
 	if len(given)+len(rest) < n {
 		if n == 1 {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no storage node is online")
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no storage node is online").
+				WithReason(api.ReasonNoNodes)
 		}
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%d copies need %d storage nodes that are online, there are %d", n, n, len(given)+len(rest))
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%d copies need %d storage nodes that are online, there are %d", n, n, len(given)+len(rest)).
+			WithReason(api.ReasonNoNodes)
 	}
 	full := func(s Spot) int {
 		if s.Space != 0 && s.Space < size {
@@ -256,7 +258,8 @@ func TooLarge(spots []Spot, nodes []string, size int64) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "ask for less, put the volume on a disk with --store block:/dev/NAME, or set storage.dir on "+least.Node+" to an xfs file system",
-		"%s is too large for %s: the file system of its volumes holds files of up to %s", status.Bytes(size), least.Node, status.Bytes(least.Largest))
+		"%s is too large for %s: the file system of its volumes holds files of up to %s", status.Bytes(size), least.Node, status.Bytes(least.Largest)).
+		WithReason(api.ReasonTooLarge)
 }
 
 // ThinWarning says that a volume that grows from one size to another may come to need more

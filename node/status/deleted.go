@@ -10,7 +10,8 @@ func Deleted(p Picture) []api.DeletedVolume {
 	out := []api.DeletedVolume{}
 	for _, v := range p.Storage.ListDeleted() {
 		d := api.DeletedVolume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, Replicas: v.Config.Members(),
-			Deleted: v.Kept.At, Until: v.Kept.Until, Cause: lastLeft(&v), Store: v.Store, LV: v.LV}
+			Deleted: v.Kept.At, Until: v.Kept.Until, Cause: lastLeft(&v), Store: v.Store, LV: v.LV,
+			Tenant: v.Owner, Labels: v.Labels}
 		for _, l := range p.Leases {
 			d.Takes += l.Room.Deleted[d.UUID]
 		}

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -26,21 +27,38 @@ func Volumes(p Picture) []api.Volume {
 
 // Volume is one of Volumes, by its name or uuid, and costs what one costs.
 func Volume(p Picture, name string) (api.Volume, error) {
-	v := p.Storage.VolumeByName(name)
+	v := p.Storage.FindVolume(name)
 	if v == nil {
-		v = p.Storage.Volumes[name]
-	}
-	if v == nil {
-		return api.Volume{}, api.Errorf(api.CodeNotFound, "clusteradm volume list", "no volume is called %s", name)
+		return api.Volume{}, VolumeNotFound(name)
 	}
 	return volumeOf(p, v, p.Storage.LUNsOf(v.Config.UUID)), nil
+}
+
+// VolumeNotFound returns the error for a volume that does not exist or that the caller may not see.
+func VolumeNotFound(name string) error {
+	return api.Errorf(api.CodeNotFound, "clusteradm volume list", "no volume is called %s", name)
+}
+
+// VolumesOf returns the API documents of the given volumes, in their order, as who may see them.
+// A tenant learns only of the LUN that attaches a volume to its hosts, because all other targets
+// belong to the cluster.
+func VolumesOf(p Picture, who api.Principal, volumes ...*storage.Volume) []api.Volume {
+	out := make([]api.Volume, 0, len(volumes))
+	all := p.Storage.AllLUNs()
+	for _, v := range volumes {
+		luns := slices.DeleteFunc(all[v.Config.UUID], func(l storage.LUN) bool {
+			return !who.Sees("") && p.Storage.Targets[l.Target].Disk != v.Config.UUID
+		})
+		out = append(out, volumeOf(p, v, luns))
+	}
+	return out
 }
 
 func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{}, Store: v.Store, LV: v.LV, Integrity: v.Integrity,
-		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough}
+		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough, Tenant: v.Owner, Labels: v.Labels}
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
 	}

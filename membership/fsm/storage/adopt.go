@@ -13,6 +13,7 @@ type Label struct {
 	Identity  Identity `json:"identity"`
 	Store     string   `json:"store,omitempty"`
 	Integrity bool     `json:"integrity,omitempty"`
+	Owner     string   `json:"owner,omitempty"`
 }
 
 // LabelSuffix is what the name of a label's file has behind the uuid.
@@ -20,7 +21,7 @@ const LabelSuffix = ".volume"
 
 // Label of a volume.
 func (v *Volume) Label() Label {
-	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity}
+	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Owner: v.Owner}
 }
 
 // VolumeAdopt takes in a volume whose record was lost. Volume.Config.ISR are the nodes that have a
@@ -33,12 +34,20 @@ type VolumeAdopt struct {
 }
 
 // FSMKind implements fsm.Command.
-func (VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeAdopt, 1 }
+func (c VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Volume.extended() {
+		return fsm.Storage, kindVolumeAdopt, 2
+	}
+	return fsm.Storage, kindVolumeAdopt, 1
+}
 
 // Validate implements fsm.Validator.
 func (c *VolumeAdopt) Validate() error {
 	if c.Epoch == 0 {
 		return fmt.Errorf("adopt volume %s: its epoch is missing", c.Volume.Name)
+	}
+	if len(c.Volume.Absent) > 0 {
+		return fmt.Errorf("adopt volume %s: only existing replicas can be adopted", c.Volume.Name)
 	}
 	return first(needRequest("adopt volume", c.Request), c.Volume.Validate())
 }
@@ -50,6 +59,10 @@ func (m *Machine) volumeAdopt(index uint64, c *VolumeAdopt) (any, error) {
 	}
 	if v == nil {
 		if err := m.checkNew(&c.Volume); err != nil {
+			return nil, err
+		}
+		// The data exists already, so the quota does not limit it. The tenant must exist, though.
+		if err := m.checkQuota("adopt volume", c.Volume.Name, c.Volume.Owner, 0, false); err != nil {
 			return nil, err
 		}
 		v = m.put(index, c.Request, &c.Volume)

@@ -60,6 +60,7 @@ const (
 	kindReplicasFound
 	kindVolumeCache
 	kindHostChange
+	kindVolumeLabels
 )
 
 // NewVolume is what a volume is made of. Config.Epoch is 1 and Others is empty.
@@ -74,6 +75,16 @@ type NewVolume struct {
 	Integrity bool `json:"integrity,omitempty"`
 	// LV is the UUID of the logical volume that Store names, if several hosts share its group.
 	LV string `json:"lv,omitempty"`
+
+	// Since FormatWithTenants.
+
+	// Owner is the tenant that owns the volume, or empty.
+	Owner string `json:"owner,omitempty"`
+	// Labels are the first labels of the volume.
+	Labels map[string]string `json:"labels,omitempty"`
+	// Absent lists the nodes that are down and get their replica when they return. The volume
+	// becomes ready without them.
+	Absent []string `json:"absent,omitempty"`
 }
 
 // VolumeCreate records a volume in state creating. Every member of its ISR must
@@ -225,9 +236,15 @@ func (c ACLRemove) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Storage, kindACLRemove, c.ACL.version()
 }
 
-// version of the payload of a command that makes the volume: the first one knows no
-// logical volumes of LVM2.
+// extended reports whether the volume uses a field that needs FormatWithTenants.
+func (v *NewVolume) extended() bool { return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 }
+
+// version returns the payload version of a command that creates the volume. Version 2 added
+// logical volumes of LVM2, and version 3 added the fields that extended checks.
 func (v *NewVolume) version() uint32 {
+	if v.extended() {
+		return 3
+	}
 	if u, err := storeurl.Parse(v.Store); err == nil && u.Base().Scheme == storeurl.LVM || v.LV != "" {
 		return 2
 	}
@@ -251,8 +268,11 @@ func (*Machine) Kinds() []fsm.Kind {
 	later := func(n uint16, name string, mk func() any) fsm.Kind { // with fields since cluster format 2
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 2, Later: []uint32{2}, New: mk}
 	}
+	creating := func(n uint16, name string, mk func() any) fsm.Kind { // see NewVolume.version
+		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 3, Later: []uint32{2, FormatWithTenants}, New: mk}
+	}
 	kinds := slices.Concat(diskKinds(), hostKinds(), []fsm.Kind{
-		later(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
+		creating(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
 		row(kindVolumeReady, "volume-ready", func() any { return new(VolumeReady) }),
 		row(kindVolumeCAS, "volume-cas", func() any { return new(VolumeCAS) }),
 		later(kindVolumeRemove, "volume-remove", func() any { return new(VolumeRemove) }),
@@ -261,7 +281,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindTargetDelete, "target-delete", func() any { return new(TargetDelete) }),
 		row(kindLunCreate, "lun-create", func() any { return new(LunCreate) }),
 		row(kindLunDelete, "lun-delete", func() any { return new(LunDelete) }),
-		later(kindLunCreateVolume, "lun-create-volume", func() any { return new(LunCreateVolume) }),
+		creating(kindLunCreateVolume, "lun-create-volume", func() any { return new(LunCreateVolume) }),
 		later(kindACLSet, "acl-set", func() any { return new(ACLSet) }),
 		later(kindACLAdd, "acl-add", func() any { return new(ACLAdd) }),
 		later(kindACLRemove, "acl-remove", func() any { return new(ACLRemove) }),
@@ -283,7 +303,7 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeUndelete) }},
 		{Number: kindVolumePurge, Name: "volume-purge", Since: FormatWithDeleted, MaxVersion: 1,
 			New: func() any { return new(VolumePurge) }},
-		{Number: kindVolumeAdopt, Name: "volume-adopt", Since: FormatWithAges, MaxVersion: 1,
+		{Number: kindVolumeAdopt, Name: "volume-adopt", Since: FormatWithAges, MaxVersion: 2, Later: []uint32{FormatWithTenants},
 			New: func() any { return new(VolumeAdopt) }},
 		{Number: kindVolumeLimit, Name: "volume-limit", Since: FormatWithLimits, MaxVersion: 1,
 			New: func() any { return new(VolumeLimit) }},
@@ -293,6 +313,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(ReplicasFound) }},
 		{Number: kindVolumeCache, Name: "volume-cache", Since: FormatWithCacheMode, MaxVersion: 1,
 			New: func() any { return new(VolumeCache) }},
+		{Number: kindVolumeLabels, Name: "volume-labels", Since: FormatWithTenants, MaxVersion: 1,
+			New: func() any { return new(VolumeLabels) }},
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds
@@ -482,7 +504,12 @@ func (v *NewVolume) Validate() error {
 	if len(id.Product) != 8 || len(id.NAA) != 32 || id.NAA[0] != '6' || id.Serial == "" {
 		return fmt.Errorf("volume %s: identity %+v is incomplete", v.Name, id)
 	}
-	return nil
+	for i, node := range v.Absent {
+		if node == "" || v.Store != "" || v.Config.InSync(node) || slices.Contains(v.Absent[:i], node) {
+			return fmt.Errorf("volume %s: node %q cannot get a replica later", v.Name, node)
+		}
+	}
+	return first(CheckOwnedName(v.Name, v.Owner), CheckLabels(v.Labels))
 }
 
 func validLUN(n int) error {

@@ -160,6 +160,13 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 			Next: "run clusteradm volume undelete " + c.UUID + " --as NAME"}
 	}
 
+	// The volume must not count against the quota twice, as a deleted volume and as a new one.
+	delete(m.s.Deleted, c.UUID)
+	err = m.checkQuota(op, c.Name, old.Owner, old.goal(), false)
+	if m.s.Deleted[c.UUID] = old; err != nil {
+		return nil, err
+	}
+
 	v := old.Clone()
 	v.Name, v.State, v.Kept, v.Request = c.Name, Ready, nil, c.Request
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -238,6 +240,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.volumeLimit(index, c)
 	case *VolumeCache:
 		return m.volumeCache(index, c)
+	case *VolumeLabels:
+		return m.volumeLabels(index, c)
 	case *DiskAttach:
 		return m.diskAttach(index, c)
 	case *DiskDetach:
@@ -294,16 +298,35 @@ func (m *Machine) checkNew(n *NewVolume) error {
 	}
 	for _, node := range n.Config.ISR {
 		if !m.members.IsStorage(node) {
-			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: n.Name, Why: "node " + node + " is no member with the storage role", Next: "run clusteradm node list"}
+			return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonNoNodes, Op: op, Object: n.Name,
+				Why: "node " + node + " is no member with the storage role", Next: "run clusteradm node list"}
 		}
 	}
 	return nil
+}
+
+// checkCreate is checkNew for a volume that counts against its owner's quota.
+func (m *Machine) checkCreate(n *NewVolume) error {
+	return first(m.checkNew(n), m.checkQuota("create volume", n.Name, n.Owner, n.Config.Size, true))
 }
 
 func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 	v := &Volume{
 		Name: n.Name, State: Creating, Identity: n.Identity, Config: n.Config.Clone(),
 		Created: index, Changed: index, Request: request, Store: n.Store, Integrity: n.Integrity, LV: n.LV,
+		Owner: n.Owner,
+	}
+	if len(n.Labels) > 0 {
+		v.Labels = maps.Clone(n.Labels)
+	}
+	if len(n.Absent) > 0 {
+		// The absent nodes join in the second epoch, exactly as if ReplicaAdd had added them. They
+		// are outside the in-sync set, so they cannot serve before the primary has filled them.
+		c := v.Config.Clone()
+		for _, node := range n.Absent {
+			c.Others = append(c.Others, replica.Other{Node: node, State: core.NewCopy, Since: c.Epoch + 1})
+		}
+		v.changeTo(index, fmt.Sprintf("absent@%d", index), c)
 	}
 	m.s.Volumes[v.Config.UUID] = v
 	m.overwritten(index, n)
@@ -334,7 +357,7 @@ func (m *Machine) volumeCreate(index uint64, c *VolumeCreate) (any, error) {
 	if v != nil {
 		return v.Clone(), nil
 	}
-	if err := m.checkNew(&c.Volume); err != nil {
+	if err := m.checkCreate(&c.Volume); err != nil {
 		return nil, err
 	}
 	return m.put(index, c.Request, &c.Volume).Clone(), nil
@@ -406,7 +429,8 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 	}
 	if luns := m.s.LUNsOf(c.UUID); len(luns) > 0 {
 		return nil, &fsm.Error{
-			Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: fmt.Sprintf("LUN %d of %s points to it", luns[0].Number, luns[0].Target),
+			Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
+			Why:  fmt.Sprintf("LUN %d of %s points to it", luns[0].Number, luns[0].Target),
 			Next: fmt.Sprintf("run clusteradm lun delete %s %d", luns[0].Target, luns[0].Number),
 		}
 	}
@@ -599,7 +623,7 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.checkNew(&c.Volume); err != nil {
+	if err := m.checkCreate(&c.Volume); err != nil {
 		return nil, err
 	}
 	v := m.put(index, c.Request, &c.Volume)

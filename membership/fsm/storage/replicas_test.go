@@ -96,6 +96,8 @@ func ptr(c fsm.Command) any {
 		return &c
 	case VolumeAdopt:
 		return &c
+	case VolumeLabels:
+		return &c
 	case VolumeLimit:
 		return &c
 	case VolumeMove:

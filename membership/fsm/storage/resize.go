@@ -38,6 +38,12 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 		return v.Clone(), nil
 	}
 
+	if more := c.Size - v.goal(); more > 0 {
+		if err := m.checkQuota(op, v.Name, v.Owner, more, false); err != nil {
+			return nil, err
+		}
+	}
+
 	// No host has seen what is wanted and not committed.
 	n := v.Config.Clone()
 	if n.Want = c.Size; c.Size == n.Size {

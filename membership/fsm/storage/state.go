@@ -80,6 +80,8 @@ type Volume struct {
 
 	// Owner is the tenant that owns the volume, or empty. It never changes.
 	Owner string `json:"owner,omitempty"`
+	// Labels are notes of users and programs. They have no effect on the volume.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // Clone is a deep copy.
@@ -87,7 +89,7 @@ func (v *Volume) Clone() Volume {
 	c := *v
 	c.Config = v.Config.Clone()
 	c.Copies, c.Dropped, c.Replacing = slices.Clone(v.Copies), maps.Clone(v.Dropped), maps.Clone(v.Replacing)
-	c.Ages = maps.Clone(v.Ages)
+	c.Ages, c.Labels = maps.Clone(v.Ages), maps.Clone(v.Labels)
 	c.Disk = v.Disk.clone()
 	if v.Kept != nil {
 		k := *v.Kept

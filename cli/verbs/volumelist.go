@@ -1,0 +1,61 @@
+package verbs
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func (a *app) volumeListCmd() *cobra.Command {
+	var (
+		deleted   bool
+		tenant    string
+		selectors []string
+		c         *cobra.Command
+	)
+	c = a.verb("list", "list the volumes", func(ctx context.Context, _ []string) (err error) {
+		if err := refuseEmptyFlags(c, "tenant"); err != nil {
+			return err
+		}
+		var selector api.Selector
+		query := url.Values{}
+		if len(selectors) > 0 {
+			query.Set("selector", strings.Join(selectors, ","))
+			if selector, err = api.ParseSelector(query.Get("selector")); err != nil {
+				return err
+			}
+		}
+		if tenant != "" {
+			query.Set("tenant", tenant)
+		}
+		excluded := func(owner string, labels api.Labels) bool {
+			return tenant != "" && owner != tenant || !selector.Matches(labels)
+		}
+		if deleted {
+			l, err := get[api.List[api.DeletedVolume]](ctx, a, api.PathDeleted)
+			if err != nil {
+				return err
+			}
+			l.Items = slices.DeleteFunc(l.Items, func(v api.DeletedVolume) bool { return excluded(v.Tenant, v.Labels) })
+			return printList(a, l, deletedView())
+		}
+		l, err := get[api.List[api.Volume]](ctx, a, strings.TrimSuffix(api.PathVolumes+"?"+query.Encode(), "?"))
+		if err != nil {
+			return err
+		}
+		// A leader that runs an earlier release ignores the filters.
+		l.Items = slices.DeleteFunc(l.Items, func(v api.Volume) bool { return excluded(v.Tenant, v.Labels) })
+		return printList(a, l, volumeView(l.Items...))
+	})
+	f := c.Flags()
+	f.BoolVar(&deleted, "deleted", false, "list the deleted volumes that can still be undeleted")
+	f.StringVar(&tenant, "tenant", "", "list only the volumes of this tenant")
+	f.StringArrayVarP(&selectors, "selector", "l", nil,
+		"list only volumes whose labels match all `TERMS`, separated by commas: KEY=VALUE, KEY!=VALUE, KEY or !KEY")
+	return c
+}
