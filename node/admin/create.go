@@ -70,7 +70,7 @@ func (m *Admin) create(r *http.Request, c *creation, command func(storage.NewVol
 		m.awaitServed(ctx, v.Config.UUID)
 		return v, nil
 	}
-	return v, m.waitVolume(ctx, v.Config.UUID)
+	return v, m.waitVolume(ctx, v.Config.UUID, c.MinReplicas)
 }
 
 // prepare checks that the caller may make the request, validates it and fills in its defaults.
@@ -109,6 +109,11 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	case c.MinReplicas < 0 || c.MinReplicas > replicas:
 		return api.Errorf(api.CodeUsage, "", "invalid min_replicas %d: must be between 1 and the number of replicas, %d",
 			c.MinReplicas, replicas)
+	case c.MinReplicas == replicas:
+		c.MinReplicas = 0
+	case c.MinReplicas > 0 && m.Format() < storage.FormatWithTenants:
+		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"min_replicas needs cluster format %d", storage.FormatWithTenants)
 	}
 	if err := checkSize(c.Size); err != nil {
 		return err
@@ -244,7 +249,7 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 	}
 	for end := m.Clock.Now().Add(placement.Settle); ; {
 		spots, vols := m.Lead.Spots()
-		if c.MinReplicas > 0 && c.MinReplicas < n {
+		if c.MinReplicas > 0 {
 			all := slices.Concat(spots, placement.Spots(m.lostStorageNodes(), vols))
 			nodes, absent, err = placement.ChooseAtLeast(all, c.nodes, n, c.MinReplicas, size)
 		} else {

@@ -141,8 +141,9 @@ func (m *Admin) served(id, primary string) bool {
 	return r != nil && r.State == "serving"
 }
 
-// waitVolume returns when every copy of a new volume is made and it is served.
-func (m *Admin) waitVolume(ctx context.Context, id string) error {
+// waitVolume returns when the replicas of a new volume exist and the volume is served. If atLeast is
+// not 0, it stops waiting for a node that has failed, as long as that many replicas remain.
+func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 	for {
 		_, _, next := m.Cluster().Changed()
 		var v storage.Volume
@@ -153,6 +154,11 @@ func (m *Admin) waitVolume(ctx context.Context, id string) error {
 			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was removed meanwhile")
 		case v.State == storage.Ready && m.served(v.Config.UUID, v.Config.Primary):
 			return nil
+		case atLeast > 0 && v.ReadyWith(atLeast):
+			if _, err := m.Apply(ctx, storage.VolumeReady{UUID: id, Epoch: v.Config.Epoch, AtLeast: atLeast}); err != nil {
+				return err
+			}
+			continue
 		}
 		if node, why := m.storeFailed(&v); why != "" {
 			next := "clusteradm node show " + node

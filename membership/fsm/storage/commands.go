@@ -102,6 +102,10 @@ type VolumeReady struct {
 	UUID  string `json:"uuid"`
 	Epoch uint64 `json:"epoch"`
 	Node  string `json:"node,omitempty"`
+	// AtLeast, if it is not 0, replaces the report of a node. It makes the volume ready if the
+	// remaining in-sync members number at least that many and have all reported. The leader sends
+	// it after the primary has dropped a member that failed. Since FormatWithTenants.
+	AtLeast int `json:"at_least,omitempty"`
 }
 
 // VolumeCAS replaces the replica configuration: a compare-and-set from Epoch to
@@ -212,7 +216,12 @@ type ACLRemove struct {
 func (c VolumeCreate) FSMKind() (fsm.ID, uint16, uint32) {
 	return fsm.Storage, kindVolumeCreate, c.Volume.version()
 }
-func (VolumeReady) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Storage, kindVolumeReady, 1 }
+func (c VolumeReady) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.AtLeast != 0 {
+		return fsm.Storage, kindVolumeReady, 2
+	}
+	return fsm.Storage, kindVolumeReady, 1
+}
 func (VolumeCAS) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Storage, kindVolumeCAS, 1 }
 func (VolumeRemoved) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindVolumeRemoved, 1 }
 func (c VolumeRemove) FSMKind() (fsm.ID, uint16, uint32) {
@@ -273,7 +282,8 @@ func (*Machine) Kinds() []fsm.Kind {
 	}
 	kinds := slices.Concat(diskKinds(), hostKinds(), []fsm.Kind{
 		creating(kindVolumeCreate, "volume-create", func() any { return new(VolumeCreate) }),
-		row(kindVolumeReady, "volume-ready", func() any { return new(VolumeReady) }),
+		{Number: kindVolumeReady, Name: "volume-ready", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithTenants},
+			New: func() any { return new(VolumeReady) }},
 		row(kindVolumeCAS, "volume-cas", func() any { return new(VolumeCAS) }),
 		later(kindVolumeRemove, "volume-remove", func() any { return new(VolumeRemove) }),
 		{Number: kindVolumeRemoved, Name: "volume-removed", Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},

@@ -103,6 +103,25 @@ func TestAbsentReplicaIsNeitherAwaitedNorTrusted(t *testing.T) {
 	}
 }
 
+func TestReadyWithoutAFailedMember(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	c := l.creation("v2", "", 512)
+	id := c.Request
+	c.Volume.Config.ISR = []string{"n1", "n2", "n3"}
+	dropped := c.Volume.Config.Clone()
+	dropped.Epoch, dropped.ISR, dropped.Others = 2, []string{"n1", "n2"}, []replica.Other{stale("n3", 2)}
+	l.must(c, VolumeReady{UUID: id, Epoch: 1}, VolumeReady{UUID: id, Epoch: 1, Node: "n2"},
+		VolumeReady{UUID: id, Epoch: 1, AtLeast: 2}, // n3 is still in the in-sync set
+		VolumeCAS{Request: "c", Epoch: 1, Config: dropped}, VolumeReady{UUID: id, Epoch: 2, AtLeast: 3})
+	if state := l.s.Volumes[id].State; state != Creating {
+		t.Fatalf("the volume is %s too early", state)
+	}
+	if l.must(VolumeReady{UUID: id, Epoch: 2, AtLeast: 2}); l.s.Volumes[id].State != Ready {
+		t.Error("two replicas are not enough")
+	}
+}
+
 // A node of an earlier release stops at a field that it does not know, so each new field must
 // raise the version of the command.
 func TestNewFieldsRaiseTheVersion(t *testing.T) {

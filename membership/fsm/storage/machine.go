@@ -369,6 +369,12 @@ func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.AtLeast != 0 {
+		if v.ReadyWith(c.AtLeast) {
+			v.State, v.Changed = Ready, index
+		}
+		return v.Clone(), nil
+	}
 	node := cmp.Or(c.Node, v.Config.Primary)
 	// Somebody else may have raised the epoch since this member saw the record. What was
 	// said before it became a member is of a copy that it had earlier.
@@ -388,10 +394,17 @@ func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
 		return v.Clone(), nil
 	}
 	v.Copies, v.Changed = append(v.Copies, node), index
-	if v.State == Creating && !slices.ContainsFunc(v.Config.ISR, func(n string) bool { return !v.Made(n) }) {
+	if v.ReadyWith(1) {
 		v.State = Ready
 	}
 	return v.Clone(), nil
+}
+
+// ReadyWith reports whether the volume is being created, has at least n in-sync members, and all of
+// these have created their replica.
+func (v *Volume) ReadyWith(n int) bool {
+	isr := v.Config.ISR
+	return v.State == Creating && len(isr) >= n && !slices.ContainsFunc(isr, func(node string) bool { return !v.Made(node) })
 }
 
 func epochConflict(op string, v *Volume, want uint64) error {
