@@ -55,7 +55,7 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 }
 
 // awaitDrain waits until no command of a host that lost its access at index can reach the volume
-// (SAFETY §4.6). The remaining hosts of a shared disk keep writing, so their target cannot hold them
+// (SAFETY §4.7). The remaining hosts of a shared disk keep writing, so their target cannot hold them
 // back as it does with the next host of an exclusive disk.
 func (d *disks) awaitDrain(ctx context.Context, v *storage.Volume, host string, index uint64) error {
 	for {

@@ -5,18 +5,20 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/placement"
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
 func (d *disks) problems(p status.Picture) []api.Problem {
-	out := slices.Concat(blockedReplacements(p), outdatedSecretAdvice(p))
-	d.Cluster().Read(func(v machines.View) { out = append(out, protectedVolumeAdvice(p, v.Storage.Protected)...) })
-	return out
+	var services *service.State
+	d.Cluster().Read(func(v machines.View) { services = v.Services.State() })
+	return slices.Concat(blockedReplacements(p), outdatedSecretAdvice(p), protectedVolumeAdvice(p, services))
 }
 
 // OutdatedSecrets returns the disks whose CHAP secret is older than the token of their host, ordered
@@ -55,7 +57,11 @@ func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
 
 // protectedVolumeAdvice reports the hosts that have attached a volume with their token although a
 // service or another target uses it. Earlier releases allowed that, and the hosts keep these disks.
-func protectedVolumeAdvice(p status.Picture, protected func(*storage.Volume) bool) (out []api.Problem) {
+func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api.Problem) {
+	luns := sync.OnceValue(p.Storage.AllLUNs)
+	protected := func(v *storage.Volume) bool { // one LUN is that of the disk itself
+		return len(luns()[v.Config.UUID]) > 1 || services.UserOf(v.Name, v.Config.UUID) != ""
+	}
 	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
 		if h.Member || h.Approved || p.Storage.Hosts[h.Name] == nil || !protected(v) {
 			return

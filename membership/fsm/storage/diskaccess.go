@@ -107,11 +107,11 @@ func (m *Machine) VisibleHost(by DiskCaller, h *DiskHost) bool {
 // volume that is not visible to the caller gets the same error as one that does not exist. The
 // caller must not modify the record.
 func (m *Machine) FindVolume(by DiskCaller, host, volume string) (*Volume, error) {
-	return m.authorize(by, host, volume, m.s.VolumeByName(volume), m.s.Volumes[volume])
+	return m.authorize(by, host, volume, m.s.FindVolume(volume))
 }
 
-// authorize checks the caller's token and the host, and returns the first visible candidate.
-func (m *Machine) authorize(by DiskCaller, host, volume string, candidates ...*Volume) (*Volume, error) {
+// authorize checks the caller's token and the host, and returns v if it exists and is visible.
+func (m *Machine) authorize(by DiskCaller, host, volume string, v *Volume) (*Volume, error) {
 	if err := m.CheckCaller(by); err != nil {
 		return nil, err
 	}
@@ -119,10 +119,8 @@ func (m *Machine) authorize(by DiskCaller, host, volume string, candidates ...*V
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Why: fmt.Sprintf("host %q not found", host),
 			Next: "run clusteradm host list"}
 	}
-	for _, v := range candidates {
-		if v != nil && m.Visible(by, v) {
-			return v, nil
-		}
+	if v != nil && m.Visible(by, v) {
+		return v, nil
 	}
 	next := "run clusteradm volume list"
 	if by.Kind == ByHost {
@@ -141,9 +139,9 @@ func (m *Machine) refuseManaged(op string, by DiskCaller) error {
 		Why: fmt.Sprintf("only tenant %s attaches and detaches the disks of host %s", h.Tenant, h.Name)}
 }
 
-// Protected reports whether a service uses the volume, or a target other than its disk exports it.
+// protected reports whether a service uses the volume, or a target other than its disk exports it.
 // A token cannot attach such a volume.
-func (m *Machine) Protected(v *Volume) bool {
+func (m *Machine) protected(v *Volume) bool {
 	if s, ok := m.members.(services); ok && s.ServiceOfVolume(v.Name, v.Config.UUID) != "" {
 		return true
 	}

@@ -171,7 +171,7 @@ func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffec
 
 // checkNewHost checks the request of a host, or of a process, that does not have the disk yet.
 func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
-	if c.By.HasToken() && d.Host(c.Host) == nil && m.Protected(v) {
+	if c.By.HasToken() && d.Host(c.Host) == nil && m.protected(v) {
 		return refuseAttach(v, fsm.ReasonAttached,
 			"a service or another target uses the volume, so a token cannot attach it",
 			"run clusteradm disk attach "+v.Name+" --shared --print "+c.Host+" on a node, if the volume is meant to be shared")
