@@ -24,8 +24,9 @@ func gone(err error) bool {
 	return slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
 
-// Check looks at a disk that this host has, from the cluster's record down to each path, and changes
-// nothing. Faults of a single path stand in Disk.Paths.
+// Check inspects a disk of this host, from the cluster's record down to each path. The faults of a
+// single path are in Disk.Paths. Check changes nothing, with one exception: its request can be the
+// first with a new token, which ends the disk's sessions, so it then logs in again as Follow does.
 func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, faults []Fault, err error) {
 	d.Volume = volume
 	var w Wish
@@ -51,7 +52,12 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	if err != nil {
 		return d, nil, err
 	}
-	d.Size, d.Service = g.Size, g.Service
+	if len(replacedPortals(&g)) > 0 {
+		if err := h.Follow(ctx, c, volume); err != nil {
+			faults = append(faults, Fault{err.Error(), again})
+		}
+	}
+	d.Size, d.Service, d.ReadOnly = g.Size, g.Service, g.ReadOnly
 	if g.Service != "" && w.Volume != "" {
 		faults = append(faults, Fault{"it is recorded for boot, although it belongs to the service " + g.Service, again})
 	}

@@ -75,8 +75,9 @@ func repeat(ctx context.Context, interval time.Duration, f func() error, report 
 }
 
 // Follow brings an attached disk up to date with its volume. It logs in at new portals, logs out of former
-// ones, and grows the device. If a service has the disk mounted, it also grows ext4 or XFS. For a detached disk
-// it repeats a logout that has failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
+// ones, logs in again after a new token has replaced the secret, and grows the device. If a service
+// has the disk mounted, it also grows ext4 or XFS. For a detached disk it repeats a logout that has
+// failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
 func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {
 	if todo, err := h.outdated(ctx, c, volume); err != nil || todo == nil {
 		return err
@@ -119,9 +120,11 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 	if err != nil {
 		return nil, err
 	}
+	if len(replacedPortals(&g)) > 0 {
+		return h.followSecret(c, volume, &was), nil
+	}
 	if !sameGrant(&g, &was) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm disk check "+volume,
-			"the access of this host to %s has changed since the disk was attached, so its paths are not updated", volume)
+		return nil, accessChanged(volume)
 	}
 	h.raiseRecoveryTimeouts(&g)
 	missing, obsolete := missingPaths(ctx, &g, dm), obsoletePortals(&g)
@@ -139,6 +142,11 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 		}
 		return errors.Join(err, h.growMounted(ctx, volume, &g, &was, grow))
 	}, nil
+}
+
+func accessChanged(volume string) error {
+	return api.Errorf(api.CodeRefused, "clusteradm disk check "+volume,
+		"the access of this host to %s has changed since the disk was attached, so its paths are not updated", volume)
 }
 
 // sameGrant reports whether a grant continues the one under which the disk was attached. A host that was fenced

@@ -49,6 +49,9 @@ type Wish struct {
 	Boot bool `json:"boot,omitempty"`
 	// WWID is the disk that it was when it was attached; another volume may have the name since. "": any.
 	WWID string `json:"wwid,omitempty"`
+	// ReadOnly makes the targets refuse this host's writes, and adds ro to Options. It lasts until the
+	// disk is detached.
+	ReadOnly bool `json:"read_only,omitempty"`
 }
 
 // Disk is a volume that this host has.
@@ -61,6 +64,8 @@ type Disk struct {
 	Made       bool   `json:"made,omitempty" yaml:"made,omitempty"` // the filesystem is new
 	Paths      []Path `json:"paths" yaml:"paths"`
 	Service    string `json:"service,omitempty" yaml:"service,omitempty"` // the HA service that the volume belongs to
+	// ReadOnly is set if the disk is write-protected for this host.
+	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
 }
 
 // Path is a way to the disk, through a node with a copy.
@@ -114,6 +119,8 @@ type held struct {
 	Grown int64 `json:"grown,omitempty"`
 	// Detached is the WWID of a detached disk whose logout has failed.
 	Detached string `json:"detached,omitempty"`
+	// ReadOnly is set if the disk was attached read-only.
+	ReadOnly bool `json:"read_only,omitempty"`
 }
 
 // mapWWID returns the WWID for which multipathd may have a map, even if the disk is detached.
@@ -237,6 +244,13 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		w.Mount, w.Options = cmp.Or(before.Mount, was.Mount), cmp.Or(w.Options, before.Options, was.Options)
 	}
 	w.Shared = w.Shared || before.Shared
+	w.ReadOnly = w.ReadOnly || before.ReadOnly || was.ReadOnly
+	if err := w.applyReadOnly(); err != nil {
+		return Disk{}, err
+	}
+	if err := checkUnitValues(&w, &before); err != nil {
+		return Disk{}, err
+	}
 	if err := mayChangeForService(ctx, c, &w, &was); err != nil {
 		return Disk{}, err
 	}
@@ -256,6 +270,20 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		}
 	}
 	return d, err
+}
+
+// applyReadOnly adds the mount option of a read-only disk, and refuses what would write to the disk.
+func (w *Wish) applyReadOnly() error {
+	options := strings.Split(w.Options, ",")
+	switch {
+	case !w.ReadOnly:
+	case w.Mkfs != "", slices.Contains(options, "rw"):
+		return api.Errorf(api.CodeUsage, "attach it without --read-only, after clusteradm disk detach "+w.Volume+" if it is attached",
+			"attach %s: a read-only disk cannot be formatted or mounted read-write", w.Volume)
+	case !slices.Contains(options, "ro"):
+		w.Options = strings.TrimPrefix(w.Options+",ro", ",")
+	}
+	return nil
 }
 
 // checkName refuses a volume name that cannot be the name of a file.
@@ -328,7 +356,7 @@ func granted(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has strin
 }
 
 func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Disk, g api.DiskGrant, err error) {
-	ask := api.DiskAttach{Volume: w.Volume, Shared: w.Shared}
+	ask := api.DiskAttach{Volume: w.Volume, Shared: w.Shared, ReadOnly: w.ReadOnly}
 	if was.WWID != "" && inUse(ctx, was.WWID) {
 		ask.InUse, ask.Grant = true, was.Grant
 	}
@@ -337,12 +365,13 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	}
 	now := *was
 	now.Grant, now.WWID, now.Target, now.Detached = g.Grant, g.WWID, g.Target, ""
+	now.ReadOnly = g.ReadOnly
 	now.Manual = was.Manual || w.Boot && (g.Service == "" || was.WWID == "")
 	if err := h.leaveToService(ctx, c, w, &g, was); err != nil {
 		return d, g, err
 	}
 
-	d = Disk{Volume: g.Volume, Size: g.Size, Service: g.Service}
+	d = Disk{Volume: g.Volume, Size: g.Size, Service: g.Service, ReadOnly: g.ReadOnly}
 	if err := h.prepare(ctx, w.Volume, &g, &now); err != nil {
 		return d, g, err
 	}

@@ -292,6 +292,9 @@ func node(target string, p api.DiskPortal) []string {
 
 // login logs in at every portal side by side. It is an error if none of them is up then.
 func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
+	if err := h.renewSessions(ctx, g); err != nil {
+		h.warn("%v", err) // the logins below try again
+	}
 	h.log("logs in at %d portals of %s", len(g.Portals), g.Target)
 	paths, errs, changed := make([]Path, len(g.Portals)), make([]error, len(g.Portals)), make([]bool, len(g.Portals))
 	for i, p := range g.Portals { // before the first login, which may hold the lock of the records

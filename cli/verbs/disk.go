@@ -28,6 +28,7 @@ func diskView() view[api.Disk] {
 			{head: "HOST", cell: func(d api.Disk) string { return d.Host }},
 			{head: "SHARED", cell: func(d api.Disk) string { return either(d.Shared, "yes", "no") }},
 			{head: "HOST IS", cell: func(d api.Disk) string { return either(d.Lost, "fenced", "-") }},
+			{head: "READ-ONLY", wide: true, cell: func(d api.Disk) string { return either(d.ReadOnly, "yes", "no") }},
 			{head: "FOR", wide: true, cell: func(d api.Disk) string { return either(d.Served, "disk serve", "its kernel") }},
 			{head: "INITIATOR", wide: true, cell: func(d api.Disk) string { return d.Initiator }},
 			{head: "TARGET", wide: true, cell: func(d api.Disk) string { return d.Target }},
@@ -109,6 +110,9 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		if len(args) > 1 || all == (len(args) == 1) {
 			return usagef("clusteradm disk attach --help", "disk attach: name one volume, or give --all")
 		}
+		if all && w.ReadOnly {
+			return usagef("clusteradm disk attach VOLUME --read-only", "disk attach: --read-only applies to one volume, not to --all")
+		}
 		return nil
 	}
 	c.Long = `Give this host a volume as a disk, by iSCSI over every node that has a copy. It sets up
@@ -120,8 +124,11 @@ it when this one has detached it or is fenced. --shared is for filesystems that 
 may mount; for gfs2 it is not needed.
 
 A host that is no node gives the file of clusteradm host token create with --token, once.
---print HOST gives the volume to a host on which nothing of Blockhouse shall run, and prints
-the script for it.
+A token cannot attach a volume that a service uses or that is a LUN of another target.
+--print HOST attaches the volume for another host, and prints a script that sets the disk up
+there without Blockhouse. If HOST has a token, it can then also run disk attach for the volume.
+
+With --read-only the targets refuse every write of this host until the disk is detached.
 
 Run again, it repairs what is broken and changes nothing else. --mkfs refuses a disk that
 holds anything.`
@@ -130,6 +137,7 @@ holds anything.`
 	f.StringVar(&w.Mount, "mount", "", "mount its filesystem on this folder")
 	f.StringVar(&w.Mkfs, "mkfs", "", "make this filesystem if the disk is empty: ext4 or xfs")
 	f.BoolVar(&w.Shared, "shared", false, "other hosts may attach it, too")
+	f.BoolVar(&w.ReadOnly, "read-only", false, "write-protect the disk for this host")
 	f.StringVar(&token, "token", "", "file of clusteradm host token create, on a host that is no node")
 	f.StringVar(&other, "print", "", "give it to this host instead, and print what to run there")
 	f.BoolVar(&all, "all", false, "every disk that this host had before its reboot")
@@ -139,7 +147,8 @@ holds anything.`
 
 // printScript gives a volume to a host on which nothing of ours runs, and prints what to run there.
 func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.Wish) error {
-	g, err := post[api.DiskGrant](ctx, a, api.PathDisks, api.DiskAttach{Volume: volume, Host: host, Shared: w.Shared})
+	g, err := post[api.DiskGrant](ctx, a, api.PathDisks,
+		api.DiskAttach{Volume: volume, Host: host, Shared: w.Shared, ReadOnly: w.ReadOnly})
 	if err != nil {
 		return err
 	}
@@ -173,6 +182,9 @@ func (a *app) printAttached(d hostdisk.Disk) error {
 	}
 	if d.Made {
 		text += " (new)"
+	}
+	if d.ReadOnly {
+		text += ", read-only"
 	}
 	if d.Mount != "" {
 		text += ", mounted on " + clean(d.Mount)
@@ -360,7 +372,8 @@ func (a *app) diskCheckCmd() *cobra.Command {
 			return err
 		})
 	c.Long = `Say what is wrong with the disks of this host, for each path why it is missing, and what to do
-about it. It changes nothing; exit status 1 says that something is wrong.`
+about it. Exit status 1 means that something is wrong. The command changes nothing, except that it
+logs in again if a new token of this host replaces the CHAP secret of a disk.`
 	return c
 }
 

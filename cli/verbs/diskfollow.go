@@ -26,7 +26,8 @@ func (a *app) diskFollowCmd() *cobra.Command {
 	}
 	c.Long = `Keep the attached disks of this host up to date until the command is stopped. It logs in
 at a node that has received a replica, logs out of a node that no longer has one, and grows
-the device after "volume resize".
+the device after "volume resize". When the host has a new token, it logs in again with the
+disk's new CHAP secret.
 
 On a host with systemd, "disk attach" starts this command as blockhouse-disks-follow.service.`
 	return c

@@ -83,7 +83,7 @@ func gone(err error) bool {
 
 // claimDisk proves that no process of this machine has a disk, or says which one has.
 func claimDisk(g *api.DiskGrant) (io.Closer, error) {
-	c, err := export.Claim(g.WWID, g.Initiator)
+	c, err := export.ClaimWithSecret(g.WWID, g.Initiator, g.Secret)
 	var served *export.ServedError
 	if errors.As(err, &served) {
 		next := "kill " + served.PID + ", which flushes and gives " + g.Volume + " back"
@@ -98,7 +98,7 @@ func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 // checkServed looks whether the program of this host lives that got a volume.
 func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
 	x.Volume, x.Size = g.Volume, g.Size
-	c, err := export.Claim(g.WWID, g.Initiator)
+	c, err := export.ClaimWithSecret(g.WWID, g.Initiator, g.Secret)
 	var served *export.ServedError
 	switch {
 	case errors.As(err, &served):
@@ -122,8 +122,12 @@ func (h *heldDisk) drop() {
 // offer says how the disk is reached, and has it looked after.
 func (h *heldDisk) offer(o *export.Options) {
 	o.Name, o.Look = h.grant.Volume, h.look
-	o.Disk = multipath.Options{Paths: pathsTo(&h.grant), NoPathTimeout: -1, Session: initiator.Config{
-		InitiatorName: h.grant.Initiator, CHAP: &iscsi.CHAPCredentials{User: h.grant.User, Secret: []byte(h.grant.Secret)}}}
+	o.Disk = multipath.Options{Paths: pathsTo(&h.grant), NoPathTimeout: -1, Session: h.session()}
+}
+
+func (h *heldDisk) session() initiator.Config {
+	return initiator.Config{InitiatorName: h.grant.Initiator,
+		CHAP: &iscsi.CHAPCredentials{User: h.grant.User, Secret: []byte(h.grant.Secret)}}
 }
 
 func pathsTo(g *api.DiskGrant) (out []multipath.Target) {
@@ -142,12 +146,30 @@ func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 	switch {
 	case gone(err):
 		return nil, fmt.Errorf("%w: %s; what was not flushed may be lost", export.ErrLost, api.AsError(err).Message)
+	case err != nil && api.AsError(err).Reason == api.ReasonRevoked && h.lockedOut(ctx):
+		return nil, fmt.Errorf("%w: %s, and the targets refuse the disk's secret; what was not flushed may be lost",
+			export.ErrLost, api.AsError(err).Message)
 	case err != nil:
 		return nil, err
 	case g.Secret != h.grant.Secret:
 		return nil, fmt.Errorf("%w: this host was shut out, and has another secret since", export.ErrLost)
 	}
 	return pathsTo(&g), nil
+}
+
+// lockedOut reports whether a target refuses the disk's secret and none accepts it. The cluster no
+// longer answers a replaced token, although the secret stays valid until the new token is used.
+func (h *heldDisk) lockedOut(ctx context.Context) (refused bool) {
+	for _, p := range h.grant.Portals {
+		probe, cancel := context.WithTimeout(ctx, lookTime/time.Duration(len(h.grant.Portals)))
+		s, err := initiator.Login(probe, p.Address, h.grant.Target, h.session())
+		if cancel(); err == nil {
+			_ = s.Close()
+			return false
+		}
+		refused = refused || refusedLogin(err)
+	}
+	return refused
 }
 
 // admitOthers lets other hosts have the disk, too, if a gfs2 for several of them is on it.
@@ -191,7 +213,7 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	defer last.Stop()
 	defer context.AfterFunc(hurry, func() { last.Reset(lastTime) })()
 	back := detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
-	for back != nil && wait(ctx, time.Second) { // its cluster may be electing
+	for back != nil && api.AsError(back).Reason != api.ReasonRevoked && wait(ctx, time.Second) { // its cluster may be electing
 		back = detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
 	}
 	if back == nil {

@@ -1,0 +1,82 @@
+package hostdisk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
+)
+
+// replacedPortals returns the portals whose open-iscsi record has a secret that a new token of this
+// host has replaced.
+func replacedPortals(g *api.DiskGrant) (out []api.DiskPortal) {
+	if !g.SecretReplaced {
+		return nil
+	}
+	all := records(g.Target)
+	for _, p := range g.Portals {
+		addr, port, _ := net.SplitHostPort(p.Address)
+		b, err := os.ReadFile(all[addr+","+port])
+		if err == nil && openiscsi.Value(b, "node.session.auth.password") != g.Secret {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// renewSessions replaces the sessions that were opened with a replaced secret, one path after the
+// other. The targets close these sessions, and iscsid would retry them with the old secret. The
+// multipath device queues I/O meanwhile, so a mounted filesystem stays usable.
+//
+// A record changes only after its logout, so an interrupted call is completed by the next one. The
+// logins do not delay the next path, because a target locks out an address whose remaining sessions
+// keep presenting the old secret. A path that does not come up is left to the caller.
+func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
+	var logins sync.WaitGroup
+	defer logins.Wait()
+	var errs []error
+	for _, p := range replacedPortals(g) {
+		h.log("logging in to %s at %s with the secret of the new token", g.Volume, p.Address)
+		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-u")...); err != nil && codeOf(err) != noRecords {
+			errs = append(errs, fmt.Errorf("close the session of %s at %s: %w", g.Volume, p.Address, err))
+			if codeOf(err) != notConnected { // a restarted iscsid recovers such a session from its record
+				continue
+			}
+		}
+		if _, err := record(ctx, g, p); err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		logins.Go(func() { _, _ = h.path(ctx, g, p, true) })
+	}
+	return errors.Join(errs...)
+}
+
+// followSecret returns the function that gives an attached disk the secret of a new token. The
+// cluster must first confirm that this host has had the disk without interruption, because
+// otherwise the new sessions would deliver stale writes (SAFETY §4.8).
+func (h *Host) followSecret(c Cluster, volume string, was *held) func(context.Context) error {
+	return func(ctx context.Context) error {
+		ask, cancel := context.WithTimeout(ctx, askTime)
+		defer cancel()
+		g, err := c.Attach(ask, api.DiskAttach{Volume: volume, Held: true, InUse: true, Grant: was.Grant})
+		if err != nil {
+			return err
+		}
+		if g.WWID != was.WWID || g.Target != was.Target {
+			return accessChanged(volume)
+		}
+		err = h.renewSessions(ctx, &g)
+		if !up(g.Target) {
+			return errors.Join(err, api.Errorf(api.CodeUnreachable, "clusteradm disk check "+volume,
+				"no path to %s is up after the change of its secret", volume))
+		}
+		_, failed := h.device(ctx, &g)
+		return errors.Join(err, failed)
+	}
+}
