@@ -85,12 +85,17 @@ iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
 	fmt.Fprintf(&b, `	$n -l || echo "no path over $portal yet" >&2
 done
 multipathd reconfigure
-sleep 2
-for disk in /dev/disk/by-path/*%s-lun-%d; do
+tries=0
+until udevadm settle -t 30 || true; ls /dev/disk/by-path/*%[1]s-lun-%[2]d >/dev/null 2>&1; do
+	tries=$((tries + 1))
+	[ $tries -lt 30 ] || { echo "the disk has not appeared: check iscsiadm -m session -P 3" >&2; exit 1; }
+	sleep 1
+done
+for disk in /dev/disk/by-path/*%[1]s-lun-%[2]d; do
 	multipath -a "$(readlink -f "$disk")"
 	multipathd add path "$(basename "$(readlink -f "$disk")")"
 done
-echo %s
+echo %[3]s
 `, g.Target, g.LUN, byID(g.WWID))
 	return b.String()
 }

@@ -35,7 +35,7 @@ func TestScriptKeepsTheSecretOutOfArguments(t *testing.T) {
 	for _, records := range []string{openiscsi.Dir, openiscsi.RecordDir} {
 		dir := t.TempDir()
 		for name, text := range map[string]string{"attach": script, "iscsiadm": fakeISCSIAdm,
-			"multipath": "#!/bin/sh\n", "multipathd": "#!/bin/sh\n", "sleep": "#!/bin/sh\n"} {
+			"multipath": "#!/bin/sh\n", "multipathd": "#!/bin/sh\n", "udevadm": "#!/bin/sh\n"} {
 			if err := os.WriteFile(filepath.Join(dir, name+".text"), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -43,7 +43,9 @@ func TestScriptKeepsTheSecretOutOfArguments(t *testing.T) {
 		// The shell installs the programs, because a file that this process has written may be busy.
 		sh := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "sh", "-ec", `
 for f in *.text; do install "$f" "${f%.text}"; done
-for d in /etc /var/lib /run; do mount -t tmpfs tmpfs $d; done
+for d in /etc /var/lib /run /dev; do mount -t tmpfs tmpfs $d; done
+mkdir -p /dev/disk/by-path
+touch /dev/disk/by-path/iqn.2026-11.x:c.disk.db-lun-1
 PATH=$PWD:$PATH RECORDS=`+records+` ./attach`)
 		sh.Dir = dir
 		record := "mode 600\n" + secretSetting + " = " + secret + "\n# END RECORD\n"
