@@ -9,8 +9,10 @@ const (
 	PathRestore     = "/v1/cluster/restore"      // POST Restore
 )
 
-// Save asks for the configuration of the whole cluster. The keys in it are sealed with the
-// passphrase.
+// MaxSaved limits the size of a saved cluster, in bytes. A save that would exceed it is refused.
+const MaxSaved = 64 << 20
+
+// Save requests the configuration of the whole cluster, encrypted with the passphrase.
 type Save struct {
 	Passphrase string `json:"passphrase"`
 }

@@ -23,10 +23,10 @@ func (a *app) saveCmd() *cobra.Command {
 lists, accounts, portals and fence devices. The data of volumes is not in it. If every node
 loses its log, clusteradm init --restore FILE brings the cluster back.
 
-The cluster's keys are in the file, sealed with a passphrase of at least 8 bytes. It is
-read from --passphrase-file, from standard input, or typed twice on a terminal. Whoever
-has both the file and the passphrase can do everything; without the passphrase the file
-is worth nothing.
+The whole file is encrypted with a passphrase of at least 8 bytes, which is read from
+--passphrase-file, from standard input, or typed twice on a terminal. The file contains the
+cluster's keys, so anyone who has both the file and the passphrase controls the cluster.
+The command refuses to write a file of more than 64 MiB, which could not be restored.
 
 FILE is replaced as a whole, or stays as it is. Save again after each change that you do
 not want to repeat.`
@@ -74,14 +74,11 @@ type restoring struct {
 
 const restoreName = "init --restore"
 
-// maxSaved limits a saved cluster. A larger file would not fit into a request in base64.
-const maxSaved = 3 << 20
-
 func (a *app) restore(ctx context.Context, r restoring) error {
 	if a.addr != "" {
 		return usagef("", "%s: it is asked on the node itself, not with --addr", restoreName)
 	}
-	b, err := textfile.ReadFile(r.file, maxSaved)
+	b, err := textfile.ReadFile(r.file, api.MaxSaved)
 	if err != nil {
 		return unread(restoreName, err)
 	}

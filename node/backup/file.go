@@ -19,13 +19,14 @@ import (
 
 	"golang.org/x/crypto/argon2"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
 const (
 	magic = "BHCLSAVE"
-	// Format is the version of the file.
-	Format = 1
+	// Format is the version of the files that Encode writes. Format 1 encrypted only the keys.
+	Format = 2
 
 	frontLen = 32
 	// maxState bounds the state when it is unpacked.
@@ -42,7 +43,10 @@ var (
 	ErrPassphrase = errors.New("the passphrase is wrong")
 )
 
-// Head is what anybody may read of a saved cluster.
+// ErrTooLarge is the error of Encode for a state that a restore could not read.
+var ErrTooLarge = errors.New("it is too large to be restored")
+
+// Head describes a saved cluster.
 type Head struct {
 	Cluster string    `json:"cluster"`
 	UUID    string    `json:"uuid"`
@@ -51,7 +55,6 @@ type Head struct {
 	Release string    `json:"release"`
 	Index   uint64    `json:"index"` // of the log
 	Life    uint64    `json:"life"`  // incarnation of the cluster
-	Stretch Stretch   `json:"stretch"`
 }
 
 // Stretch makes a key of a passphrase: Argon2id (RFC 9106).
@@ -62,7 +65,7 @@ type Stretch struct {
 	Threads uint8  `json:"threads"`
 }
 
-// Keys are those of the cluster. In the file they are sealed with the passphrase.
+// Keys are the keys of the cluster.
 type Keys struct {
 	Authority    string   `json:"authority"`     // certificate, PEM
 	AuthorityKey string   `json:"authority_key"` // PEM
@@ -90,41 +93,59 @@ func (s Stretch) key(passphrase string) seal.Key {
 	return argon2.IDKey([]byte(passphrase), s.Salt, s.Time, s.Memory, s.Threads, seal.KeySize)
 }
 
-// owner binds the sealed keys to all that stands before them in the file.
+// owner binds the encrypted part of a file to all bytes before it.
 func owner(before []byte) string {
 	h := sha256.Sum256(before)
 	return "saved cluster " + hex.EncodeToString(h[:])
 }
 
-// Encode makes the file. State is a snapshot (docs/formats/fsm.md). Head.Stretch is filled in.
+// contents is the first line of the encrypted part. The state follows it.
+type contents struct {
+	Head Head `json:"head"`
+	Keys Keys `json:"keys"`
+}
+
+// clearHead is the only part of a file that is not encrypted.
+type clearHead struct {
+	Stretch Stretch `json:"stretch"`
+}
+
+// Encode returns a file that is encrypted with the passphrase. state is a snapshot
+// (docs/formats/fsm.md). Encode returns ErrTooLarge instead of a file that could not be restored.
 func Encode(h Head, k Keys, state []byte, passphrase string) ([]byte, error) {
-	var err error
-	if h.Stretch, err = newStretch(); err != nil {
+	stretch, err := newStretch()
+	if err != nil {
 		return nil, err
 	}
-	head, err := json.Marshal(h)
+	head, err := json.Marshal(clearHead{stretch})
 	if err != nil {
 		return nil, fmt.Errorf("save the cluster: %w", err)
 	}
-	secret, err := json.Marshal(k)
+	line, err := json.Marshal(contents{h, k})
 	if err != nil {
 		return nil, fmt.Errorf("save the cluster: %w", err)
+	}
+	if size := len(line) + 1 + len(state); size > maxState {
+		return nil, fmt.Errorf("%w: the state has %d bytes, and the limit is %d MiB", ErrTooLarge, size, maxState>>20)
 	}
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
-	_, err = z.Write(state)
+	_, err = io.Copy(z, io.MultiReader(bytes.NewReader(append(line, '\n')), bytes.NewReader(state)))
 	if err = errors.Join(err, z.Close()); err != nil {
 		return nil, fmt.Errorf("save the cluster: %w", err)
 	}
 
-	const overhead = 12 + 16 // of package seal
+	const overhead = 12 + 16 // the nonce and the tag of package seal
+	if size := frontLen + len(head) + packed.Len() + overhead + sha256.Size; size > api.MaxSaved {
+		return nil, fmt.Errorf("%w: the file would have %d bytes, and the limit is %d MiB", ErrTooLarge, size, api.MaxSaved>>20)
+	}
 	b := binary.BigEndian.AppendUint32([]byte(magic), Format)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(head)))
-	b = binary.BigEndian.AppendUint64(b, uint64(packed.Len()))
-	b = binary.BigEndian.AppendUint32(b, uint32(len(secret)+overhead))
+	b = binary.BigEndian.AppendUint64(b, 0) // only format 1 has a state outside the encrypted part
+	b = binary.BigEndian.AppendUint32(b, uint32(packed.Len()+overhead))
 	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-	b = append(append(b, head...), packed.Bytes()...)
-	sealed, err := h.Stretch.key(passphrase).Seal(owner(b), secret, rand.Reader)
+	b = append(b, head...)
+	sealed, err := stretch.key(passphrase).Seal(owner(b), packed.Bytes(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
@@ -135,50 +156,95 @@ func Encode(h Head, k Keys, state []byte, passphrase string) ([]byte, error) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Decode checks and opens a file. Its errors are those above, with what is wrong.
-func Decode(b []byte, passphrase string) (h Head, k Keys, state []byte, err error) {
-	fail := func(kind error, format string, a ...any) (Head, Keys, []byte, error) {
-		return Head{}, Keys{}, nil, fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, a...))
-	}
-	if len(b) < len(magic) || string(b[:len(magic)]) != magic {
-		return fail(ErrNotSaved, "it does not begin as one")
+// sections are the parts of a file whose checksums are correct.
+type sections struct {
+	format uint32
+	head   []byte
+	// clearState is the compressed state of format 1.
+	clearState []byte
+	// sealed is the encrypted part, and before has all bytes that precede it.
+	before, sealed []byte
+}
+
+func damaged(format string, a ...any) error {
+	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, a...))
+}
+
+// split verifies the version, the lengths and the checksums of a file.
+func split(b []byte) (s sections, err error) {
+	if !bytes.HasPrefix(b, []byte(magic)) {
+		return s, fmt.Errorf("%w: it does not begin as one", ErrNotSaved)
 	}
 	if len(b) < frontLen || crc32.Checksum(b[:28], castagnoli) != binary.BigEndian.Uint32(b[28:]) {
-		return fail(ErrDamaged, "its first %d bytes are not as they were written", frontLen)
+		return s, damaged("its first %d bytes are not as they were written", frontLen)
 	}
-	if f := binary.BigEndian.Uint32(b[8:]); f != Format {
-		return fail(ErrNewer, "it has format %d, this release reads %d", f, Format)
+	if s.format = binary.BigEndian.Uint32(b[8:]); s.format < 1 || s.format > Format {
+		return s, fmt.Errorf("%w: it has format %d, and this release reads formats 1 to %d", ErrNewer, s.format, Format)
 	}
 	nh, ns, nk := uint64(binary.BigEndian.Uint32(b[12:])), binary.BigEndian.Uint64(b[16:]),
 		uint64(binary.BigEndian.Uint32(b[24:]))
 	if ns > math.MaxInt64 || frontLen+nh+ns+nk+sha256.Size != uint64(len(b)) {
-		return fail(ErrDamaged, "it has %d bytes and should have %d", len(b), frontLen+nh+ns+nk+sha256.Size)
+		return s, damaged("it has %d bytes and should have %d", len(b), frontLen+nh+ns+nk+sha256.Size)
 	}
 	end := len(b) - sha256.Size
 	if sum := sha256.Sum256(b[:end]); !bytes.Equal(sum[:], b[end:]) {
-		return fail(ErrDamaged, "its checksum is wrong")
+		return s, damaged("its checksum is wrong")
+	}
+	s.head, s.clearState = b[frontLen:frontLen+nh], b[frontLen+nh:frontLen+nh+ns]
+	s.before, s.sealed = b[:frontLen+nh+ns], b[frontLen+nh+ns:end]
+	return s, nil
+}
+
+// Decode verifies and decrypts a file of any format. Its errors wrap ErrNotSaved, ErrNewer,
+// ErrDamaged or ErrPassphrase.
+func Decode(b []byte, passphrase string) (h Head, k Keys, state []byte, err error) {
+	s, err := split(b)
+	if err != nil {
+		return h, k, nil, err
+	}
+	var head struct {
+		Head // of format 1
+		clearHead
+	}
+	if err := json.Unmarshal(s.head, &head); err != nil {
+		return h, k, nil, damaged("its head: %v", err)
+	}
+	if !head.Stretch.sane() {
+		return h, k, nil, damaged("it asks for a key that no release makes")
+	}
+	plain, err := head.Stretch.key(passphrase).Open(owner(s.before), s.sealed)
+	if err != nil {
+		return h, k, nil, ErrPassphrase
 	}
 
-	head, packed, sealed := b[frontLen:frontLen+nh], b[frontLen+nh:frontLen+nh+ns], b[frontLen+nh+ns:end]
-	if err := json.Unmarshal(head, &h); err != nil {
-		return fail(ErrDamaged, "its head: %v", err)
+	c := contents{Head: head.Head}
+	var keysErr error
+	if s.format == 1 {
+		state, err = unpack(s.clearState)
+		keysErr = json.Unmarshal(plain, &c.Keys)
+	} else {
+		plain, err = unpack(plain)
+		plain, state, _ = bytes.Cut(plain, []byte("\n"))
+		keysErr = json.Unmarshal(plain, &c)
 	}
-	if !h.Stretch.sane() {
-		return fail(ErrDamaged, "it asks for a key that no release makes")
+	switch {
+	case err != nil:
+		return h, k, nil, damaged("its state cannot be unpacked: %v", err)
+	case keysErr != nil: // its text could quote a key
+		return h, k, nil, damaged("its keys cannot be read")
 	}
-	secret, err := h.Stretch.key(passphrase).Open(owner(b[:frontLen+nh+ns]), sealed)
-	if err != nil {
-		return Head{}, Keys{}, nil, ErrPassphrase
-	}
-	if err := json.Unmarshal(secret, &k); err != nil {
-		return fail(ErrDamaged, "its keys cannot be read") // the error would quote them
-	}
+	return c.Head, c.Keys, state, nil
+}
+
+// unpack decompresses up to maxState bytes.
+func unpack(packed []byte) ([]byte, error) {
 	z, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
-		return fail(ErrDamaged, "its state: %v", err)
+		return nil, err
 	}
-	if state, err = io.ReadAll(io.LimitReader(z, maxState+1)); err != nil || len(state) > maxState {
-		return fail(ErrDamaged, "its state cannot be unpacked: %v", err)
+	b, err := io.ReadAll(io.LimitReader(z, maxState+1))
+	if len(b) > maxState {
+		return nil, fmt.Errorf("it has more than %d bytes", maxState)
 	}
-	return h, k, state, nil
+	return b, err
 }

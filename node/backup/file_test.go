@@ -2,12 +2,23 @@ package backup
 
 import (
 	"bytes"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
+	"io"
+	"os"
+	"strings"
 	"testing"
 	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
 const phrase = "correct horse"
@@ -36,7 +47,7 @@ func TestSavedClusterReadsBack(t *testing.T) {
 		k2.AuthorityKey != k.AuthorityKey || !bytes.Equal(k2.Sealing, k.Sealing) || !bytes.Equal(k2.Gossip, k.Gossip) {
 		t.Errorf("read %+v", h2)
 	}
-	for _, secret := range []string{"SECRET-OF", "GOSSIP", "SEALING", "R09TU0lQ"} {
+	for _, secret := range []string{"SECRET-OF", "GOSSIP", "SEALING", "R09TU0lQ", h.Cluster + `"`, "\x1f\x8b\x08\x00\x00"} {
 		if bytes.Contains(b, []byte(secret)) {
 			t.Errorf("%s stands in the file in clear", secret)
 		}
@@ -78,7 +89,7 @@ func TestSavedClusterIsRefused(t *testing.T) {
 		"a bit in its head":    {flip(40), phrase, ErrDamaged},
 		"a bit in its state":   {flip(len(b) / 2), phrase, ErrDamaged},
 		"a bit in its sum":     {flip(len(b) - 1), phrase, ErrDamaged},
-		"a newer format":       {front(func(c []byte) { c[11] = 2 }), phrase, ErrNewer},
+		"a newer format":       {front(func(c []byte) { c[11] = Format + 1 }), phrase, ErrNewer},
 		"lengths past its end": {front(func(c []byte) { c[16] = 0xff }), phrase, ErrDamaged},
 		"a wrong passphrase":   {b, phrase + "r", ErrPassphrase},
 		// Whoever can write to the file does not know the passphrase: no ACL of his gets in.
@@ -87,6 +98,50 @@ func TestSavedClusterIsRefused(t *testing.T) {
 		if _, _, _, err := Decode(c.file, c.phrase); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
+	}
+}
+
+// Release 0.2.0 wrote testdata/format1.bh. The later files have the same contents. Never regenerate one.
+func TestEveryFormatOpens(t *testing.T) {
+	t.Parallel()
+	passphrase, err := os.ReadFile("testdata/passphrase")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for format := 1; format <= Format; format++ {
+		b, err := os.ReadFile(fmt.Sprintf("testdata/format%d.bh", format))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, _, err := Decode(b, phrase); int(b[11]) != format || !errors.Is(err, ErrPassphrase) {
+			t.Errorf("format %d: the file has format %d, and a wrong passphrase gives %v", format, b[11], err)
+		}
+		h, k, state, err := Decode(b, strings.TrimSpace(string(passphrase)))
+		if err != nil {
+			t.Fatalf("format %d: %v", format, err)
+		}
+		c, err := machines.New(zap.NewNop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, caErr := pki.ParseCA([]byte(k.Authority), []byte(k.AuthorityKey))
+		if err := errors.Join(caErr, c.Restore(io.NopCloser(bytes.NewReader(state)))); err != nil {
+			t.Fatalf("format %d: %v", format, err)
+		}
+		c.Read(func(v machines.View) {
+			if h.Cluster != "demo" || h.UUID != v.Members.State().UUID || v.Storage.SealingKey() != k.Sealing.ID() {
+				t.Errorf("format %d: the head %+v or the keys do not match the state", format, h)
+			}
+		})
+	}
+}
+
+func TestEncodeRefusesWhatCannotBeRestored(t *testing.T) {
+	t.Parallel()
+	state := make([]byte, api.MaxSaved)
+	rand.Read(state)
+	if _, err := Encode(Head{}, Keys{}, state, phrase); !errors.Is(err, ErrTooLarge) {
+		t.Errorf("got %v, want %v", err, ErrTooLarge)
 	}
 }
 

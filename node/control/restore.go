@@ -161,6 +161,21 @@ func joinAgain(member, me string) string {
 		" there, and clusteradm join " + member + " here"
 }
 
+// maxRestoreBody limits a request to restore. It has room for the largest saved cluster in base64.
+const maxRestoreBody = api.MaxSaved/3*4 + web.MaxBody
+
+// restoreHandler is a web.Handler that accepts a request of up to maxRestoreBody bytes.
+type restoreHandler web.Handler
+
+// ServeHTTP implements http.Handler.
+func (h restoreHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body := http.MaxBytesReader(w, r.Body, maxRestoreBody)
+	web.Handler(func(r *http.Request) (any, error) {
+		r.Body = body // web.Handler has set its lower limit
+		return h(r)
+	}).ServeHTTP(w, r)
+}
+
 // decodeRestore opens the file of a request and plans its restore.
 func (d *Daemon) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
 	if q, err = web.Decode[api.Restore](r); err != nil {

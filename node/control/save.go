@@ -1,6 +1,7 @@
 package control
 
 import (
+	"errors"
 	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -11,13 +12,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/admin"
 	"github.com/blockhouse-san/blockhouse/node/backup"
 	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/keyring"
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
 func (m *member) backupRoutes(mux *web.Router) {
 	mux.Handle("POST "+api.PathSave, m.onLeader(false, web.Handler(m.save)))
-	mux.Handle("POST "+api.PathRestorePlan, web.Handler(m.restorePlan))
-	mux.Handle("POST "+api.PathRestore, web.Handler(m.restore))
+	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(m.restorePlan))
+	mux.Handle("POST "+api.PathRestore, restoreHandler(m.restore))
 	mux.Handle("POST "+admin.PathCopies, web.Handler(m.copies))
 }
 
@@ -29,8 +31,8 @@ func (m *member) save(r *http.Request) (any, error) {
 	}
 	if len(q.Passphrase) < backup.MinPassphrase {
 		return nil, api.Errorf(api.CodeUsage, "",
-			"the passphrase has %d bytes: %d are needed, since the keys of the "+
-				"cluster are sealed with it", len(q.Passphrase), backup.MinPassphrase)
+			"the passphrase has %d bytes: %d are needed, because it protects the keys of the cluster",
+			len(q.Passphrase), backup.MinPassphrase)
 	}
 	if c, _ := m.keys.Change(); c.Open() {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster rotate-keys, which says whom it waits for",
@@ -54,7 +56,7 @@ func (m *member) save(r *http.Request) (any, error) {
 	var format uint32
 	var sealing string
 	m.cluster.Read(func(v machines.View) {
-		h.Index, format, sealing = v.Index, v.Settings.Format(), v.Storage.SealingKey()
+		h.Index, format, sealing = v.Index, v.Settings.Format(), keyring.Wanted(v)
 	})
 	if format < storage.FormatWithAges {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
@@ -63,7 +65,7 @@ func (m *member) save(r *http.Request) (any, error) {
 	}
 	if sealing != "" && len(id.ClusterKey) == 0 {
 		return nil, api.Errorf(api.CodeConflict, "the same command again",
-			"%s does not have the key of the CHAP secrets yet", id.Node)
+			"%s does not have the key of the sealed secrets yet", id.Node)
 	}
 	state, err := m.cluster.Encode()
 	if err != nil {
@@ -72,6 +74,10 @@ func (m *member) save(r *http.Request) (any, error) {
 	b, err := backup.Encode(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
 		Trusted: string(pki.EncodeCAs(m.files.CAs()...)), Gossip: id.GossipKey, Sealing: id.ClusterKey}, state,
 		q.Passphrase)
+	if errors.Is(err, backup.ErrTooLarge) {
+		return nil, api.Errorf(api.CodeRefused, "remove services, volumes or targets that you no longer need",
+			"save the cluster: %v", err)
+	}
 	if err != nil {
 		return nil, err
 	}
