@@ -13,7 +13,7 @@
 //
 // '%', '?', '#' and control characters in a path are written %XX.
 //
-// Storage row: it imports nothing of the project.
+// It belongs to the storage row, and imports only internal/redact of the project.
 package storeurl
 
 import (
@@ -27,6 +27,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
 // Scheme is the kind of a store.
@@ -134,6 +136,9 @@ func Parse(s string) (*URL, error) {
 		return nil, fmt.Errorf("store of %d bytes: at most %d", len(s), maxLen)
 	}
 	u, err := parse(s, 0)
+	if err != nil && len(redact.Passwords(s)) > 0 { // the error may quote a part of the password
+		return nil, fmt.Errorf("store %q: it is invalid; no kind of store takes a password", redact.Text(s))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("store %q: %w", s, err)
 	}

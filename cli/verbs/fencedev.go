@@ -2,6 +2,7 @@ package verbs
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
@@ -123,6 +124,9 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 			}
 			if q.Params[k], err = a.readSecret(ctx, cmd, file); err != nil {
 				return err
+			}
+			if !agent.Sensitive(k, q.Params[k]) {
+				fmt.Fprintf(a.Err, "warning: the option %s is not a password, so it is stored and shown in clear\n", clean(k))
 			}
 		}
 		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)

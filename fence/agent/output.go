@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
 // MaxOutput bounds the output that is kept of a run: fencing.MaxOutput, which
@@ -116,6 +118,9 @@ func Secret(name string) bool {
 	}
 	return false
 }
+
+// Sensitive reports whether an option has a secret name, or a password inside its value, as in a URL.
+func Sensitive(name, value string) bool { return Secret(name) || len(redact.Passwords(value)) > 0 }
 
 // whole keeps everything up to a limit, for output that is parsed.
 type whole struct {

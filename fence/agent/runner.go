@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
@@ -409,6 +410,7 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 		if Secret(k) {
 			p.secrets = append(p.secrets, v)
 		}
+		p.secrets = append(p.secrets, redact.Passwords(v)...)
 	}
 	if in, err = input(q.Action, params); err != nil {
 		return "", nil, p, refuse(fsm.KindInvalid, q, err, "")

@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -80,7 +81,7 @@ func ParseSpec(address, secret string) (Spec, error) {
 		return s, err
 	}
 	if strings.Contains(s.Address, "://") {
-		return s, fmt.Errorf("%q is neither HOST:PORT nor iscsi://HOST/IQN/LUN", s.Address)
+		return s, fmt.Errorf("%q is neither HOST:PORT nor iscsi://HOST/IQN/LUN", redact.Text(s.Address))
 	}
 	if _, _, err := net.SplitHostPort(s.Address); err != nil {
 		s.Address = net.JoinHostPort(strings.Trim(s.Address, "[]"), DefaultPort)

@@ -227,8 +227,8 @@ func (c *confImport) methods(devices []fencing.Device) {
 			y := fencing.Way{Name: x.Name}
 			for j, u := range x.Uses {
 				line := n.Methods[i].Uses[j].Line
-				for k := range u.Params {
-					if agent.Secret(k) {
+				for k, v := range u.Params {
+					if agent.Sensitive(k, v) {
 						c.note(line, clusterconf.Refused, what+": "+k, "is a secret: put it into the fencedevice, where it is sealed")
 					}
 				}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/selffence"
@@ -22,7 +23,9 @@ import (
 func deviceOf(d fencing.Device) api.FenceDevice {
 	x := api.FenceDevice{APIVersion: api.Version, Name: d.Name, Agent: d.Agent, Params: map[string]string{}, Actions: d.Actions, Unfence: d.Unfence,
 		Executors: d.Executors, TimeoutNS: d.Timeout, HasSecrets: len(d.Sealed) > 0, Version: d.Changed}
-	maps.Copy(x.Params, d.Params)
+	for k, v := range d.Params {
+		x.Params[k] = redact.Text(v) // release 0.2.0 did not seal a password inside a URL
+	}
 	return x
 }
 
@@ -91,7 +94,7 @@ func NewDevice(md *agent.Metadata, name, program string, options map[string]stri
 		switch {
 		case !md.Knows(k):
 			return d, nil, api.Errorf(api.CodeUsage, program+" -o metadata", "fence device %s: %s has no option %s", name, program, k)
-		case agent.Secret(k):
+		case agent.Sensitive(k, params[k]):
 			secret[k] = params[k]
 		default:
 			d.Params[k] = params[k]

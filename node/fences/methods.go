@@ -52,8 +52,8 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 	for _, x := range q.Methods {
 		y := fencing.Way{Name: x.Name}
 		for _, u := range x.Uses {
-			for k := range u.Params {
-				if agent.Secret(k) {
+			for k, v := range u.Params {
+				if agent.Sensitive(k, v) {
 					return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add", "fence method %s of %s: %s is a secret and belongs to the device, where it is sealed", x.Name, q.Node, k)
 				}
 			}

@@ -1,0 +1,42 @@
+// Package redact finds the passwords inside URLs and lists of options, so that they can be kept
+// out of messages and stored state.
+package redact
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Mask is shown in place of a secret.
+const Mask = "***"
+
+// password has one alternative for password=VALUE, and one for scheme://USER:VALUE@, which iSCSI
+// URLs write as USER%VALUE@. The group of the alternative that matches is the password.
+var password = regexp.MustCompile(`(?i)(?:^|[^a-z0-9])(?:passw(?:or)?d|pass|pwd|secret)=([^\s,;&]+)|://[^/@\s:%]*[:%]([^/\s]+)@`)
+
+// spans returns the start and the end of each password in text.
+func spans(text string) (out [][2]int) {
+	for _, m := range password.FindAllStringSubmatchIndex(text, -1) {
+		out = append(out, [2]int{max(m[2], m[4]), max(m[3], m[5])}) // the other group is at -1
+	}
+	return out
+}
+
+// Passwords returns the passwords inside text.
+func Passwords(text string) (out []string) {
+	for _, s := range spans(text) {
+		out = append(out, strings.Trim(text[s[0]:s[1]], `"'`))
+	}
+	return out
+}
+
+// Text returns text with Mask in place of each password.
+func Text(text string) string {
+	var b strings.Builder
+	from := 0
+	for _, s := range spans(text) {
+		b.WriteString(text[from:s[0]] + Mask)
+		from = s[1]
+	}
+	return b.String() + text[from:]
+}
