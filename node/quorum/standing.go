@@ -50,6 +50,8 @@ type Rival struct {
 type File struct {
 	path    string
 	writing sync.Mutex // held over the disk, which leases must not wait for
+	// sealing reports that the file gets the arbiter's secret sealed. writing guards it.
+	sealing bool
 	mu      sync.Mutex
 	s       Standing
 	// later is a later incarnation of the cluster that this process heard of before it
@@ -69,9 +71,11 @@ func Load(dataDir string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the standing of this node: %w", err)
 	}
-	if err := json.Unmarshal(b, &f.s); err != nil {
+	var stored storedStanding
+	if err := json.Unmarshal(b, &stored); err != nil {
 		return nil, fmt.Errorf("read the standing of this node: %s: %w", f.path, err)
 	}
+	f.decode(&stored)
 	return f, nil
 }
 
@@ -109,7 +113,16 @@ func (f *File) Update(fn func(*Standing)) error {
 	defer f.writing.Unlock()
 	s := f.Get()
 	fn(&s)
-	b, err := json.MarshalIndent(s, "", "  ")
+	return f.write(s)
+}
+
+// write stores s. The caller holds f.writing.
+func (f *File) write(s Standing) error {
+	stored, err := f.encode(s)
+	if err != nil {
+		return fmt.Errorf("save the standing of this node: %w", err)
+	}
+	b, err := json.MarshalIndent(stored, "", "  ")
 	if err != nil {
 		return fmt.Errorf("save the standing of this node: %w", err)
 	}
@@ -149,5 +162,5 @@ func (f *File) Forget() {
 	defer f.writing.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.s = Standing{}
+	f.s, f.sealing = Standing{}, false
 }

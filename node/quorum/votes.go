@@ -110,19 +110,12 @@ func (vo *Votes) Wanted() int {
 func (vo *Votes) Follow(ctx context.Context) {
 	for {
 		_, _, next := vo.Cluster().Changed()
-		if x := vo.Setting(ArbiterSetting); x.Version > vo.Standing.Get().Version {
-			spec, err := vo.openArbiterSetting(ctx, x.Value)
-			if err == nil {
-				err = vo.Standing.Update(func(s *Standing) { s.Arbiter, s.Version = spec, x.Version })
+		if err := vo.noteArbiter(ctx); err != nil {
+			vo.Log.Error("cannot note the arbiter", zap.Error(err))
+			if vo.Clock.Sleep(ctx, time.Second) != nil {
+				return
 			}
-			if err != nil {
-				vo.Log.Error("cannot note the arbiter", zap.Error(err))
-				if vo.Clock.Sleep(ctx, time.Second) != nil {
-					return
-				}
-				continue
-			}
-			vo.Renew() // renews now
+			continue
 		}
 		select {
 		case <-next:
@@ -130,6 +123,29 @@ func (vo *Votes) Follow(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// noteArbiter copies the arbiter from the cluster state to the disk if the disk has an older one,
+// or has lost its secret.
+func (vo *Votes) noteArbiter(ctx context.Context) error {
+	if vo.Format() >= formatWithSealedStanding {
+		if err := vo.Standing.sealSecret(); err != nil {
+			return err
+		}
+	}
+	x, st := vo.Setting(ArbiterSetting), vo.Standing.Get()
+	if x.Version < st.Version || x.Version == st.Version && (st.Arbiter.Address == "" || st.Arbiter.Secret != "") {
+		return nil
+	}
+	spec, err := vo.openArbiterSetting(ctx, x.Value)
+	if err != nil || x.Version == st.Version && spec == st.Arbiter {
+		return err
+	}
+	if err := vo.Standing.Update(func(s *Standing) { s.Arbiter, s.Version = spec, x.Version }); err != nil {
+		return err
+	}
+	vo.Renew()
+	return nil
 }
 
 func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.Spec, error) {
