@@ -52,7 +52,7 @@ type ClusterConfImported struct {
 type ClusterConfExport struct {
 	APIVersion string   `json:"apiVersion" yaml:"apiVersion"`
 	Text       string   `json:"text" yaml:"text"`
-	LeftOut    []string `json:"left_out" yaml:"left_out"` // secrets that the text lacks: "pdu1: password"
+	LeftOut    []string `json:"left_out" yaml:"left_out"` // secrets that the text lacks: "pdu1: password", "service db: mysql:test_passwd"
 	Stale      bool     `json:"stale" yaml:"stale"`
 	Index      uint64   `json:"index" yaml:"index"`
 }

@@ -59,9 +59,12 @@ type ServiceEdit struct {
 
 // ServiceParam sets a parameter of a resource, or removes it if Value is nil.
 type ServiceParam struct {
-	Resource string  `json:"resource"`
-	Key      string  `json:"key"`
-	Value    *string `json:"value"`
+	Resource string `json:"resource"`
+	Key      string `json:"key"`
+	// Value is the new value. "***" keeps the value of a secret parameter.
+	Value *string `json:"value"`
+	// Secret seals and masks the parameter whatever its name is.
+	Secret bool `json:"secret,omitempty"`
 }
 
 // ServiceTimeout sets the timeout of an action.

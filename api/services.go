@@ -92,6 +92,9 @@ type ServiceResource struct {
 	Type   string            `json:"type" yaml:"type"` // ip, fs, script or ocf:PROVIDER:AGENT
 	Name   string            `json:"name" yaml:"name"`
 	Params map[string]string `json:"params,omitempty" yaml:"params,omitempty"`
+	// Secret names the parameters that are sealed and masked. A response has "***" as their value.
+	// A request needs to list only those whose name does not show that they are secret.
+	Secret []string `json:"secret,omitempty" yaml:"secret,omitempty"`
 	// Timeouts has the timeouts that differ from the defaults of the type.
 	Timeouts ServiceTimeouts `json:"timeouts,omitzero" yaml:"timeouts,omitempty"`
 }

@@ -131,7 +131,10 @@ not name stays. It may be repeated: after more nodes have joined, or with a newe
 			fmt.Fprintf(a.Err, "note: no quorum; read from this node's own copy, as of index %d\n", d.Index)
 		}
 		for _, s := range d.LeftOut {
-			fmt.Fprintf(a.Err, "note: left out: the %s\n", clean("secrets of fence device "+s))
+			if !strings.HasPrefix(s, "service ") {
+				s = "fence device " + s
+			}
+			fmt.Fprintf(a.Err, "note: left out: the secrets of %s\n", clean(s))
 		}
 		_, err = io.WriteString(a.Out, d.Text)
 		return err
@@ -139,9 +142,10 @@ not name stays. It may be repeated: after more nodes have joined, or with a newe
 	export.Long = `Write the nodes, their votes, fence devices and fence methods as a cluster.conf, for tools
 that read one. Imported again it changes nothing.
 
-Passwords of fence devices are left out, unless --secrets asks for them: then keep the
-file to yourself.`
-	export.Flags().BoolVar(&secrets, "secrets", false, "with the passwords of the fence devices, in clear")
+The passwords of fence devices are left out, and the secret parameters of services are
+written as ***. An import of such a file keeps the secrets that the cluster has. With
+--secrets, the file has all of them in clear, so keep it private.`
+	export.Flags().BoolVar(&secrets, "secrets", false, "include the secrets of fence devices and services in clear")
 	return a.group(&cobra.Command{Use: "config", Short: "cluster.conf, the configuration of cman"}, imp, export, check)
 }
 

@@ -15,15 +15,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 func (a *app) serviceAddCmd() *cobra.Command {
 	var flags serviceFlags
 	var disabled bool
 	c := a.verb("add NAME", "add a service, and start it", func(ctx context.Context, args []string) error {
-		edit, err := flags.edit(nil)
+		edit, err := a.serviceEdit(ctx, "service add", &flags, nil)
 		if err != nil {
-			return usagef("clusteradm service add --help", "service add: %v", err)
+			return err
 		}
 		q := api.ServiceAdd{Name: args[0], RequestID: uuid.NewString(), Disabled: disabled, Failback: flags.failback, Nodes: flags.nodes}
 		if q.Resources = edit.Add; len(q.Resources) == 0 {
@@ -46,6 +47,10 @@ addresses, init scripts, databases and OCF agents. They stop in the reverse orde
 The command first asks every eligible node whether the service already runs there, and
 compares the parameters of OCF agents with their metadata.
 
+Give passwords with --secret-file, because other users can read a command line. Such a
+parameter, and any other that is evidently a password, is sealed in the cluster state and
+shown as ***.
+
 --mariadb and --mysql keep a server of that kind in the directory mysql of the filesystem, and
 create it if it is not there. It answers at the addresses of the service, and on its node at
 /run/mysqld/NAME.sock, where root needs no password. The distribution's own server has to be
@@ -65,12 +70,12 @@ func (a *app) serviceEditCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		q, err := flags.edit(was.Resources)
-		if err == nil && reflect.ValueOf(q).IsZero() {
-			err = errors.New("no option says what to change")
-		}
+		q, err := a.serviceEdit(ctx, "service edit", &flags, was.Resources)
 		if err != nil {
-			return usagef("clusteradm service edit --help", "service edit: %v", err)
+			return err
+		}
+		if reflect.ValueOf(q).IsZero() {
+			return usagef("clusteradm service edit --help", "service edit: no option says what to change")
 		}
 		q.RequestID = uuid.NewString()
 		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
@@ -101,6 +106,20 @@ node no longer satisfies them.`
 	return c
 }
 
+// serviceEdit returns the change that the flags of the command describe, and reads its secrets.
+func (a *app) serviceEdit(ctx context.Context, command string, flags *serviceFlags, existing []api.ServiceResource) (api.ServiceEdit, error) {
+	var readErr error // it already names the command
+	flags.readSecret = func(file string) (value string, _ error) {
+		value, readErr = a.readSecret(ctx, command, file)
+		return value, readErr
+	}
+	q, err := flags.edit(existing)
+	if err != nil && readErr == nil {
+		err = usagef("clusteradm "+command+" --help", "%s: %v", command, err)
+	}
+	return q, err
+}
+
 // alsoSuggest adds a second way out to the error of a service that does not start.
 func alsoSuggest(err error, next string) error {
 	if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeInternal && e.Next != "" {
@@ -116,8 +135,8 @@ func printServiceSettings(w io.Writer, _ *app, s api.Service) {
 		var words []string
 		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
 			for value := range strings.SplitSeq(strings.TrimSuffix(r.Params[key], "\n"), "\n") {
-				if secretKey.MatchString(key) {
-					value = "***"
+				if secret.Evident(r.Type, key, value) { // a leader of release 0.2.0 does not mask
+					value = secret.Mask
 				}
 				words = append(words, key+"="+value)
 			}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,22 +19,21 @@ import (
 // serviceActions are the actions that have a timeout, in the order of api.ServiceTimeouts.
 var serviceActions = [...]string{"start", "stop", "check"}
 
-// secretKey matches the parameters whose values `service show` hides in its table.
-var secretKey = regexp.MustCompile(`(?i)passw|secret|token`)
-
 // noValue is --mariadb or --mysql without a value.
 const noValue = "-"
 
 // serviceFlags are the options of `service add` and `service edit`.
 type serviceFlags struct {
 	set *pflag.FlagSet
+	// readSecret returns the line in a file, or on the standard input for "-".
+	readSecret func(file string) (string, error)
 
 	ips, mounts, scripts, units, agents, mariadb, mysql []string
 	// These may be given once. They are lists, so that a repetition is refused and not ignored.
 	device, dir, volume, mkfs, fstype, options, link []string
 
-	params, unset, remove, order []string
-	timeouts                     [len(serviceActions)][]string
+	params, secrets, unset, remove, order []string
+	timeouts                              [len(serviceActions)][]string
 
 	nodes, prefer, after, apart, with []string
 	recovery                          string
@@ -62,6 +60,7 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&s.units, "systemd", nil, "systemd `UNIT`, such as smbd; it must not start at boot")
 	f.StringArrayVar(&s.agents, "ocf", nil, "OCF agent, as `PROVIDER:AGENT[,KEY=VALUE...]`")
 	f.StringArrayVar(&s.params, "set", nil, "set a parameter, given as `RESOURCE:KEY=VALUE`; the value may contain commas")
+	f.StringArrayVar(&s.secrets, "secret-file", nil, "read a secret parameter from a file, given as `RESOURCE:KEY=FILE` (- is standard input)")
 	f.StringSliceVar(&s.order, "order", nil, "start the resources in this order; it must have all their `NAMES`")
 	for i, action := range serviceActions {
 		f.StringArrayVar(&s.timeouts[i], action+"-timeout", nil,
@@ -261,7 +260,7 @@ func databaseOptions(kind string, options []string) (map[string]string, error) {
 		}
 		key, value, hasValue := strings.Cut(strings.TrimPrefix(option, "--"), "=")
 		if key = strings.ReplaceAll(key, "_", "-"); key == "" || strings.Contains(value, "\n") {
-			return nil, fmt.Errorf("--%s=%s: it is not KEY=VALUE on one line", kind, option)
+			return nil, fmt.Errorf("--%s=%s: it is not KEY=VALUE on one line", kind, key)
 		}
 		if _, seen := params[key]; seen && hasValue != (values[key] != nil) {
 			return nil, fmt.Errorf("--%s=%s is given both with and without a value", kind, key)
@@ -293,9 +292,9 @@ func (s *serviceFlags) addPrograms(b *editBuilder) error {
 			case !ok && last != "": // the comma belongs to the value, as in options=rw,noatime
 				params[last] += "," + word
 			case !ok:
-				return fmt.Errorf("--ocf %s: %q is not KEY=VALUE", text, word)
+				return fmt.Errorf("--ocf %s: the text after the first comma is not KEY=VALUE", words[0])
 			case repeated:
-				return fmt.Errorf("--ocf %s: %s is given twice", text, key)
+				return fmt.Errorf("--ocf %s: %s is given twice", words[0], key)
 			default:
 				params[key], last = value, key
 			}
@@ -309,15 +308,23 @@ func (s *serviceFlags) addPrograms(b *editBuilder) error {
 	return nil
 }
 
-// setParams adds --set and --unset.
+// setParams adds --set, --secret-file and --unset. Its errors do not quote a value, which may be secret.
 func (s *serviceFlags) setParams(b *editBuilder) error {
-	for i, text := range slices.Concat(s.params, s.unset) {
+	assignments := len(s.params) + len(s.secrets)
+	for i, text := range slices.Concat(s.params, s.secrets, s.unset) {
 		name, value, hasValue := strings.Cut(text, "=")
 		colon := strings.LastIndexByte(name, ':')
-		if colon <= 0 || colon == len(name)-1 || hasValue != (i < len(s.params)) {
-			return fmt.Errorf("invalid parameter %q: --set takes RESOURCE:KEY=VALUE, and --unset takes RESOURCE:KEY", text)
+		if colon <= 0 || colon == len(name)-1 || hasValue != (i < assignments) {
+			return fmt.Errorf("invalid parameter %q: --set takes RESOURCE:KEY=VALUE, --secret-file takes RESOURCE:KEY=FILE, "+
+				"and --unset takes RESOURCE:KEY", name)
 		}
-		p := api.ServiceParam{Resource: name[:colon], Key: name[colon+1:]}
+		p := api.ServiceParam{Resource: name[:colon], Key: name[colon+1:], Secret: hasValue && i >= len(s.params)}
+		if p.Secret {
+			var err error
+			if value, err = s.readSecret(value); err != nil {
+				return err
+			}
+		}
 		if hasValue {
 			p.Value = &value
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
 	"github.com/blockhouse-san/blockhouse/service/rm"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // Conf reads and writes the cluster as a cluster.conf.
@@ -75,6 +76,11 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	if c.secrets, err = cc.Fences.Fencer.Secrets(ctx, c.devices); err != nil {
 		return nil, err
 	}
+	for _, s := range c.have {
+		if s.Spec, err = cc.Fences.Keys.OpenService(ctx, &s.Spec); err != nil {
+			return nil, err
+		}
+	}
 	c.out.APIVersion, c.out.File = api.Version, q.File
 	c.compare()
 	for _, w := range warn {
@@ -113,6 +119,13 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		c.out.Index = res.Index
 	}
 	for _, s := range c.setServices {
+		var old *service.Spec
+		if have := c.have[s.Spec.Name]; have != nil {
+			old = &have.Spec
+		}
+		if s.Spec, err = cc.Fences.Keys.SealService(ctx, &s.Spec, old); err != nil {
+			return nil, again(err)
+		}
 		res, err := cc.Apply(ctx, s)
 		if err != nil {
 			return nil, again(err)
@@ -153,6 +166,16 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 			out.LeftOut = append(out.LeftOut, name+": "+strings.Join(slices.Sorted(maps.Keys(secrets[name])), ", "))
 		}
 		secrets = nil
+	}
+	for i := range services {
+		s := &services[i]
+		if open {
+			if *s, err = cc.Fences.Keys.OpenService(r.Context(), s); err != nil {
+				return nil, err
+			}
+		} else if names := secret.List(s); len(names) > 0 {
+			*s, out.LeftOut = secret.Masked(s), append(out.LeftOut, "service "+s.Name+": "+strings.Join(names, ", "))
+		}
 	}
 	conf := confOf(p, devices, secrets, ways)
 	if e := rm.Write(services); e != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/resource"
 	"github.com/blockhouse-san/blockhouse/service/rm"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // servicesFormat is the cluster format that has services.
@@ -74,12 +75,19 @@ func (c *confImport) service(x rm.Service, conflict error) bool {
 	}
 
 	have := c.have[spec.Name]
-	set := service.Define{Request: uuid.NewString(), Spec: spec, Disabled: true}
+	set := service.Define{Request: uuid.NewString(), Disabled: true}
+	var old *service.Spec
 	if have != nil {
-		set.Version = have.Version
+		set.Version, old = have.Version, &have.Spec
 	}
+	spec, err := secret.Inherit(&spec, old)
+	if err != nil {
+		c.note(x.Line, clusterconf.Refused, what, "%v, or export the file with clusteradm config export --secrets", err)
+		return false
+	}
+	set.Spec = spec
 	unchanged := have != nil && same(&spec, &have.Spec, c.nodes)
-	err := set.Validate()
+	err = cmp.Or(set.ValidateOpen(), resource.CheckSecrets(&spec))
 	if err == nil && !unchanged {
 		err = cmp.Or(resource.CheckNew(&spec), conflict)
 	}
@@ -121,8 +129,10 @@ func dropTimes(s *service.Spec) (had bool) {
 
 // same tells whether two start the same in the same order, on the same of these nodes.
 func same(a, b *service.Spec, nodes []members.Record) bool {
-	x, err1 := json.Marshal(plain(a, nodes))
-	y, err2 := json.Marshal(plain(b, nodes))
+	p, q := plain(a, nodes), plain(b, nodes)
+	p.Sealed, q.Sealed = nil, nil // the secrets are compared in clear
+	x, err1 := json.Marshal(p)
+	y, err2 := json.Marshal(q)
 	return err1 == nil && err2 == nil && string(x) == string(y)
 }
 

@@ -37,6 +37,9 @@ func Wanted(v machines.View) string {
 			return r.Secret.Key
 		}
 	}
+	if sealed := v.Services.Sealed(); len(sealed) > 0 {
+		return sealed[0].Key
+	}
 	return quorum.ArbiterKey(v)
 }
 

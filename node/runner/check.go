@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/keep"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // check is the work of checking a service that runs. The node schedules it without the leader.
@@ -24,6 +25,11 @@ const slowCheck = 20 * time.Second
 // resource. A failed service is checked too, so that an operator can repair it while it is frozen.
 func (r *runner) check(ctx context.Context, v keep.View) {
 	now, warnings := r.w.clock.Now(), maps.Clone(r.degraded)
+	for name, s := range v.Services {
+		if s.Owner != nil && s.Owner.Node == v.Node && secret.Locked(&s.Spec) {
+			warnings[name] = lockedWarning
+		}
+	}
 	for name, l := range r.mem {
 		s, x := v.Services[name], r.busy[name]
 		frozen, spec := s != nil && s.Frozen, &l.Spec
@@ -36,7 +42,7 @@ func (r *runner) check(ctx context.Context, v keep.View) {
 			if now.Sub(x.began) > slowCheck {
 				warnings[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
 			}
-		case x != nil, now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
+		case x != nil, secret.Locked(&l.Spec), now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
 		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
 			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
 		}

@@ -26,12 +26,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/keep"
 	"github.com/blockhouse-san/blockhouse/service/memory"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // Run is the worker process. It returns when ctx ends or control says so.
@@ -92,6 +94,9 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 			busy: map[string]*work{}, saying: map[string]bool{}, looked: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
 			degraded: map[string]string{}, ended: make(chan *work), said: make(chan string)}
+		for _, l := range mem { // release 0.2.0 kept the secrets of stopped services
+			r.unsaved = r.unsaved || !l.Lives() && secret.InClear(&l.Spec)
+		}
 		return r.run(ctx)
 	}, log)
 }
@@ -169,20 +174,20 @@ func (w *worker) Report(r *link.Report) {
 	r.Detail, _ = json.Marshal(w.detail) // strings in maps: it cannot fail
 }
 
-// view is what service/keep needs of what control said.
-func (w *worker) view() (keep.View, error) {
+// view returns the state that service/keep needs, and the key of the secrets in that state.
+func (w *worker) view() (keep.View, seal.Key, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	v := keep.View{Node: w.state.Node, Incarnation: w.state.Incarnation, Leased: w.clock.Now() < w.end, Leaves: w.leaves}
 	if len(w.state.Services) == 0 {
-		return v, nil
+		return v, w.state.SealingKey, nil
 	}
 	var s service.State
 	if err := json.Unmarshal(w.state.Services, &s); err != nil {
-		return v, fmt.Errorf("read the services: %w", err)
+		return v, nil, fmt.Errorf("read the services: %w", err)
 	}
 	v.Services = s.Services
-	return v, nil
+	return v, w.state.SealingKey, nil
 }
 
 // runner does what service/keep says.
@@ -259,7 +264,7 @@ func (r *runner) save() error {
 	if !r.unsaved {
 		return nil
 	}
-	if err := memory.Write(r.dir, r.boot, r.mem); err != nil {
+	if err := memory.Write(r.dir, r.boot, forStateFile(r.mem)); err != nil {
 		return err
 	}
 	r.unsaved = false
@@ -279,13 +284,14 @@ func (r *runner) save() error {
 // step begins what is next with every service. left: the node leaves, nothing runs here any more, and
 // the log knows that, or nobody can tell it.
 func (r *runner) step(ctx context.Context) (left bool, err error) {
-	v, err := r.w.view()
+	v, key, err := r.w.view()
 	if err != nil {
 		return false, err
 	}
 	if v.Node == "" && !v.Leaves {
 		return false, nil // nothing is known yet; holders look at the lease by themselves
 	}
+	r.openSecrets(v, key)
 	steps := keep.Next(v, r.mem)
 	var begun []*work
 	for _, s := range steps {
@@ -294,7 +300,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 		}
 		x := r.busy[s.Name]
 		switch {
-		case s.Do == keep.Nothing:
+		case s.Do == keep.Nothing, r.needsLockedSecrets(s):
 		case x == nil && s.Do == keep.Stop && r.waitsForDependents(v, s.Name):
 		case x == nil:
 			if x := r.begin(v, s); s.As != nil {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
@@ -76,6 +77,7 @@ type rig struct {
 	index  uint64
 	s      service.Service
 	others map[string]*service.Service // of other nodes
+	key    seal.Key                    // the sealing key that control sends
 	said   []string
 	next   uint64 // an ownership that follows at once when this one ends; 0: none
 
@@ -218,7 +220,7 @@ func (r *rig) tell(incarnation uint64) {
 	if err != nil {
 		r.t.Error(err)
 	}
-	_ = r.c.State(link.State{Stamp: link.Stamp{Index: r.index}, Node: "n1", Incarnation: incarnation, Services: b})
+	_ = r.c.State(link.State{Stamp: link.Stamp{Index: r.index}, Node: "n1", Incarnation: incarnation, Services: b, SealingKey: r.key})
 }
 
 func (r *rig) lease(d time.Duration) {

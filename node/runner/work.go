@@ -22,6 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/keep"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // work is one thing that is being done about a service.
@@ -163,7 +164,7 @@ func (r *runner) start(ctx context.Context, h hold.Holder, x *work) *keep.Local 
 	f := &service.Failure{During: service.Starting}
 	if err != nil {
 		f.Why = err.Error()
-	} else if f, x.unrun = r.m.TryPart(hostdisk.KeepCancellation(ctx), r.logged(h), &x.l.Spec, spec); f == nil {
+	} else if f, x.unrun = r.m.TryPart(hostdisk.KeepCancellation(ctx), r.logged(h, &x.l.Spec), &x.l.Spec, spec); f == nil {
 		return x.l.Started()
 	}
 	if ctx.Err() != nil {
@@ -191,7 +192,7 @@ func (r *runner) reload(ctx context.Context, h hold.Holder, x *work) *keep.Local
 		return r.stop(ctx, h, x.l, nil, nil)
 	}
 	old, changed := resource.Changed(&x.l.Spec, x.to)
-	err := r.m.Stop(ctx, r.logged(h), old)
+	err := r.m.Stop(ctx, r.logged(h, &x.l.Spec), old)
 	if err == nil {
 		err = r.m.Stopped(ctx, h, old)
 	}
@@ -211,17 +212,23 @@ func (r *runner) reload(ctx context.Context, h hold.Holder, x *work) *keep.Local
 // loggingHolder logs the output of the actions that it runs.
 type loggingHolder struct {
 	hold.Holder
-	log *zap.Logger
+	log    *zap.Logger
+	masker hold.Masker
 }
 
-func (r *runner) logged(h hold.Holder) loggingHolder {
-	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir)))}
+// logged returns a holder for the actions of a service with the open configuration spec.
+func (r *runner) logged(h hold.Holder, spec *service.Spec) loggingHolder {
+	var secrets []string
+	for _, part := range resource.Ordered(spec) {
+		secrets = append(secrets, secret.Values(&part)...)
+	}
+	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), hold.NewMasker(secrets)}
 }
 
 // Run implements resource.Holder. It does not log the arguments, which may contain secrets.
 func (h loggingHolder) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error) {
 	res, err := h.Holder.Run(ctx, timeout, env, args...)
-	if text := strings.TrimSpace(res.Output); text != "" && args[len(args)-1] != "meta-data" {
+	if text := strings.TrimSpace(h.masker.Mask(res.Output)); text != "" && args[len(args)-1] != "meta-data" {
 		h.log.Info("output of an action", zap.String("program", args[0]), zap.Int("exit", res.Exit), zap.String("output", text))
 	}
 	return res, err
@@ -231,7 +238,7 @@ func (h loggingHolder) Run(ctx context.Context, timeout time.Duration, env []str
 // resource.Machine.Try gave with it.
 func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure,
 	unrun []string) *keep.Local {
-	err := r.m.Stop(ctx, r.logged(h), &l.Spec)
+	err := r.m.Stop(ctx, r.logged(h, &l.Spec), &l.Spec)
 	next := r.end(ctx, h, l, f, false)
 	if err == nil {
 		return next

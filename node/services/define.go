@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/node/web"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // named refuses a name that no service can have, and says which one it could be.
@@ -48,8 +49,12 @@ func (s *services) add(r *http.Request) (any, error) {
 	s.defining.Lock()
 	defer s.defining.Unlock()
 	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: spec, Disabled: q.Disabled}
-	if s.state().Services[q.Name] != nil { // the state machine tells a repeated request from a name that is taken
-		return s.commit(r.Context(), c)
+	if old := s.state().Services[q.Name]; old != nil {
+		if old.Request == c.Request {
+			return s.show(q.Name)
+		}
+		// The command is not proposed, because the Raft log would keep its unsealed secrets.
+		return nil, service.NameTaken(q.Name)
 	}
 	return s.define(r.Context(), c, &q.Settings, nil)
 }
@@ -69,19 +74,26 @@ func (s *services) edit(r *http.Request) (any, error) {
 	if old == nil || q.RequestID != "" && old.Request == q.RequestID {
 		return s.show(name)
 	}
+	if old.Spec, err = s.Keys.OpenService(r.Context(), &old.Spec); err != nil {
+		return nil, err
+	}
 	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version, Live: old.Owner != nil}
 	return s.define(r.Context(), c, &q, old)
 }
 
 // define applies an edit to the command's configuration, validates the result and commits it. old
-// is nil for a new service. The caller holds s.defining.
+// is nil for a new service. Both configurations have their secrets open. The caller holds s.defining.
 func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceEdit, old *service.Service) (any, error) {
 	help := "clusteradm service add --help"
+	var before *service.Spec
 	if old != nil {
-		help = "clusteradm service edit --help"
+		help, before = "clusteradm service edit --help", &old.Spec
 	}
 	var err error
-	if c.Spec, err = edited(c.Spec, q); err != nil {
+	if c.Spec, err = edited(c.Spec, q); err == nil {
+		c.Spec, err = secret.Inherit(&c.Spec, before)
+	}
+	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, help, "service %s: %v", c.Spec.Name, err)
 	}
 	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) {
@@ -96,7 +108,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		stop, start := resource.Changed(&old.Spec, &c.Spec)
 		changed = len(stop.Resources)+len(start.Resources) > 0
 	}
-	if err = c.Validate(); err == nil && changed {
+	if err = cmp.Or(c.ValidateOpen(), resource.CheckSecrets(&c.Spec)); err == nil && changed {
 		err = resource.CheckNew(&c.Spec)
 	}
 	if err != nil {
@@ -114,6 +126,9 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 		if err := s.inspect(ctx, &c.Spec, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
 			return nil, err
 		}
+	}
+	if c.Spec, err = s.Keys.SealService(ctx, &c.Spec, before); err != nil {
+		return nil, err
 	}
 	return s.commit(ctx, c)
 }
@@ -149,7 +164,8 @@ func (s *services) hasFormatFor(c *service.Define) error {
 	switch {
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options and --no-probe need cluster format %d",
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options, "+
+			"--secret-file and --no-probe need cluster format %d",
 			c.Spec.Name, service.FormatWithEdits)
 	case c.Live:
 		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,

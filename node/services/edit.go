@@ -104,7 +104,8 @@ func nonEmpty(v []string) *[]string {
 
 // resourceOf converts a resource of a request.
 func resourceOf(x api.ServiceResource) service.Resource {
-	return service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: maps.Clone(byPath(x)), Timeouts: service.Timeouts(x.Timeouts)}
+	return service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: maps.Clone(byPath(x)), Timeouts: service.Timeouts(x.Timeouts),
+		Secret: slices.Clone(x.Secret)}
 }
 
 func isDatabase(r *service.Resource) bool { return r.Type == "mariadb" || r.Type == "mysql" }
@@ -168,6 +169,9 @@ func (list resources) setParam(p api.ServiceParam) error {
 		r.Params = map[string]string{}
 	}
 	r.Params[p.Key] = *p.Value
+	if p.Secret {
+		r.Secret = append(r.Secret, p.Key)
+	}
 	r.Params = byPath(api.ServiceResource{Params: r.Params})
 	return nil
 }

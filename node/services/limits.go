@@ -1,6 +1,8 @@
 package services
 
 import (
+	"slices"
+
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
@@ -16,6 +18,16 @@ const (
 func checkRequestSize(id string, resources []api.ServiceResource, q *api.ServiceEdit) error {
 	if len(id) > maxRequestID {
 		return api.Errorf(api.CodeUsage, "", "request_id has %d bytes; the limit is %d", len(id), maxRequestID)
+	}
+	for _, r := range slices.Concat(resources, q.Add) {
+		if len(r.Secret) > maxListed {
+			return api.Errorf(api.CodeUsage, "", "resource %.64q lists %d secret parameters; the limit is %d", r.Name, len(r.Secret), maxListed)
+		}
+		for _, key := range r.Secret { // a misspelled name would leave the intended parameter in clear
+			if _, has := r.Params[key]; !has {
+				return api.Errorf(api.CodeUsage, "", "resource %.64q lists %.64q as secret, but has no such parameter", r.Name, key)
+			}
+		}
 	}
 	length := func(list *[]string) int {
 		if list == nil {

@@ -83,6 +83,9 @@ func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool
 	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool { return d.Shareable(ctx) })
 	var err error
 	old := st.Services[spec.Name]
+	if old != nil { // without the key, the secrets count as changed and more is checked
+		old.Spec, _ = s.Keys.OpenService(ctx, &old.Spec)
+	}
 	if old == nil || !service.SameResources(old.Resources, spec.Resources) {
 		err = m.CheckAgents(ctx, spec)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 func (s *services) routes(mux *web.Router) {
@@ -104,8 +105,9 @@ func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warnin
 			out.State = api.ServiceStopping
 		}
 	}
-	for _, r := range resource.Ordered(&x.Spec) {
-		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Timeouts: api.ServiceTimeouts(r.Timeouts)})
+	for _, r := range resource.Ordered(new(secret.Masked(&x.Spec))) {
+		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Secret: r.Secret,
+			Timeouts: api.ServiceTimeouts(r.Timeouts)})
 	}
 	for i := range x.Failures {
 		out.Failures = append(out.Failures, x.Failures[i].Text())

@@ -79,7 +79,10 @@ func New(n part.Needs) part.Part {
 			c := s.cluster()
 			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
 		},
-		Duties: []leader.Duty{{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend}},
+		Duties: []leader.Duty{
+			{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend},
+			{Name: "seal the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
+		},
 	}
 }
 

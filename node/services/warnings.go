@@ -118,7 +118,12 @@ func (s *services) findStrays(ctx context.Context) {
 			if due := settled == nil || known && version == 0 || version != x.Version && x.Disabled; !due || x.NoProbe || !x.Domain.Allows(node) {
 				continue
 			}
-			if running := m.Running(ctx, &x.Spec, here); len(running) > 0 {
+			spec, err := s.Keys.OpenService(ctx, &x.Spec)
+			if err != nil { // the key ring logs that it lacks the key
+				next[name] = 0
+				continue
+			}
+			if running := m.Running(ctx, &spec, here); len(running) > 0 {
 				next[name] = 0
 				if s.state().Last == st.Last { // otherwise the service may have been placed here meanwhile
 					strays[name] = service.Short(strings.Join(running, " and "))

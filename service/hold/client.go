@@ -87,6 +87,8 @@ func (h Holder) Run(ctx context.Context, timeout time.Duration, env []string, ar
 	if errors.Is(err, errNoReply) { // for example, the program waits in the kernel and ignores SIGKILL
 		return Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
 	}
+	_, masker := SplitSecrets(env) // a holder of release 0.2.0 does not mask
+	r.Output = masker.Mask(r.Output)
 	return r.Result, err
 }
 

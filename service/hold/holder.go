@@ -232,7 +232,9 @@ func (h *holder) run(q request, left <-chan struct{}) (Result, error) {
 	if len(q.Args) == 0 {
 		return Result{}, errors.New("nothing to run")
 	}
-	out, w, err := newOutput(h.journal)
+	var masker Masker
+	q.Env, masker = SplitSecrets(q.Env)
+	out, w, err := newOutput(h.journal, masker)
 	if err != nil {
 		return Result{}, fmt.Errorf("run %s: %w", q.Args[0], err)
 	}

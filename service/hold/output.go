@@ -20,6 +20,7 @@ import (
 type output struct {
 	pipe    syscall.RawConn
 	journal *journal
+	masker  Masker
 
 	mu       sync.Mutex // guards the fields below and every read of the pipe
 	buf      []byte
@@ -28,7 +29,7 @@ type output struct {
 }
 
 // newOutput returns an output and the write end of its pipe, which the caller must close.
-func newOutput(j *journal) (*output, *os.File, error) {
+func newOutput(j *journal, masker Masker) (*output, *os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
@@ -37,7 +38,7 @@ func newOutput(j *journal) (*output, *os.File, error) {
 	if err != nil {
 		return nil, nil, errors.Join(err, r.Close(), w.Close())
 	}
-	o := &output{pipe: pipe, journal: j, buf: make([]byte, 32<<10)}
+	o := &output{pipe: pipe, journal: j, masker: masker, buf: make([]byte, 32<<10)}
 	go func() { // it ends with the last writer, and the holder kills every writer before it exits
 		defer r.Close()
 		for eof := false; !eof; {
@@ -58,13 +59,18 @@ func newOutput(j *journal) (*output, *os.File, error) {
 func (o *output) read(fd uintptr) (int, error) {
 	n, err := unix.Read(int(fd), o.buf)
 	o.text = append(o.text, o.buf[:max(n, 0)]...)
+	if o.masker.longest > 0 {
+		o.text = []byte(o.masker.Mask(string(o.text)))
+	}
+	// The text may end with the first part of a secret, which must stay whole until the rest arrives.
+	limit := maxOutput + o.masker.longest
 	if !o.finished {
-		o.text = o.text[max(0, len(o.text)-maxOutput):]
+		o.text = o.text[max(0, len(o.text)-limit):]
 		return n, err
 	}
 	for {
 		line, rest, complete := bytes.Cut(o.text, []byte("\n"))
-		if len(line) > maxOutput {
+		if len(line) > limit {
 			line, rest = o.text[:maxOutput], o.text[maxOutput:]
 		} else if !complete && (n != 0 || len(line) == 0) { // n is 0 at the end of the output
 			return n, err

@@ -18,6 +18,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 const (
@@ -133,14 +134,21 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 	case probe:
 		out = append(out, "OCF_RESKEY_CRM_meta_interval=0")
 	}
+	// The metadata is parsed, so it cannot be masked. An agent prints it without any parameter.
+	metadata, secrets := action == "meta-data", secret.Names(j.Resource)
 	for k, v := range j.Params {
+		if metadata && slices.Contains(secrets, k) {
+			continue
+		}
 		if k != checkLevel {
 			k = "OCF_RESKEY_" + k
 		}
 		out = append(out, k+"="+v)
 	}
-	slices.Sort(out)
-	return out
+	if slices.Sort(out); metadata {
+		return out
+	}
+	return j.hiding(out)
 }
 
 // exits are the codes that no repetition on the same machine mends.

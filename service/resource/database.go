@@ -97,6 +97,8 @@ type launch struct {
 	uid, gid int
 	env      []string
 	mounts   []string // mounts are the mount points of the service, as far as they are known.
+	// optionFile has the secret options and includes the parameter config. It is empty without secret options.
+	optionFile string
 }
 
 func (x database) start(ctx context.Context, m *Machine, j job) error {
@@ -126,6 +128,11 @@ func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string)
 	if err != nil {
 		return hardError{err}
 	}
+	remove, err := l.writeSecretOptions()
+	if err != nil {
+		return err
+	}
+	defer remove()
 	s, err := l.settings(ctx)
 	if err != nil {
 		return err
@@ -170,7 +177,7 @@ func (x database) newLaunch(m *Machine, j job, mounts []string) (*launch, error)
 // command returns the server's command line without corrections.
 func (l *launch) command() []string {
 	x, args := l.kind, []string{l.program}
-	if f := l.Params["config"]; f != "" {
+	if f := cmp.Or(l.optionFile, l.Params["config"]); f != "" {
 		args = append(args, "--defaults-extra-file="+f) // The server accepts this option only as the first.
 	}
 	// The server has to open its log itself, or it could not reopen the log after a rotation.
@@ -191,7 +198,9 @@ func (l *launch) run(ctx context.Context, what string, limit time.Duration, args
 	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
 		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang", what, limit)
 	}
-	return r.Output, outcome(what, r, err)
+	output := r.Output // The caller parses it, so only the error is masked.
+	r.Output = l.mask(output)
+	return output, outcome(what, r, err)
 }
 
 // runAsUser runs a shell script as the server's user. Scripts that follow paths which that user controls must not

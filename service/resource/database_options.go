@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // ownParameters are the parameters that are not passed to the server as they are.
@@ -26,13 +27,17 @@ func (database) check(r placed) error {
 	return cmp.Or(need(r, "datadir"), absolute(r, "datadir"))
 }
 
-// options returns the options of the service as arguments of the server. An empty parameter is a flag without a
-// value. A parameter that ends with a newline is a list with one value per line, and each value may be empty.
-func (database) options(r placed) (out []string) {
+// options returns the options of the service that are not secret, as arguments of the server.
+func (database) options(r placed) []string { return optionsOf(r, false) }
+
+// optionsOf returns either the secret options or the others. An empty parameter is a flag without a value.
+// A parameter that ends with a newline is a list with one value per line, and each value may be empty.
+func optionsOf(r placed, secrets bool) (out []string) {
+	hidden := slices.DeleteFunc(secret.Names(r.Resource), interpreted)
 	for _, k := range slices.Sorted(maps.Keys(r.Params)) {
 		v := r.Params[k]
 		switch list, isList := strings.CutSuffix(v, "\n"); {
-		case slices.Contains(ownParameters, k):
+		case slices.Contains(ownParameters, k), slices.Contains(hidden, k) != secrets:
 		case v == "":
 			out = append(out, "--"+k)
 		case isList:

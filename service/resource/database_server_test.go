@@ -48,7 +48,7 @@ func serves(t *testing.T, x database, programs string) {
 	}
 	s.params = map[string]string{"datadir": filepath.Join(s.dir, "data", "mysql"), "socket": filepath.Join(s.dir, "run", "s.sock"),
 		"skip-networking": "", "config": filepath.Join(s.dir, "own.cnf"), "innodb-buffer-pool-size": "16M",
-		"loose-innodb-log-file-size": "8M", "performance-schema": "OFF"}
+		"loose-innodb-log-file-size": "8M", "performance-schema": "OFF", "report-password": ` a"b'c\n#d `}
 	s.spec = spec(service.Resource{Type: strings.ToLower(x.name), Name: "sql", Params: s.params})
 	s.spec.Name = filepath.Base(s.dir) // The name of the service is also that of its log.
 	s.job = job{placed: placed{Resource: &s.spec.Resources[0]}, service: s.spec.Name, holder: s.rig}
@@ -56,6 +56,7 @@ func serves(t *testing.T, x database, programs string) {
 
 	s.failedInitialization()
 	s.unsafeConfigurationFile()
+	s.secretOption()
 	s.quietCheck()
 	s.otherUsersAreDenied()
 	s.rotatedLog()

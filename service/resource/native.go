@@ -78,10 +78,11 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if fstype != "" {
 		args = append(args, "-t", fstype)
 	}
-	if o := j.Params["options"]; o != "" {
-		args = append(args, "-o", o)
+	options, env := mountOptions(j.placed)
+	if options != "" {
+		args = append(args, "-o", options)
 	}
-	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, append(args, "--", device, dir)...)
+	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), env, append(args, "--", device, dir)...)
 	return outcome("mount", r, err)
 }
 

@@ -60,7 +60,7 @@ func label(r placed) string { return r.Type + ":" + r.Name }
 // one above it.
 func Flat(s *service.Spec) (out []service.Resource) {
 	for _, r := range ordered(s.Resources, "") {
-		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts}
+		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts, Secret: slices.Clone(r.Secret)}
 		if r.Type == "fs" && r.volume != "" && x.Params["volume"] == "" && x.Params["device"] == "" {
 			x.Params["volume"] = r.volume
 		}

@@ -34,6 +34,7 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	env, masker := hold.SplitSecrets(env)
 	cmd, out := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", `exec "$@"`, "sh"}, args...)...), &firstBytes{}
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = env, "/", out, out, 5*time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -48,7 +49,7 @@ func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args
 	}()
 	select {
 	case <-exited:
-		return hold.Result{Exit: cmd.ProcessState.ExitCode(), Output: string(out.text)}, nil
+		return hold.Result{Exit: cmd.ProcessState.ExitCode(), Output: masker.Mask(string(out.text))}, nil
 	case <-ctx.Done():
 		return hold.Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
 	}

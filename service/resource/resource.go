@@ -206,7 +206,7 @@ func (m *Machine) Announce(s *service.Spec) error {
 
 func failure(during service.Phase, r placed, err error) *service.Failure {
 	var hard hardError
-	return &service.Failure{During: during, Resource: label(r), Why: service.Short(err.Error()), Hard: errors.As(err, &hard)}
+	return &service.Failure{During: during, Resource: label(r), Why: service.Short(r.mask(err.Error())), Hard: errors.As(err, &hard)}
 }
 
 // Start starts a service. What has started before a failure is for Stop.

@@ -102,12 +102,17 @@ func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) 
 	if err != nil {
 		return "", 0, err
 	}
+	remove, err := l.writeSecretOptions()
+	if err != nil {
+		return "", 0, err
+	}
+	defer remove()
 	missing := l.missingDataDir() // the service's own server may be running
 	out, exit := m.ask(ctx, append(l.command(), "--datadir="+missing, "--aria-log-dir-path="+missing,
 		"--log-bin-index="+missing+"/index", "--skip-log-bin", "--skip-log-error", "--verbose", "--help")...)
 	if _, message, found := strings.Cut(out, "[ERROR] "); found {
 		out = message
 	}
-	why, _, _ = strings.Cut(out, "\n")
+	why, _, _ = strings.Cut(j.mask(out), "\n")
 	return cmp.Or(why, fmt.Sprint("the server exits with status ", exit)), exit, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // kind is what a type of rgmanager's resources becomes.
@@ -172,6 +173,9 @@ func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
 		text = "no filesystem is checked before it is mounted: its journal is replayed"
 	case "migrate", "migration_mapping", "migration_uri", "migrate_options", "tunnelled":
 		text = "a virtual machine that moves is shut down and started again"
+	}
+	if secret.Evident(r.Type, a.Name, a.Value) {
+		a.Value = secret.Mask
 	}
 	m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, text)
 }

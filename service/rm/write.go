@@ -18,6 +18,8 @@ import (
 const (
 	foreign = "ocf"
 	prefix  = "param-"
+	// secretParams is the attribute that lists the parameters that are declared secret.
+	secretParams = "secret-params"
 )
 
 var plainAttr = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]*$`)
@@ -121,7 +123,7 @@ func resourceElement(r *service.Resource) *clusterconf.Element {
 				return false
 			}
 		}
-		return true
+		return len(r.Secret) == 0
 	}
 	p := r.Params
 	switch {
@@ -133,10 +135,10 @@ func resourceElement(r *service.Resource) *clusterconf.Element {
 	case r.Type == "script" && !strings.HasPrefix(p["path"], "/etc/init.d/") && only("path"):
 		return element("script", "name", r.Name, "file", p["path"])
 	}
-	e := element(foreign, "name", r.Name, "type", r.Type)
+	e := element(foreign, "name", r.Name, "type", r.Type, secretParams, strings.Join(r.Secret, " "))
 	for _, k := range slices.Sorted(maps.Keys(p)) {
 		name := k
-		if slices.Contains([]string{"name", "type", "ref"}, k) || strings.HasPrefix(k, prefix) || !plainAttr.MatchString(k) {
+		if slices.Contains([]string{"name", "type", "ref", secretParams}, k) || strings.HasPrefix(k, prefix) || !plainAttr.MatchString(k) {
 			name = prefix + k
 		}
 		if plainAttr.MatchString(name) { // no program could be given another one
@@ -148,9 +150,9 @@ func resourceElement(r *service.Resource) *clusterconf.Element {
 
 // own is a resource that Write has written as foreign.
 func own(r *clusterconf.Resource) service.Resource {
-	out := service.Resource{Type: r.Get("type"), Name: r.Name, Params: map[string]string{}}
+	out := service.Resource{Type: r.Get("type"), Name: r.Name, Params: map[string]string{}, Secret: names(r.Get(secretParams))}
 	for _, a := range r.Attrs {
-		if a.Name != "name" && a.Name != "type" {
+		if a.Name != "name" && a.Name != "type" && a.Name != secretParams {
 			out.Params[strings.TrimPrefix(a.Name, prefix)] = a.Value
 		}
 	}

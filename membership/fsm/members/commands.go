@@ -221,7 +221,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindSecretsForAll, "secrets-for-all", func() any { return new(SecretsForAll) }),
 		row(kindPortalTakeover, "portal-takeover", func() any { return new(PortalTakeover) }),
 		{Number: kindReseal, Name: "reseal", Since: 2, MaxVersion: 1, New: func() any { return new(Reseal) },
-			Touches: []fsm.ID{fsm.Fence, fsm.Storage}},
+			Touches: []fsm.ID{fsm.Fence, fsm.Storage, fsm.Service}},
 		{Number: kindSetKey, Name: "set-key", Since: FormatWithKeys, MaxVersion: 1, New: func() any { return new(SetKey) }},
 	}
 }

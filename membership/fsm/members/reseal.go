@@ -15,6 +15,7 @@ const (
 	SecretOfNode    = "node"         // Secret, by the node's name
 	SecretOfAccount = "account"      // of machine 3, by its name
 	SecretOfDevice  = "fence-device" // of machine 2, by its name
+	SecretOfService = "service"      // of machine 6, by its name
 )
 
 // Sealed is one secret of the cluster as it stands in the log.

@@ -25,6 +25,7 @@ const (
 	kindLapse
 	kindRelease
 	kindStandby
+	kindSeal
 )
 
 // Define makes a service, or changes the configuration of one that nobody runs. A repetition
@@ -148,6 +149,7 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindLapse, "service-lapse", func() any { return new(Lapse) }),
 		row(kindRelease, "service-release", func() any { return new(Release) }),
 		row(kindStandby, "service-standby", func() any { return new(Standby) }),
+		{Number: kindSeal, Name: "service-seal", Since: FormatWithSecrets, MaxVersion: 1, New: func() any { return new(Seal) }},
 	}
 }
 
@@ -164,7 +166,10 @@ const (
 func Short(why string) string { return strings.ToValidUTF8(why[:min(len(why), MaxWhy)], "") }
 
 // Validate implements fsm.Validator.
-func (c *Define) Validate() error {
+func (c *Define) Validate() error { return cmp.Or(c.ValidateOpen(), c.Spec.validateSealed()) }
+
+// ValidateOpen is Validate for a command whose secret parameters have not been sealed yet.
+func (c *Define) ValidateOpen() error {
 	s := &c.Spec
 	switch {
 	case !names.MatchString(s.Name):

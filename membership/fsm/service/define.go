@@ -17,7 +17,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 	case c.Version == 0:
 		op = "add service"
 		if s != nil {
-			return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: name, Why: "there is one of that name", Next: "run clusteradm service show " + name}
+			return nil, NameTaken(name)
 		}
 		s = &Service{Disabled: c.Disabled}
 	case s == nil:
@@ -29,7 +29,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 			Next: "look at it again, then repeat the command",
 		}
 	}
-	changesResources := !SameResources(s.Resources, c.Spec.Resources)
+	changesResources := !SameResources(s.Resources, c.Spec.Resources) || !SameSecrets(&s.Spec, &c.Spec)
 	if err := mayDefine(op, s, c.Live, changesResources); err != nil {
 		return nil, err
 	}
@@ -49,6 +49,12 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 	}
 	m.s.Services[name] = s
 	return *s.Clone(), nil
+}
+
+// NameTaken returns the error for a new service with the name of an existing one.
+func NameTaken(name string) error {
+	return &fsm.Error{Kind: fsm.KindExists, Op: "add service", Object: name, Why: "there is one of that name",
+		Next: "run clusteradm service show " + name}
 }
 
 // mayDefine returns an error if the configuration of the service cannot be replaced now.

@@ -95,6 +95,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return nil, m.release(c)
 	case *Standby:
 		return nil, m.standby(c)
+	case *Seal:
+		return nil, m.seal(c)
 	}
 	return nil, fmt.Errorf("service: command %T has no handler", cmd)
 }

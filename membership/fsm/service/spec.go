@@ -40,7 +40,7 @@ func (s *Spec) Requires() []string {
 
 // NeedsEditFormat reports whether the configuration uses a field that FormatWithEdits added.
 func (s *Spec) NeedsEditFormat() bool {
-	return s.Interval != 0 || len(s.After) > 0 || s.With != "" || len(s.Apart) > 0 || s.NoProbe ||
+	return s.Interval != 0 || len(s.After) > 0 || s.With != "" || len(s.Apart) > 0 || s.NoProbe || s.Sealed != nil || s.listsSecrets() ||
 		anyResource(s.Resources, func(r *Resource) bool { return r.Timeouts != Timeouts{} })
 }
 
@@ -55,6 +55,7 @@ func anyResource(rs []Resource, match func(*Resource) bool) bool {
 }
 
 // SameResources reports whether two trees of resources are identical, including their timeouts.
+// It does not compare which parameters are secret, nor their sealed values.
 func SameResources(a, b []Resource) bool {
 	return slices.EqualFunc(a, b, func(x, y Resource) bool {
 		return x.Type == y.Type && x.Name == y.Name && x.Timeouts == y.Timeouts &&

@@ -80,6 +80,8 @@ type Spec struct {
 	Apart []string `json:"apart,omitempty"`
 	// NoProbe keeps the nodes from looking for instances that run outside the cluster.
 	NoProbe bool `json:"no_probe,omitempty"`
+	// Sealed has the values of the secret parameters, or is nil. It is never changed in place.
+	Sealed *Sealed `json:"sealed,omitempty"`
 }
 
 // Resource is a part of a service. It starts after its parent, and stops before it.
@@ -89,6 +91,8 @@ type Resource struct {
 	Params   map[string]string `json:"params,omitempty"`
 	Children []Resource        `json:"children,omitempty"`
 	Timeouts Timeouts          `json:"timeouts,omitzero"`
+	// Secret names the parameters whose values are in Spec.Sealed. Params has a mask for them.
+	Secret []string `json:"secret,omitempty"`
 }
 
 // Domain is where a service may run.
