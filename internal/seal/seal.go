@@ -9,8 +9,8 @@
 // The layout is frozen. What a secret belongs to is authenticated with it, so
 // that a record cannot be given the secret of another. In the replicated log that
 // is the name of an account, fence-device/NAME for the secret options of a fence
-// device, node/NAME/INCARNATION for what a node's own initiator logs in with, and
-// quorum.arbiter.
+// device, node/NAME/INCARNATION for what a node's own initiator logs in with,
+// service/NAME for the secret parameters of a service, and quorum.arbiter.
 //
 // It imports nothing of ours.
 package seal

@@ -99,3 +99,27 @@ func TestServicesAreExported(t *testing.T) {
 		t.Errorf("%+v\n%s", c.out, text)
 	}
 }
+
+// A mask keeps the cluster's secret. It never becomes the password of a service.
+func TestMaskedSecretsAreImported(t *testing.T) {
+	t.Parallel()
+	file, _, _ := strings.Cut(oneService, "<rm>")
+	file += `<rm><service name="db"><ocf name="b" type="ocf:a:b" license="***" user="new" secret-params="license"/></service></rm></cluster>`
+	take := func(have map[string]*service.Service) *confImport {
+		c := compared(t, file, nil, nil, nil)
+		c.out, c.format, c.have = api.ClusterConfImported{}, service.FormatWithSecrets, have
+		c.services()
+		return c
+	}
+	if c := take(nil); !c.out.Refused || !strings.Contains(c.refusals()[0], "config export --secrets") {
+		t.Errorf("in another cluster: %+v", c.out)
+	}
+	c := take(map[string]*service.Service{"db": {Spec: service.Spec{Name: "db", Resources: []service.Resource{
+		{Type: "ocf:a:b", Name: "b", Params: map[string]string{"license": "ABC", "user": "old"}, Secret: []string{"license"}}}}}})
+	if len(c.setServices) != 1 {
+		t.Fatalf("in the same cluster: %+v", c.out)
+	}
+	if r := c.setServices[0].Spec.Resources[0]; r.Params["license"] != "ABC" || r.Params["user"] != "new" || len(r.Secret) != 1 {
+		t.Errorf("in the same cluster: %+v", r)
+	}
+}

@@ -5,6 +5,7 @@
 //
 //	pki/node.key    its own, made there and never sent anywhere
 //	pki/ca.key      the authority's, which signs certificates; not on a witness
+//	pki/standing.key   the one that seals the arbiter's token in standing.json
 //	node.json       the key of gossip, and the one that seals the secrets in the log
 //	standing.json   the token of the arbiter
 //

@@ -22,7 +22,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/keep"
 	"github.com/blockhouse-san/blockhouse/service/resource"
-	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
 // work is one thing that is being done about a service.
@@ -218,11 +217,7 @@ type loggingHolder struct {
 
 // logged returns a holder for the actions of a service with the open configuration spec.
 func (r *runner) logged(h hold.Holder, spec *service.Spec) loggingHolder {
-	var secrets []string
-	for _, part := range resource.Ordered(spec) {
-		secrets = append(secrets, secret.Values(&part)...)
-	}
-	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), hold.NewMasker(secrets)}
+	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), resource.MaskerOf(spec)}
 }
 
 // Run implements resource.Holder. It does not log the arguments, which may contain secrets.

@@ -19,6 +19,9 @@ func (s *services) cluster() plan.Cluster {
 	leases := s.Table.Leases()
 	s.Cluster().Read(func(v machines.View) {
 		out.Services = v.Services.State()
+		for _, x := range out.Services.Services {
+			maskFailures(x)
+		}
 		if len(out.Services.Services) == 0 {
 			return
 		}

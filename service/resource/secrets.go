@@ -16,6 +16,15 @@ import (
 // mask returns text without the secrets of the resource.
 func (r placed) mask(text string) string { return hold.NewMasker(secret.Values(r.Resource)).Mask(text) }
 
+// MaskerOf returns a Masker for all secrets of an open configuration.
+func MaskerOf(s *service.Spec) hold.Masker {
+	var secrets []string
+	for _, r := range ordered(s.Resources, "") {
+		secrets = append(secrets, secret.Values(r.Resource)...)
+	}
+	return hold.NewMasker(secrets)
+}
+
 // hiding returns the environment for an action whose output must not show the resource's secrets.
 func (r placed) hiding(env []string) []string { return hold.Hiding(env, secret.Values(r.Resource)) }
 

@@ -326,7 +326,7 @@ func (s *leakSearch) plantFenceSecrets() {
 }
 
 func (s *leakSearch) plantServiceSecrets(agent talkativeAgent) {
-	ocf := func(input string) string { return "--nodes n1 --ocf " + agent.name + ",passwd=" + s.plant(input) }
+	ocf := func(input string) string { return "--nodes n2 --ocf " + agent.name + ",passwd=" + s.plant(input) }
 	s.accepted("service add app %s --secret-file talk:license=%s", ocf("replaced service password"), s.file("service parameter from a file"))
 	s.accepted("service edit app --set talk:passwd=%s --set talk:dsn=mysql://u:%s@db/x", s.plant("service password"),
 		s.plant("password in a service URL"))
@@ -334,7 +334,7 @@ func (s *leakSearch) plantServiceSecrets(agent talkativeAgent) {
 		s.t.Fatal(err)
 	}
 	s.c.Wait("the output of the daemon is logged", time.Minute, func() (bool, string) {
-		return strings.Contains(s.c.Nodes[0].Logs(), "the daemon uses"), "it is not in the log"
+		return strings.Contains(s.node.Logs(), "the daemon uses"), "it is not in the log"
 	})
 
 	for _, action := range []string{"validate-all", "start"} {

@@ -182,12 +182,20 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	n.UseRealBootID()
 	c.Up()
 	admOn(t, n, "service", "add", "db", "--ocf", agent.name+",passwd="+password)
+	if _, err := api.Post[api.Service](t.Context(), n.API(), api.PathServices, api.ServiceAdd{Name: "failing", Resources: []api.ServiceResource{
+		{Type: "ocf:" + agent.name, Name: "talk", Params: map[string]string{"passwd": password, "fail": "start"}}}}); err != nil {
+		t.Fatal(err)
+	}
+	c.Wait("the release has recorded the password in a failure", time.Minute, func() (bool, string) {
+		s, err := api.Get[api.Service](t.Context(), n.API(), api.PathServices+"/failing")
+		return strings.Contains(fmt.Sprint(s.Failures), password), fmt.Sprint(err, cluster.JSON(s))
+	})
 
 	n.Replace()
 	n.Programs = ""
 	n.Start()
 	admOn(t, n, "service", "add", "other", "--no-start", "--ocf", agent.name+",passwd="+password)
-	for _, command := range []string{"service list -o json", "config export"} {
+	for _, command := range []string{"service list -o json", "config export", "status -o json"} {
 		if out := string(admOn(t, n, strings.Fields(command)...)); strings.Contains(out, password) || !strings.Contains(out, "***") {
 			t.Errorf("before the new format, %s prints\n%s", command, out)
 		}

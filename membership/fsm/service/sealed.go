@@ -59,6 +59,8 @@ type Seal struct {
 	Version   uint64     `json:"version"`
 	Resources []Resource `json:"resources"`
 	Sealed    Sealed     `json:"sealed"`
+	// Failures are those of the service, with the secrets masked in their reasons.
+	Failures []Failure `json:"failures,omitempty"`
 }
 
 // FSMKind implements fsm.Command.
@@ -75,10 +77,11 @@ func (m *Machine) seal(c *Seal) error {
 	if err != nil {
 		return err
 	}
-	if s.Version != c.Version || s.Sealed != nil {
+	sameTime := func(a, b Failure) bool { return a.At.Equal(b.At) }
+	if s.Version != c.Version || s.Sealed != nil || !slices.EqualFunc(s.Failures, c.Failures, sameTime) {
 		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: "the service was changed meanwhile"}
 	}
-	s.Resources, s.Sealed = c.Resources, &c.Sealed
+	s.Resources, s.Sealed, s.Failures = c.Resources, &c.Sealed, c.Failures
 	return nil
 }
 
