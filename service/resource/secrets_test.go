@@ -46,7 +46,7 @@ func (s *realServer) secretOption() {
 	if err != nil || strings.Contains(string(arguments), "report-password") {
 		s.t.Errorf("the server has the arguments %q: %v", arguments, err)
 	}
-	_, file, _ := strings.Cut(string(arguments), "--defaults-extra-file=")
+	_, file, _ := strings.Cut(string(arguments), "-file=") // the tests give MySQL --defaults-file instead
 	file, _, _ = strings.Cut(file, "\x00")
 	if _, err := os.Stat(file); !strings.HasPrefix(file, optionFileDir) || !os.IsNotExist(err) {
 		s.t.Errorf("the option file %q was not removed: %v", file, err)
