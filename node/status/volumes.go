@@ -44,9 +44,13 @@ func VolumeNotFound(name string) error {
 // belong to the cluster.
 func VolumesOf(p Picture, who api.Principal, volumes ...*storage.Volume) []api.Volume {
 	out := make([]api.Volume, 0, len(volumes))
-	all := p.Storage.AllLUNs()
+	lunsOf := p.Storage.LUNsOf
+	if len(volumes) > 1 {
+		all := p.Storage.AllLUNs()
+		lunsOf = func(id string) []storage.LUN { return all[id] }
+	}
 	for _, v := range volumes {
-		luns := slices.DeleteFunc(all[v.Config.UUID], func(l storage.LUN) bool {
+		luns := slices.DeleteFunc(lunsOf(v.Config.UUID), func(l storage.LUN) bool {
 			return !who.Sees("") && p.Storage.Targets[l.Target].Disk != v.Config.UUID
 		})
 		out = append(out, volumeOf(p, v, luns))

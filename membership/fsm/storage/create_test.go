@@ -83,6 +83,20 @@ func TestQuotaLimitsCreateResizeAndUndelete(t *testing.T) {
 	}
 }
 
+func TestAdoptKeepsTheOwnerBeyondItsQuota(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	c := l.creation("t.a", "t", 8192)
+	adopt := VolumeAdopt{Request: "a", Epoch: 7, Volume: c.Volume}
+	if err := l.do(adopt); !errors.Is(err, fsm.ErrNotFound) {
+		t.Fatalf("adopted for an unknown tenant: %v", err)
+	}
+	l.BindTenants(fixedQuotas{"t": 4096})
+	if l.must(adopt); l.s.Volumes[c.Request].Label().Owner != "t" {
+		t.Error("the file next to each replica does not name the tenant")
+	}
+}
+
 func TestAbsentReplicaIsNeitherAwaitedNorTrusted(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
