@@ -159,7 +159,7 @@ linters:
 
         api-is-types-and-a-client:
           list-mode: lax
-          files: ["${base-path}/api/**"]
+          files: ["${base-path}/api/**", "!${base-path}/api/token/**"] # a token is a certificate, so api/token needs membership/pki
           allow:
             - github.com/blockhouse-san/blockhouse/api
             - github.com/blockhouse-san/blockhouse/config
@@ -337,6 +337,7 @@ linters:
         node-nouns-below-control:
           list-mode: lax
           files: [
+            "${base-path}/node/access/**",
             "${base-path}/node/accounts/**", "${base-path}/node/cmanconf/**", "${base-path}/node/disks/**", "${base-path}/node/fences/**", "${base-path}/node/halves/**",
             "${base-path}/node/joins/**", "${base-path}/node/lockspaces/**", "${base-path}/node/nameserver/**", "${base-path}/node/restarts/**",
             "${base-path}/node/sessions/**", "${base-path}/node/upgrades/**", "${base-path}/node/votes/**"]

@@ -23,12 +23,13 @@ const HeaderTimeout = "X-Blockhouse-Timeout"
 // HeaderForwarded names the node that passed a request on. Who gets a read with it answers from its own copy.
 const HeaderForwarded = "X-Blockhouse-Forwarded"
 
-// Client talks to one clusterd. It may be used by many goroutines.
+// Client talks to one clusterd, or to any of several (DialAny). It may be used by many goroutines.
 type Client struct {
-	base string
-	http *http.Client
-	name string // of the far end, for messages
-	head http.Header
+	base  string
+	http  *http.Client
+	name  string // of the far end, for messages
+	head  http.Header
+	nodes *failover // nil for a client of one node
 }
 
 // SetHeader adds a header to every request. Call it before the first one.
@@ -37,6 +38,14 @@ func (c *Client) SetHeader(key, value string) {
 		c.head = http.Header{}
 	}
 	c.head.Set(key, value)
+}
+
+// WithHeader returns a client that shares the connections of c and adds one more header.
+func (c *Client) WithHeader(key, value string) *Client {
+	other := *c
+	other.head = c.head.Clone()
+	other.SetHeader(key, value)
+	return &other
 }
 
 // Dial makes a client for the daemon on this host (unix socket). It does not
@@ -71,10 +80,7 @@ func HostStatus(ctx context.Context, c *Client) (Status, error) {
 	if err != nil || s.Health == HealthUninit {
 		return s, err
 	}
-	own := *c
-	own.head = c.head.Clone()
-	own.SetHeader(HeaderForwarded, "host")
-	h, err := Get[Status](ctx, &own, PathStatus)
+	h, err := Get[Status](ctx, c.WithHeader(HeaderForwarded, "host"), PathStatus)
 	s.Node, s.Version, s.OldWorkers = h.Node, h.Version, h.OldWorkers
 	return s, err
 }
@@ -82,6 +88,9 @@ func HostStatus(ctx context.Context, c *Client) (Status, error) {
 // Do sends in (nil: no body) and decodes the answer into out (nil: dropped).
 // Every error is an *Error; its Code gives the exit status.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
+	if c.nodes != nil {
+		return c.nodes.each(ctx, c, func(one *Client) error { return one.Do(ctx, method, path, in, out) })
+	}
 	var body io.Reader
 	if in != nil {
 		b, err := json.Marshal(in)

@@ -8,30 +8,54 @@ const PathHosts = "/v1/hosts"
 func init() {
 	serve(
 		Route{"GET", PathHosts, ForReadersAndTenants, nil, List[Host]{}, ""},
-		Route{"POST", PathHosts, ForAdmins, HostCreate{}, HostToken{}, "revokes the host's previous token"},
-		Route{"DELETE", PathHosts + "/{name}", ForAdminsAndTenants, nil, Done{}, ""},
+		Route{"POST", PathHosts, ForAdmins, HostCreate{}, HostToken{}, "replaces the host's previous token"},
+		Route{"POST", PathHosts + "/{name}", ForAdmins, HostSet{}, Host{}, "the host keeps its token"},
+		Route{"DELETE", PathHosts + "/{name}", ForAdminsAndTenants, nil, Done{}, "the host must have no disks"},
 	)
 }
 
-// Host is a machine outside of the cluster that may attach disks, and do nothing else.
+// Host is a host outside the cluster that may attach disks, and do nothing else.
 type Host struct {
 	Name    string `json:"name" yaml:"name"`
 	Created uint64 `json:"created" yaml:"created"` // log index
+	// Restricted reports that the host may attach only Volumes. Otherwise it may attach any free volume.
+	Restricted bool  `json:"restricted,omitempty" yaml:"restricted,omitempty"`
+	Volumes    Words `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	// Tenant is the tenant that manages the host, if any.
+	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
+	// Credential is the host's token.
+	Credential Credential `json:"credential,omitzero" yaml:"credential,omitempty"`
 }
 
-// HostCreate lets a host attach disks.
+// HostCreate creates the token of a host.
 type HostCreate struct {
 	Name string `json:"name"`
-	CSR  string `json:"csr"` // PEM; the key stays with who asks
+	CSR  string `json:"csr"` // PEM; the private key stays with the caller
+	// Volumes restricts the token to these volumes, given by name or UUID. If it is empty, a new host
+	// may attach any free volume and an existing host keeps its restriction.
+	Volumes Words `json:"volumes,omitempty"`
+	// ValidFor is the lifetime of the token. 0 means five years, which is also the maximum.
+	ValidFor time.Duration `json:"valid_for_ns,omitempty"`
 }
 
-// HostToken is what such a host is told: where the cluster is, and its certificate.
+// HostSet changes which volumes a host may attach. Exactly one of its fields must be set.
+type HostSet struct {
+	// Volumes replaces the list of volumes.
+	Volumes Words `json:"volumes,omitempty"`
+	// AddVolumes extends the list of a restricted host.
+	AddVolumes Words `json:"add_volumes,omitempty"`
+	// AnyVolume removes the restriction.
+	AnyVolume bool `json:"any_volume,omitempty"`
+}
+
+// HostToken is the credential of a host, with what the host needs to find and verify the cluster.
 type HostToken struct {
-	APIVersion string    `json:"apiVersion" yaml:"apiVersion"`
-	Name       string    `json:"name" yaml:"name"`
-	Ends       time.Time `json:"ends" yaml:"ends"`
-	Addresses  []string  `json:"addresses" yaml:"addresses"` // HOST:PORT of the nodes' API
-	Cert       string    `json:"cert" yaml:"cert"`           // PEM, as what follows
-	Key        string    `json:"key,omitempty" yaml:"key,omitempty"`
-	CAs        string    `json:"cas" yaml:"cas"`
+	APIVersion string `json:"apiVersion" yaml:"apiVersion"`
+	Name       string `json:"name" yaml:"name"`
+	// Ends is the expiry at the time of creation. A renewal does not change the token.
+	Ends      time.Time `json:"ends" yaml:"ends"`
+	Addresses []string  `json:"addresses" yaml:"addresses"` // HOST:PORT of the nodes' API
+	Cert      string    `json:"cert" yaml:"cert"`           // PEM, like the following fields
+	Key       string    `json:"key,omitempty" yaml:"key,omitempty"`
+	CAs       string    `json:"cas" yaml:"cas"`
 }

@@ -24,6 +24,9 @@ type KeyChange struct {
 	Began      time.Time `json:"began,omitzero"`
 	Waiting    []KeyWait `json:"waiting"`
 	Without    []string  `json:"without,omitempty"`
+	// Ends lists the credentials that the rotation invalidates. It is set in the answer to the request
+	// that starts or continues the rotation.
+	Ends []Credential `json:"ends,omitempty"`
 }
 
 // KeyWait is a node that a change of the keys waits for.
@@ -46,4 +49,7 @@ type Certificate struct {
 	Ends       time.Time `json:"ends"`
 	Cert       string    `json:"cert"`
 	CAs        string    `json:"cas"`
+	// Role and Credential, the ID for a renewal or a revocation, are set from cluster format 3 on.
+	Role       Role   `json:"role,omitempty" yaml:"role,omitempty"`
+	Credential string `json:"credential,omitempty" yaml:"credential,omitempty"`
 }

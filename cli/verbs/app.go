@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/cli/gfs"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -63,6 +64,7 @@ type app struct {
 	socket, addr, certs string
 	format              string
 	noColor, yes        bool
+	anyNode             bool // addr comes from the token in certs, and the client may use any of its nodes
 	timeout             time.Duration
 
 	cl *api.Client
@@ -258,7 +260,7 @@ Start with "clusteradm demo up" (three nodes on this machine, no root) or
 	}
 	f.StringVar(&a.socket, "socket", def, "unix socket of clusterd (or $"+EnvSocket+")")
 	f.StringVar(&a.addr, "addr", "", "HOST:PORT of a clusterd's API instead of the socket; needs --certs")
-	f.StringVar(&a.certs, "certs", "", "directory with ca.crt, node.crt and node.key for --addr")
+	f.StringVar(&a.certs, "certs", "", "directory of a user's certificate for --addr, or a token file, which needs no --addr")
 	f.StringVarP(&a.format, "output", "o", "table", "output: table, wide, json, yaml or name")
 	f.BoolVar(&a.noColor, "no-color", false, "no colour (also: NO_COLOR)")
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "deadline of the command")
@@ -295,6 +297,13 @@ func (a *app) checkFlags(c *cobra.Command) error {
 	}
 	if a.timeout <= 0 {
 		return usagef("", "--timeout %s: must be more than 0", a.timeout)
+	}
+	if a.addr == "" && isFile(a.certs) { // other commands test a.addr to learn that the daemon is remote
+		t, err := token.Read(a.certs)
+		if err != nil {
+			return err
+		}
+		a.addr, a.anyNode = t.Addresses[0], true
 	}
 	if (a.addr == "") != (a.certs == "") {
 		return usagef("", "--addr and --certs go together: the API on TCP takes only clients with a certificate of the cluster")
@@ -417,12 +426,9 @@ func (a *app) client() (*api.Client, error) {
 		a.cl = api.Dial(a.socket)
 		return a.cl, nil
 	}
-	cfg, err := loadTLS(a.certs)
-	if err != nil {
-		return nil, err
-	}
-	a.cl = api.DialTLS(a.addr, cfg)
-	return a.cl, nil
+	var err error
+	a.cl, err = a.remoteClient()
+	return a.cl, err
 }
 
 func get[T any](ctx context.Context, a *app, path string) (T, error) {

@@ -2,68 +2,64 @@ package verbs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/hostdisk"
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
-	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
 func init() { noun((*app).hostCmd) }
 
-// hostTokenFile is where a host outside of the cluster keeps its token.
+// hostTokenFile is where a host outside the cluster keeps its token.
 const hostTokenFile = "/etc/blockhouse/host.json"
 
 func hostView() view[api.Host] {
 	return view[api.Host]{
 		kind: "Host",
 		name: func(h api.Host) string { return h.Name },
-		cols: []col[api.Host]{{head: "NAME", cell: func(h api.Host) string { return h.Name }}},
+		cols: []col[api.Host]{
+			{head: "NAME", cell: func(h api.Host) string { return h.Name }},
+			{head: "VOLUMES", cell: allowedVolumes},
+			{head: "TOKEN", cell: func(h api.Host) string { return dash(string(h.Credential.State)) }},
+			{head: "EXPIRES", cell: func(h api.Host) string { return when(h.Credential.Expires) }},
+			{head: "CREDENTIAL", wide: true, cell: func(h api.Host) string { return dash(h.Credential.ID) }},
+		},
 	}
 }
 
-func (a *app) hostCmd() *cobra.Command {
-	create := a.verb("create NAME FILE", "let a host that is no node attach disks",
-		func(ctx context.Context, args []string) error {
-			name, file := args[0], args[1]
-			if _, err := os.Lstat(file); err == nil {
-				return api.Errorf(api.CodeExists, "rm "+file+", unless a host still needs it",
-					"host token create: %s is there already", file)
-			}
-			csr, key, err := pki.NewCSR(name)
-			if err != nil {
-				return err
-			}
-			t, err := post[api.HostToken](ctx, a, api.PathHosts, api.HostCreate{Name: name, CSR: string(csr)})
-			if err != nil {
-				return err
-			}
-			t.Key = string(key)
-			if err := writeToken(file, t); err != nil {
-				return err
-			}
-			text := "%s lets %s attach disks. There: clusteradm disk attach VOLUME --token %s"
-			return a.printDone(api.Done{Message: fmt.Sprintf(text, file, name, filepath.Base(file))}, "")
-		})
-	create.Long = `Make the token with which a host that is no node attaches disks, and may do nothing else. It
-needs clusteradm, open-iscsi and multipath-tools, and reaches the nodes on port 7420. Keep
-FILE secret. A new token for the same name ends the former one.`
-	create.Example = "  clusteradm host token create web1 web1.token"
-	create.ValidArgsFunction = nil
+func allowedVolumes(h api.Host) string {
+	switch {
+	case h.Tenant != "":
+		return "(of tenant " + h.Tenant + ")"
+	case !h.Restricted:
+		return "(any)"
+	case h.Volumes == "":
+		return "(none)"
+	}
+	return join(h.Volumes.List())
+}
 
-	list := a.verb("list", "list the hosts outside of the cluster that may attach disks",
+// volumeWords validates the values of a flag that names volumes.
+func volumeWords(c *cobra.Command, flag string, names []string) (api.Words, error) {
+	invalid := func(name string) bool { return name == "" || strings.ContainsAny(name, " \t") }
+	if c.Flags().Changed(flag) && (len(names) == 0 || slices.ContainsFunc(names, invalid)) {
+		return "", usagef("clusteradm volume list", "%s: --%s needs the name of a volume", what(c), flag)
+	}
+	return api.WordsOf(names...), nil
+}
+
+func (a *app) hostCmd() *cobra.Command {
+	list := a.verb("list", "list the hosts outside the cluster that may attach disks",
 		func(ctx context.Context, _ []string) error {
 			l, err := get[api.List[api.Host]](ctx, a, api.PathHosts)
 			if err != nil {
@@ -71,7 +67,7 @@ FILE secret. A new token for the same name ends the former one.`
 			}
 			return printList(a, l, hostView())
 		})
-	remove := a.verb("remove NAME", "let a host attach no disks any more",
+	remove := a.verb("remove NAME", "remove a host that has no disks, and its token",
 		func(ctx context.Context, args []string) error {
 			d, err := a.delete(ctx, api.PathHosts+"/"+url.PathEscape(args[0]))
 			if err != nil {
@@ -79,79 +75,194 @@ FILE secret. A new token for the same name ends the former one.`
 			}
 			return a.printDone(d, "")
 		})
-	remove.ValidArgsFunction = complete(a, api.PathHosts, func(h api.Host) string { return h.Name })
-	token := a.group(&cobra.Command{Use: "token", Short: "tokens of hosts that are no nodes"}, create)
-	return a.group(&cobra.Command{Use: "host", Short: "hosts outside of the cluster that attach disks"}, token, list,
-		remove)
+	set, revoke := a.hostSetCmd(), a.hostTokenRevokeCmd()
+	for _, c := range []*cobra.Command{remove, set, revoke} {
+		c.ValidArgsFunction = complete(a, api.PathHosts, func(h api.Host) string { return h.Name })
+	}
+	tokens := a.group(&cobra.Command{Use: "token", Short: "manage the tokens of hosts"}, a.hostTokenCreateCmd(), revoke)
+	return a.group(&cobra.Command{Use: "host", Short: "manage the hosts outside the cluster that attach disks"},
+		tokens, list, set, remove)
 }
 
-func writeToken(file string, t api.HostToken) error {
-	b, err := json.MarshalIndent(t, "", "  ")
+func (a *app) findHost(ctx context.Context, name string) (api.Host, error) {
+	l, err := get[api.List[api.Host]](ctx, a, api.PathHosts)
 	if err != nil {
-		return err
+		return api.Host{}, err
 	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return err
+	if i := slices.IndexFunc(l.Items, func(h api.Host) bool { return h.Name == name }); i >= 0 {
+		return l.Items[i], nil
 	}
-	return durable.WriteFile(file, append(b, '\n'), 0o600)
+	if l.Stale {
+		return api.Host{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "there is no quorum, and this node does not know host %q", name)
+	}
+	return api.Host{}, api.Errorf(api.CodeNotFound, "clusteradm host list", "host %q not found", name)
 }
 
-func readToken(file string) (t api.HostToken, err error) {
-	b, err := textfile.ReadFile(file, textfile.MaxSecret)
-	if err != nil {
-		return t, err
-	}
-	if err := json.Unmarshal(b, &t); err != nil || len(t.Addresses) == 0 {
-		return t, api.Errorf(api.CodeUsage, "clusteradm host token create NAME FILE, on a node",
-			"%s is no token of a host", file)
-	}
-	return t, nil
+func (a *app) hostTokenCreateCmd() *cobra.Command {
+	var (
+		c       *cobra.Command
+		volumes []string
+		valid   lifetimeFlag
+	)
+	c = a.verb("create NAME FILE", "create the token with which a host attaches disks",
+		func(ctx context.Context, args []string) error {
+			name, file := args[0], args[1]
+			words, err := volumeWords(c, "volume", volumes)
+			if err != nil {
+				return err
+			}
+			_, err = createToken(what(c), name, file, func(csr string) (api.HostToken, error) {
+				return post[api.HostToken](ctx, a, api.PathHosts,
+					api.HostCreate{Name: name, CSR: csr, Volumes: words, ValidFor: valid.Duration})
+			})
+			if err != nil {
+				return err
+			}
+			allowed, first := "disks", "VOLUME"
+			if h, err := a.findHost(ctx, name); err == nil && h.Volumes != "" { // also a restriction that it has kept
+				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
+			}
+			text := fmt.Sprintf("%s lets %s attach %s. There: clusteradm disk attach %s --token %s",
+				file, name, allowed, first, filepath.Base(file))
+			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name)}, "")
+		})
+	c.Long = `Create the token with which a host that is not a node attaches disks. The token allows nothing
+else. The host needs clusteradm, open-iscsi and multipath-tools, and must reach the nodes on
+port 7420. Keep FILE secret.
+
+Restrict the token to the host's volumes with --volume. Without that flag, a new host may attach
+any free volume, and an existing host keeps its restriction.
+
+A new token replaces the host's previous token at once. The disks stay attached, and each gets a
+new CHAP secret when the host attaches it with the new token.`
+	c.Example = "  clusteradm host token create web1 web1.token --volume www"
+	c.ValidArgsFunction = nil
+	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
+	valid.addTo(c)
+	return c
 }
 
-// cluster is whom this host asks for its disks. It keeps a token.
+// oldSecretsNote names the disks of a host whose CHAP secrets were fetched with its previous token.
+func (a *app) oldSecretsNote(ctx context.Context, host string) string {
+	l, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
+	var volumes []string
+	for _, d := range l.Items {
+		if d.Host == host {
+			volumes = append(volumes, d.Volume)
+		}
+	}
+	if err != nil || len(volumes) == 0 {
+		return ""
+	}
+	return "\nThe present CHAP secrets of " + strings.Join(volumes, ", ") + " stay valid until the host attaches each disk " +
+		"with the new token. To end one now, run: clusteradm disk detach " + volumes[0] + " --host " + host
+}
+
+func (a *app) hostTokenRevokeCmd() *cobra.Command {
+	c := a.verb("revoke NAME", "revoke a host's token, and detach its disks", nil)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+		defer cancel()
+		h, err := a.findHost(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		if h.Credential.ID == "" {
+			return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+				"the leader's version cannot revoke a token")
+		}
+		return a.revokeCredential(c.Context(), h.Credential)
+	}
+	c.Long = `Revoke the token of a host, and detach all its disks at once. This also invalidates their CHAP
+secrets and closes their sessions, so I/O on the host stops.
+
+To replace the token of a host that must keep running, use "host token create" instead.`
+	c.Example = "  clusteradm host token revoke web1"
+	return c
+}
+
+func (a *app) hostSetCmd() *cobra.Command {
+	var (
+		c            *cobra.Command
+		volumes, add []string
+		q            api.HostSet
+	)
+	c = a.verb("set NAME", "change which volumes a host may attach", func(ctx context.Context, args []string) (err error) {
+		if q.Volumes, err = volumeWords(c, "volume", volumes); err != nil {
+			return err
+		}
+		if q.AddVolumes, err = volumeWords(c, "add-volume", add); err != nil {
+			return err
+		}
+		if given := []bool{q.Volumes != "", q.AddVolumes != "", q.AnyVolume}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
+			return usagef("clusteradm host set --help", "host set: give exactly one of --volume, --add-volume and --any-volume")
+		}
+		h, err := post[api.Host](ctx, a, api.PathHosts+"/"+url.PathEscape(args[0]), q)
+		if err != nil {
+			return err
+		}
+		return printOne(a, h, hostView())
+	})
+	c.Long = "Change which volumes a host may attach. The host keeps its token and its disks."
+	c.Example = "  clusteradm host set web1 --volume www --volume logs\n  clusteradm host set web1 --add-volume cache"
+	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
+	c.Flags().StringSliceVar(&add, "add-volume", nil, "allow this volume in addition to the present ones")
+	c.Flags().BoolVar(&q.AnyVolume, "any-volume", false, "allow any free volume")
+	return c
+}
+
+// cluster returns the cluster that this host requests its disks from. A token in file is kept for
+// later commands once it has worked.
 func (a *app) cluster(ctx context.Context, file string) (hostdisk.Cluster, error) {
-	c, err := a.hostClient(ctx, file, true)
+	if file == "" || file == hostTokenFile {
+		c, err := a.hostClient(ctx, file, false)
+		if err != nil {
+			return nil, err
+		}
+		return hostdisk.Through(c), nil
+	}
+	c, err := a.tokenClient(file)
 	if err != nil {
 		return nil, err
 	}
-	return hostdisk.Through(c), nil
+	a.cl = c.Client
+	return keepsToken{hostdisk.Through(c.Client), c, hostTokenFile}, nil
 }
 
-// hostClient talks to the clusterd that runs here, or with a token to any node. keep: the token is for later
-// commands, too.
-func (a *app) hostClient(ctx context.Context, file string, keep bool) (*api.Client, error) {
-	if file == "" && a.addr == "" {
+// keepsToken stores the client's token in file after the cluster has granted a disk to it. A token
+// that does not work must not replace the one that the host boots with.
+type keepsToken struct {
+	hostdisk.Cluster
+	client *token.Client
+	file   string
+}
+
+func (k keepsToken) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
+	g, err := k.Cluster.Attach(ctx, q)
+	if err == nil {
+		err = token.Write(k.file, k.client.Token())
+	}
+	return g, err
+}
+
+// hostClient returns a client for the token in file. Without a file, it returns one for the local
+// clusterd or, if none runs here, for the token that the host has kept.
+func (a *app) hostClient(_ context.Context, file string, _ bool) (*api.Client, error) {
+	if file == "" && a.certs == "" {
 		if _, err := os.Lstat(a.socket); errors.Is(err, fs.ErrNotExist) {
 			file = hostTokenFile
 		}
 	}
-	t, err := readToken(file)
-	if file == "" || file == hostTokenFile && errors.Is(err, fs.ErrNotExist) {
+	if file == "" {
+		return a.client()
+	}
+	c, err := a.tokenClient(file)
+	if file == hostTokenFile && errors.Is(err, fs.ErrNotExist) {
 		return a.client()
 	}
 	if err != nil {
 		return nil, err
 	}
-	keys, err := pki.NewFiles([]byte(t.Cert), []byte(t.Key), []byte(t.CAs))
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm host token create "+t.Name+" FILE, on a node", "%s: %v",
-			file, err)
-	}
-	if keep && file != hostTokenFile {
-		if err := writeToken(hostTokenFile, t); err != nil {
-			return nil, err
-		}
-	}
-
-	at := t.Addresses[0]
-	for _, addr := range t.Addresses {
-		c, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", addr)
-		if err == nil {
-			_ = c.Close()
-			at = addr
-			break
-		}
-	}
-	a.cl = api.DialTLS(at, keys.ClientTLS(time.Now, pki.Want{Role: pki.Node}))
+	a.cl = c.Client
 	return a.cl, nil
 }

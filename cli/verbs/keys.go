@@ -3,14 +3,13 @@ package verbs
 import (
 	"context"
 	"fmt"
-	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
 func (a *app) rotateKeysCmd() *cobra.Command {
@@ -30,14 +29,16 @@ join anew: clusteradm node remove NODE on a member, clusteradm leave --force on 
 then clusteradm join. Broken off, the change goes on by itself; run the command again to
 watch it.
 
-Open iSCSI sessions, initiators' secrets and volumes stay as they are. Join tokens end. So
-do the certificates of administrators: clusteradm cluster certificate makes new ones.`
+Open iSCSI sessions, CHAP secrets, volumes, and the tokens of hosts and tenants stay valid.
+The rotation invalidates all join tokens and the certificates of all users, and the command
+lists them first. Before cluster format 3, it also invalidates the tokens of hosts.`
 	c.Example = "  clusteradm cluster rotate-keys\n  clusteradm cluster rotate-keys --without n3"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.addr != "" {
 			return usagef("", "%s: run it on a node, not with --addr: the certificate in --certs ends with it", name)
 		}
-		const what = "end all join tokens and administrators' certificates, and give the cluster new keys"
+		a.listEnded(c.Context())
+		const what = "end all join tokens and users' certificates, and give the cluster new keys"
 		if err := a.confirm(c.Context(), what); err != nil {
 			return err
 		}
@@ -47,17 +48,18 @@ do the certificates of administrators: clusteradm cluster certificate makes new 
 		if err != nil {
 			return err
 		}
+		ended := k.Ends
 		if k, err = a.watchKeys(ctx, name, k); err != nil {
 			return err
 		}
+		k.Ends = ended
 		if a.format == "json" || a.format == "yaml" {
 			k.APIVersion = api.Version
 			return a.writeDoc(a.Out, k)
 		}
 		fmt.Fprintln(a.Out, "the cluster has new keys; the old ones are worth nothing any more")
 		fmt.Fprintln(a.Err, "Run clusteradm cluster save again: files that were saved before contain the old keys.")
-		fmt.Fprintln(a.Err,
-			"administrators on other machines need new certificates: clusteradm cluster certificate NAME DIR")
+		a.printReplacements(ended)
 		return nil
 	}
 	c.Flags().StringSliceVar(&without, "without", nil,
@@ -116,38 +118,41 @@ func waitsFor(k api.KeyChange) string {
 	return ": it waits for " + strings.Join(s, ", ")
 }
 
-func (a *app) certificateCmd() *cobra.Command {
-	c := a.verb("certificate NAME DIR", "make the certificate of an administrator on another machine",
-		func(ctx context.Context, args []string) error {
-			name, dir := args[0], args[1]
-			if old, err := os.ReadDir(dir); err == nil && len(old) > 0 {
-				return api.Errorf(api.CodeExists, "clusteradm cluster certificate "+name+" DIR, with a new folder",
-					"%s is not empty", dir)
-			}
-			csr, key, err := pki.NewCSR(name)
-			if err != nil {
-				return err
-			}
-			got, err := post[api.Certificate](ctx, a, api.PathCertificate,
-				api.CertificateRequest{Name: name, CSR: string(csr)})
-			if err != nil {
-				return err
-			}
-			if err := pki.SaveFiles(dir, []byte(got.Cert), key, []byte(got.CAs)); err != nil {
-				return err
-			}
-			if a.format == "json" || a.format == "yaml" {
-				got.APIVersion = api.Version
-				return a.writeDoc(a.Out, got)
-			}
-			fmt.Fprintf(a.Out, "%s has the certificate and key of administrator %s, good until %s\n", dir, name,
-				got.Ends.Format(time.DateOnly))
-			return nil
-		})
-	c.Long = `Make a certificate with which clusteradm works from a machine that is no node. DIR is a new
-folder; move it there, and keep node.key secret: who has it may do everything.
+// listEnded prints the credentials that a rotation will invalidate.
+func (a *app) listEnded(ctx context.Context) {
+	if a.format == "json" || a.format == "yaml" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+	if err != nil {
+		a.warn("cannot list the credentials that the rotation invalidates: " + err.Error())
+		return
+	}
+	if slices.ContainsFunc(l.Items, func(c api.Credential) bool { return c.Kind == api.KindHost && !c.EndsWithRotation }) {
+		a.warn("the tokens of hosts stay valid, but clusteradm 0.2.0 cannot use them after a rotation; " +
+			"upgrade it on every host in clusteradm host list")
+	}
+	if ended := slices.DeleteFunc(l.Items, func(c api.Credential) bool { return !c.EndsWithRotation }); len(ended) > 0 {
+		fmt.Fprintln(a.Err, "The rotation invalidates these credentials:")
+		tableOf(a, ended, credentialView()).write(a.Err, "  ")
+	}
+}
 
-It cannot be taken back alone. clusteradm cluster rotate-keys ends all of them.`
-	c.Example = "  clusteradm cluster certificate alice ./alice\n  clusteradm --addr n1:7420 --certs ./alice status"
-	return c
+// printReplacements prints the commands that replace the credentials which a rotation has invalidated.
+func (a *app) printReplacements(ended []api.Credential) {
+	var commands []string
+	for _, c := range ended {
+		switch name := clean(c.Name); c.Kind {
+		case api.KindUser:
+			commands = append(commands, "clusteradm user certificate "+name+" DIR")
+		case api.KindHost:
+			commands = append(commands, "clusteradm host token create "+name+" "+name+".token")
+		}
+	}
+	if len(commands) > 0 {
+		fmt.Fprintln(a.Err, "Replace the invalidated credentials:\n  "+strings.Join(slices.Compact(commands), "\n  "))
+	}
+	fmt.Fprintln(a.Err, "Administrators who were not listed also need new certificates: clusteradm cluster certificate NAME DIR")
 }

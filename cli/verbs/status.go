@@ -173,6 +173,11 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 			line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
 		}
 	}
+	for _, p := range st.Advice {
+		fmt.Fprintln(w)
+		line("advice", clean(p.What))
+		line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
+	}
 	if len(st.Nodes) > 0 {
 		fmt.Fprint(w, "\nconfig:\n\n")
 		a.statusNodes(st.Nodes).write(w, "  ")

@@ -33,11 +33,12 @@ const (
 	Service   ID = 6
 	CLVM      ID = 7
 	Config    ID = 8
+	Access    ID = 9
 )
 
 var idNames = map[ID]string{
 	Members: "members", Fence: "fence", Storage: "storage", PR: "pr",
-	Lockspace: "lockspace", Service: "service", CLVM: "clvm", Config: "config",
+	Lockspace: "lockspace", Service: "service", CLVM: "clvm", Config: "config", Access: "access",
 }
 
 // String is the machine's name, or its number.

@@ -6,7 +6,9 @@
 //
 //	blockhouse://CLUSTER-UUID/node/NAME
 //	blockhouse://CLUSTER-UUID/admin/NAME
+//	blockhouse://CLUSTER-UUID/user/NAME
 //	blockhouse://CLUSTER-UUID/host/NAME
+//	blockhouse://CLUSTER-UUID/tenant/NAME
 //
 // Addresses are not in certificates: a node may move. Who is at the other end is
 // decided by the URI, and by the cluster's record of who has that name now: other
@@ -49,9 +51,14 @@ const (
 	Admin Role = "admin"
 	// Host is a machine outside of the cluster that attaches disks, and may do nothing else.
 	Host Role = "host"
+	// User is a person or a program whose key and role the cluster state records. An Admin
+	// certificate is accepted even without such a record.
+	User Role = "user"
+	// Tenant is a program that manages its own volumes and hosts.
+	Tenant Role = "tenant"
 )
 
-func (r Role) known() bool { return r == Node || r == Admin || r == Host }
+func (r Role) known() bool { return r == Node || r == Admin || r == Host || r == User || r == Tenant }
 
 // Identity is what a certificate says: a role and name in a cluster.
 type Identity struct {
@@ -203,7 +210,7 @@ func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Dura
 		return nil, fmt.Errorf("sign %s: the CA is of cluster %s", id, ca.Cluster)
 	}
 	if !id.Role.known() || id.Name == "" || strings.ContainsAny(id.Name, "/ ") {
-		return nil, fmt.Errorf("sign %s: not the name of a node, an administrator or a host", id)
+		return nil, fmt.Errorf("sign %s: not the name of a node, a user, a host or a tenant", id)
 	}
 	sn, err := serial()
 	if err != nil {

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -51,27 +50,6 @@ func rankOf(rec *members.Record, known bool, inc uint64) rank {
 	return rankMember
 }
 
-// rights are who may call the routes of each kind: root on this node through the socket,
-// administrators, and nodes from which rank on.
-var rights = map[api.Who]struct {
-	root, admin bool
-	node        rank
-}{
-	api.ForReaders:             {true, true, rankWaiting},
-	api.ForOperators:           {true, true, rankMember},
-	api.ForHosts:               {true, true, rankMember},
-	api.ForAdmins:              {true, true, rankMember},
-	api.ForReadersAndTenants:   {true, true, rankWaiting},
-	api.ForReadersAndTokens:    {true, true, rankWaiting},
-	api.ForOperatorsAndTenants: {true, true, rankMember},
-	api.ForAdminsAndTenants:    {true, true, rankMember},
-	api.ForOwner:               {true, true, rankNone},
-	api.ForRoot:                {true, false, rankNone},
-	api.ForMembers:             {false, false, rankMember},
-	api.ForItself:              {false, false, rankWaiting},
-	api.ForApplicants:          {false, false, rankFormer},
-}
-
 // votesOnly tells of a node that it is there for its vote alone.
 func votesOnly(r members.Roles) bool { return !r.Storage && !r.Host }
 
@@ -92,29 +70,26 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 	if who == api.ForAnyone {
 		return r, nil
 	}
-	c, no := m.identify(r)
+	c, no := m.identify(r, who)
+	if no == nil {
+		no = m.authenticate(r.Context(), &c)
+	}
 	if no == nil && !asksForHistory(r, c.ID) {
 		no = m.allows(c, who)
 	}
+	c.Who = who
+	r = web.WithCaller(r, c)
 	if no != nil {
+		if c.ID.Role != pki.Node && c.Principal.Kind == "" && c.Certificate.Authority == "" {
+			c = web.Caller{} // the client has chosen this name itself, and each name would get a line in the log
+		}
 		m.refused.WithLabelValues("api", no.reason).Inc()
 		m.guard.Log.Warn(fmt.Sprintf("refused an API request (%v, %s)", c, no.reason),
 			strangers.Text("detail", no.err.Message),
 			zap.String("peer", r.RemoteAddr), strangers.Text("path", r.URL.Path))
-		return nil, no.err
+		return r, no.err
 	}
 
-	switch {
-	case c.Local:
-		c.Principal = api.Principal{Kind: api.KindRoot, Name: m.identity().Node, Role: api.RoleAdmin}
-	case c.ID.Role == pki.Node:
-		c.Principal = api.Principal{Kind: api.KindRoot, Name: c.ID.Name, Role: api.RoleAdmin}
-	case c.ID.Role == pki.Host:
-		c.Principal = api.Principal{Kind: api.KindHost, Name: c.ID.Name, Key: c.ID.Key}
-	default:
-		c.Principal = api.Principal{Kind: api.KindUser, Name: c.ID.Name, Role: api.RoleAdmin, Key: c.ID.Key}
-	}
-	r = r.WithContext(context.WithValue(r.Context(), web.KeyCaller, c))
 	switch {
 	case c.ID.Role == pki.Node:
 		r.Header.Set(web.Forwarded, c.ID.Name)
@@ -131,7 +106,7 @@ func asksForHistory(r *http.Request, id pki.Identity) bool {
 }
 
 // identify reads who calls from the connection, and from what only its own node can say.
-func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
+func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 	if c := web.CallerOf(r); c.Local {
 		return c, nil
 	}
@@ -141,6 +116,9 @@ func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
 	}
 	again := r.URL.Path == keyring.PathCertificate // who was off for long comes with an old one, and an old log
 	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == halves.PathLog})
+	if cert, ok := m.clientCertificate(chain, id, err); ok {
+		return web.Caller{ID: id, Certificate: cert}, nil
+	}
 	if err != nil && len(chain) > 0 {
 		if id, retired := m.files.Retired(chain[0]); retired && asksForHistory(r, id) {
 			return web.Caller{ID: id, Retired: true}, nil
@@ -158,16 +136,17 @@ func (m *member) identify(r *http.Request) (web.Caller, *refusal) {
 	}
 
 	c := web.Caller{ID: id}
-	if id.Role != pki.Node {
-		return c, nil
-	}
 	life, _ := strconv.ParseUint(r.Header.Get(web.Life), 10, 64)
 	if life != m.mux.Life() && r.URL.Path != halves.PathLog && !again {
 		return c, refuse("other-life", "",
 			"the log of node %s is of incarnation %d of the cluster, this one's of %d", id.Name, life, m.mux.Life())
 	}
 	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(web.Incarnation), 10, 64)
-	return c, nil
+	var no *refusal
+	if rights[who].role != "" { // on a route between nodes, a node acts for itself
+		c.Certificate, no = forwardedCertificate(r)
+	}
+	return c, no
 }
 
 // mayCall is allows for who wants to tell the caller.
@@ -178,45 +157,31 @@ func (m *member) mayCall(c web.Caller, who api.Who) error {
 	return nil
 }
 
-// allows is nil if c may call routes that are for who.
+// allows returns nil if c may call the routes for who. A forwarded request needs the rights of both
+// the forwarding node and the principal.
 func (m *member) allows(c web.Caller, who api.Who) *refusal {
 	may, me := rights[who], m.identity().Node
-	switch {
-	case who == api.ForAnyone:
+	if who == api.ForAnyone {
 		return nil
+	}
+	if c.Certificate.Key != "" {
+		if no := allowsPrincipal(c.Principal, who, me); no != nil || c.ID.Role != pki.Node {
+			return no
+		}
+	}
+	switch {
 	case c.Local && may.root:
-		if rec, _, known := m.holder(me); changes(who) && known && votesOnly(rec.Roles) {
+		if rec, _, known := m.holder(me); may.notOnWitness && known && votesOnly(rec.Roles) {
 			return m.onlyVotes(me)
 		}
 		return nil
-	case c.ID.Role == pki.Host:
-		return m.allowsHost(c, who)
-	case c.ID.Role == pki.Admin && may.admin:
-		return nil
-	case c.Local || c.ID.Role == pki.Admin:
-		if who == api.ForRoot {
-			return refuse("not-here", "the same command, on "+me, "%v asks for what only root on %s may", c, me)
-		}
+	case c.Local:
 		return refuse("no-node", "", "this is for nodes of the cluster, not for %v", c)
 	case c.ID.Role != pki.Node || may.node == rankNone || may.node == rankGone:
 		return refuse("not-here", "the same command, on "+me,
 			"%v asks for what is for root on %s and for administrators", c, me)
 	}
 	return m.allowsNode(c, who, may.node)
-}
-
-// allowsHost lets a machine outside of the cluster do what is for such ones, with its newest certificate.
-func (m *member) allowsHost(c web.Caller, who api.Who) *refusal {
-	if who != api.ForHosts {
-		return refuse("only-disks", "the same command, on a node", "host %s may attach disks, and nothing else", c.ID.Name)
-	}
-	may := false
-	m.cluster.Read(func(v machines.View) { may = v.Storage.Shared().MayAttach(c.ID.Name, c.ID.Key) })
-	if !may {
-		return refuse("former-host", "clusteradm host token create "+c.ID.Name+", on a node",
-			"the certificate of host %s does not count any more", c.ID.Name)
-	}
-	return nil
 }
 
 func (m *member) allowsNode(c web.Caller, who api.Who, least rank) *refusal {
@@ -245,7 +210,7 @@ func (m *member) allowsNode(c web.Caller, who api.Who, least rank) *refusal {
 		return refuse("not-admitted", m.elsewhere(node),
 			"%s is %s in incarnation %d: only members change anything", node, rec.Status, rec.Incarnation)
 	}
-	if changes(who) && votesOnly(rec.Roles) {
+	if rights[who].notOnWitness && votesOnly(rec.Roles) {
 		return m.onlyVotes(node)
 	}
 	return nil
@@ -282,10 +247,6 @@ func (d *Daemon) asLocal(h http.Handler) http.Handler {
 			web.WriteError(w, api.Errorf(api.CodeDenied, "run it as root", "the local socket is for root and the user that runs clusterd"))
 			return
 		}
-		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), web.KeyCaller, web.Caller{Local: true})))
+		h.ServeHTTP(w, web.WithCaller(r, web.Caller{Local: true}))
 	})
-}
-
-func changes(who api.Who) bool {
-	return who == api.ForOperators || who == api.ForAdmins || who == api.ForOperatorsAndTenants || who == api.ForAdminsAndTenants
 }

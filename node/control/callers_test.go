@@ -280,7 +280,7 @@ func TestRoutesHaveCallers(t *testing.T) {
 	m := callersMember(t, callersCA(t), "n1")
 	rt := m.routes()
 	for _, p := range slices.Sorted(maps.Keys(rt.Handlers)) {
-		if _, ok := rt.Who[p]; !ok {
+		if _, ok := rt.Routes[p]; !ok {
 			t.Errorf("%s is in neither api.Routes nor nodeRoutes, so nobody may call it", p)
 		}
 	}
@@ -310,8 +310,8 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 		rt.Handle("POST "+path, h)
 	}
 	rt.Serve(m.nodeRoutes())
-	if len(rt.Who) != 5 {
-		t.Fatalf("served: %v", rt.Who)
+	if len(rt.Routes) != 5 {
+		t.Fatalf("served: %v", rt.Routes)
 	}
 	for _, c := range []callersCall{
 		{name: "a member", files: callersKeys(t, ca, pki.Node, "n2"), inc: 2},
@@ -320,7 +320,7 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 		{name: "an administrator", files: callersKeys(t, ca, pki.Admin, "s1")}, // of the same name
 		{name: "root", local: true},
 	} {
-		for pattern := range rt.Who {
+		for pattern := range rt.Routes {
 			method, path, _ := strings.Cut(pattern, " ")
 			w := httptest.NewRecorder()
 			rt.ServeHTTP(w, c.request(api.Route{Method: method, Path: path}, strings.NewReader(`{"node":"s1"}`)))

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	stdlog "log" //nolint:depguard // http.Server reports its errors to one; guard.Log is behind it
@@ -26,8 +25,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/access"
 	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/keys"
@@ -57,6 +56,8 @@ type Daemon struct {
 	cleared     bool // the arbiter confirmed that this node may go on alone; guarded by mu
 
 	known chan struct{} // closed once it is told from the disk whether this node is a member
+
+	audit access.AuditQueue
 
 	mu      sync.Mutex // guards member; held over opening and closing it
 	m       *member
@@ -530,10 +531,14 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	mux := http.NewServeMux()
-	mux.Handle("POST "+api.PathInit, web.Handler(d.init))
-	mux.Handle("POST "+api.PathJoin, web.Handler(d.join))
+	audited := func(path string, in any, h http.Handler) {
+		route := api.Route{Method: http.MethodPost, Path: path, In: in}
+		mux.Handle(route.Pattern(), d.audit.Around(route, h, access.Origin{Node: d.cfg.Name, Clock: d.clock, Log: d.log}))
+	}
+	audited(api.PathInit, api.Init{}, web.Handler(d.init))
+	audited(api.PathJoin, api.Join{}, web.Handler(d.join))
 	mux.Handle("POST "+api.PathRestorePlan, web.Handler(d.restorePlan))
-	mux.Handle("POST "+api.PathRestore, web.Handler(d.restore))
+	audited(api.PathRestore, api.Restore{}, web.Handler(d.restore))
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
 	mux.Handle("GET "+api.PathStatus, web.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
@@ -582,11 +587,10 @@ func (m *member) listenAPI() error {
 	if err != nil {
 		return fmt.Errorf("listen for the API: %w", err)
 	}
-	m.guard = strangers.New(m.log.Named("api"), func(cs *tls.ConnectionState) bool {
-		_, err := m.files.Verify(cs.PeerCertificates, m.d.clock.Wall(), pki.Want{})
-		return err == nil
-	}, func(w http.ResponseWriter, err error) { web.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err)) })
+	m.guard = strangers.New(m.log.Named("api"), m.knowsPeer,
+		func(w http.ResponseWriter, err error) { web.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err)) })
 	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: strangers.Patience,
+		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		// Whoever comes is asked for a certificate; the router judges it, so that the
 		// refusal can say why.
 		TLSConfig: m.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols),

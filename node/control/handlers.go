@@ -13,7 +13,7 @@ import (
 // routes are the handlers of /v1 on a member: those of its parts, and of the node itself.
 func (m *member) routes() *web.Router {
 	mux := web.NewRouter(m.letIn)
-	mux.OnLeader = m.onLeader
+	mux.OnLeader, mux.Guard = m.onLeader, m.access
 	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.picture(r.Context()), err) }
 	for _, p := range m.parts() {
 		if p.Routes != nil {

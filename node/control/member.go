@@ -33,6 +33,7 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/access"
 	"github.com/blockhouse-san/blockhouse/node/accounts"
 	"github.com/blockhouse-san/blockhouse/node/admin"
 	"github.com/blockhouse-san/blockhouse/node/cmanconf"
@@ -99,6 +100,7 @@ type member struct {
 	restored  verdicts
 	witness   *lease.Witness
 	rules     detect.Config
+	access    *access.Access
 	apiSrv    *http.Server
 	guard     *strangers.Guard // of the API's port
 	handler   http.Handler     // of /v1, for both ports
@@ -277,7 +279,10 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		defer cancel()
 	}
 	var out json.RawMessage
-	err := m.client(p).Do(ctx, r.Method, path, in, &out)
+	client, err := m.onBehalfOf(r, p)
+	if err == nil {
+		err = client.Do(ctx, r.Method, path, in, &out)
+	}
 	if err == nil {
 		web.WriteJSON(w, http.StatusOK, out)
 		return true, nil
@@ -288,7 +293,7 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 	switch e := api.AsError(err); {
 	case e.Code == api.CodeUnreachable || e.Code == api.CodeNoQuorum:
 		return false, nil
-	case e.Code == api.CodeDenied && m.leaseLeft() <= 0:
+	case e.Code == api.CodeDenied && e.Reason == "" && m.leaseLeft() <= 0:
 		return false, err
 	}
 	web.WriteError(w, err)
@@ -704,6 +709,14 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 		const pause = 20 * time.Millisecond
 		for waited := time.Duration(0); ; waited += pause {
 			p, us := m.leaderPeer()
+			if us && !read {
+				if r, err := m.authorizeChange(r); err != nil {
+					web.WriteError(w, err)
+				} else {
+					h.ServeHTTP(w, r)
+				}
+				return
+			}
 			if us || read && r.Header.Get(web.Forwarded) != "" {
 				h.ServeHTTP(w, r)
 				return

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/access"
 	"github.com/blockhouse-san/blockhouse/node/accounts"
 	"github.com/blockhouse-san/blockhouse/node/admin"
 	"github.com/blockhouse-san/blockhouse/node/cmanconf"
@@ -51,6 +52,7 @@ func (m *member) parts() []part.Part {
 		{Routes: m.backupRoutes, Duties: m.seldom("find the newest copies of restored volumes", m.proveRestored)},
 		{Routes: m.fences.Routes, Nodes: fences.NodeRoutes, Answers: part.All(m.fences.Acked, link.CutAck),
 			Loops: loops(m.fencer.Execute, m.fencer.KeepUnfenced, m.fences.Tell)},
+		m.access.Part(),
 		{Routes: m.conf.Routes},
 		{Routes: m.accounts.Routes},
 		{Routes: m.sessions.Routes, Nodes: sessions.NodeRoutes},
@@ -67,6 +69,8 @@ func (m *member) makeParts() {
 	for _, plug := range nouns {
 		m.nouns = append(m.nouns, plug(needs))
 	}
+	m.access = access.New(needs, &m.d.audit)
+	m.keys.Ended = m.access.EndedByRotation
 	m.restarts = &restarts.Restarts{Needs: needs, Renew: func() { m.kick() }}
 	m.admin = &admin.Admin{Needs: needs}
 	m.accounts = &accounts.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}

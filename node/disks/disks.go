@@ -46,7 +46,6 @@ func (d *disks) routes(mux *web.Router) {
 	mux.Handle("POST "+api.PathDisks, d.changeRoute(mux))
 	mux.Handle("DELETE "+api.PathDisks+"/{volume}/{host}", d.changeRoute(mux))
 	mux.Change("POST "+pathForHost, d.forwardedForHost)
-	d.hostRoutes(mux)
 }
 
 // changeRoute returns the handler for attaching and detaching. The node that receives a request

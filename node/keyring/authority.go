@@ -3,7 +3,6 @@ package keyring
 import (
 	"context"
 	"errors"
-	"net/http"
 	"os"
 
 	"go.uber.org/zap"
@@ -13,36 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/node/keys"
-	"github.com/blockhouse-san/blockhouse/node/web"
 )
-
-// adminCertificate makes the certificate of an administrator, who may do everything from another
-// machine. Only new keys of the cluster take it back.
-func (kr *Ring) adminCertificate(r *http.Request) (any, error) {
-	q, err := web.Decode[api.CertificateRequest](r)
-	if err != nil {
-		return nil, err
-	}
-	if err := members.ValidName(q.Name); err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
-	}
-	if err := kr.Busy(); err != nil {
-		return nil, err
-	}
-	ca, err := kr.Authority()
-	if err != nil {
-		return nil, err
-	}
-	now := kr.Clock.Wall()
-	cert, err := ca.SignCSR([]byte(q.CSR), pki.Identity{Cluster: ca.Cluster, Role: pki.Admin, Name: q.Name}, now)
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
-	}
-	kr.Log.Info("made an administrator's certificate", zap.String("name", q.Name), zap.Stringer("for", web.CallerOf(r)))
-	kr.Event("certificate", "administrator "+q.Name+" has a certificate", map[string]any{"name": q.Name})
-	return api.Certificate{APIVersion: api.Version, Name: q.Name, Ends: now.Add(pki.LeafLifetime), Cert: string(cert),
-		CAs: string(pki.EncodeCAs(kr.Files.CAs()...))}, nil
-}
 
 // Authority is the CA for whoever joins. A witness that leads for a moment has none; whoever
 // joins repeats its request, and finds the next leader.

@@ -231,6 +231,7 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 			"this cluster has continued without some of its nodes. In cluster format %d they cannot recognize it after a key rotation, "+
 				"and would form a second cluster", format)
 	}
+	ended := kr.Ended()
 	switch {
 	case !c.Open():
 		err = kr.begin(r.Context(), c, x, without)
@@ -241,7 +242,9 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kr.changePicture(), nil
+	out := kr.changePicture()
+	out.Ends = ended
+	return out, nil
 }
 
 // hasRemovedSigner reports whether a machine that was removed may still hold the present keys.

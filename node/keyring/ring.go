@@ -34,6 +34,8 @@ type Ring struct {
 	NewGossip func()        // gossip has other keys (identity.Identity.Ring)
 	NewSeal   func()        // the workers do not have the sealing key yet
 	Renew     func()        // tells the leader now what it is told with each renewal
+	// Ended returns the credentials that a rotation invalidates.
+	Ended func() []api.Credential
 
 	renewing sync.Mutex // one at a time
 	mu       sync.Mutex
@@ -62,7 +64,6 @@ func (kr *Ring) Routes(mux *web.Router) {
 	mux.Handle("POST "+pathSealingKey, web.Handler(kr.sealingKeyHandler))
 	mux.Change("GET "+api.PathKeys, kr.getChange)
 	mux.Change("POST "+api.PathKeys, kr.rotate)
-	mux.Change("POST "+api.PathCertificate, kr.adminCertificate)
 }
 
 // dir has the certificate and its key.

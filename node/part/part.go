@@ -48,7 +48,8 @@ type Part struct {
 	// that Machine names.
 	Machine fsm.ID
 	Tell    func(v machines.View) any
-	// Problems are what status says is wrong with it. It is as pure as node/status.
+	// Problems are what status says is wrong with it. An entry with the severity api.HealthOK is
+	// advice, which does not affect the cluster's health.
 	Problems func(p status.Picture) []api.Problem
 }
 

@@ -83,7 +83,13 @@ func Of(p Picture, more ...func(Picture) []api.Problem) api.Status {
 	s.LUNs, s.Fences = lunsOf(s.Targets), Fences(p)
 	s.Problems = problemsOf(p, &s)
 	for _, problems := range more {
-		s.Problems = append(s.Problems, problems(p)...)
+		for _, x := range problems(p) {
+			if x.Severity == api.HealthOK {
+				s.Advice = append(s.Advice, x)
+			} else {
+				s.Problems = append(s.Problems, x)
+			}
+		}
 	}
 	s.Health = api.HealthOK
 	rank := map[api.Health]int{api.HealthOK: 0, api.HealthDegraded: 1, api.HealthFaulted: 2, api.HealthNoQuorum: 3}

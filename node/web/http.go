@@ -34,6 +34,27 @@ type Caller struct {
 	// Principal is the identity on whose behalf the request is made. If a follower has forwarded
 	// the request, ID names that follower and Principal names the follower's caller.
 	Principal api.Principal
+	// Certificate is that of the principal. It is zero for root.
+	Certificate Certificate
+	// Who names the callers of the requested route.
+	Who api.Who
+}
+
+// Certificate is what a node has read from the certificate of a user, host or tenant. The TLS
+// handshake has proved that the client holds the key.
+type Certificate struct {
+	Role     pki.Role  `json:"role"`
+	Name     string    `json:"name"`
+	Key      string    `json:"key"`
+	NotAfter time.Time `json:"not_after"`
+	// Authority and Trusted are the results of pki.Files.Issuer.
+	Authority string `json:"authority,omitempty"`
+	Trusted   bool   `json:"trusted,omitempty"`
+}
+
+// WithCaller returns r with the caller c.
+func WithCaller(r *http.Request, c Caller) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), KeyCaller, c))
 }
 
 func (c Caller) String() string {
@@ -57,9 +78,10 @@ const (
 
 // Headers between nodes.
 const (
-	Incarnation = "X-Blockhouse-Incarnation" // of the calling node
-	Forwarded   = api.HeaderForwarded        // by whom; a forwarded request is not forwarded again
-	Life        = "X-Blockhouse-Life"        // incarnation of the cluster that the caller's log is of
+	Incarnation = "X-Blockhouse-Incarnation"  // of the calling node
+	Forwarded   = api.HeaderForwarded         // by whom; a forwarded request is not forwarded again
+	Life        = "X-Blockhouse-Life"         // incarnation of the cluster that the caller's log is of
+	OnBehalfOf  = "X-Blockhouse-On-Behalf-Of" // the Certificate of the client whose request a node forwards, as JSON
 )
 
 // MaxBody bounds a request.

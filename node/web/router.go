@@ -11,7 +11,7 @@ import (
 type Router struct {
 	letIn    func(r *http.Request, who api.Who) (*http.Request, error) // before the body is read
 	Handlers map[string]http.Handler                                   // by pattern
-	Who      map[string]api.Who                                        // of the patterns that are served
+	Routes   map[string]api.Route                                      // the routes that are served, by pattern
 	mux      *http.ServeMux
 
 	// OnLeader has a handler run on the node that leads. A read that no leader can answer is
@@ -19,11 +19,22 @@ type Router struct {
 	OnLeader func(read bool, h http.Handler) http.Handler
 	// Missing is what a reader is told of a thing that is not found.
 	Missing func(r *http.Request, err error) error
+	// Guard, if it is set, sees every request after the authorization.
+	Guard Guard
 }
 
-// NewRouter makes one that asks letIn for each request.
+// Guard applies limits to requests and audits them.
+type Guard interface {
+	// Serve runs h for an authorized request.
+	Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler)
+	// Denied notes a request that its authenticated caller may not make.
+	Denied(r *http.Request, route api.Route, err error)
+}
+
+// NewRouter returns a router that calls letIn for each request. If letIn authenticates the caller
+// but refuses the request, it returns the request together with the error.
 func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Router {
-	return &Router{letIn: letIn, Handlers: map[string]http.Handler{}, Who: map[string]api.Who{},
+	return &Router{letIn: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
 		mux: http.NewServeMux()}
 }
 
@@ -37,7 +48,7 @@ func (t *Router) HandleFunc(pattern string, h http.HandlerFunc) { t.Handle(patte
 func (t *Router) Serve(table []api.Route) {
 	for _, r := range table {
 		if h := t.Handlers[r.Pattern()]; h != nil {
-			t.Who[r.Pattern()] = r.Who
+			t.Routes[r.Pattern()] = r
 			t.mux.Handle(r.Pattern(), h)
 		}
 	}
@@ -45,16 +56,23 @@ func (t *Router) Serve(table []api.Route) {
 
 // ServeHTTP implements http.Handler.
 func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	who := api.ForReaders // may know that there is no such route
+	route := api.Route{Method: http.MethodGet, Who: api.ForReaders} // readers may learn that there is no such route
 	if _, pattern := t.mux.Handler(r); pattern != "" {
-		who = t.Who[pattern]
+		route = t.Routes[pattern]
 	}
-	r, err := t.letIn(r, who)
-	if err != nil {
+	r, err := t.letIn(r, route.Who)
+	switch {
+	case err != nil:
+		if r != nil && t.Guard != nil {
+			t.Guard.Denied(r, route, err)
+		}
+		w.Header().Set("Connection", "close") // a refused client must not be able to collect idle connections
 		WriteError(w, err)
-		return
+	case t.Guard != nil:
+		t.Guard.Serve(w, r, route, t.mux)
+	default:
+		t.mux.ServeHTTP(w, r)
 	}
-	t.mux.ServeHTTP(w, r)
 }
 
 // Read sets what answers a GET. The leader does where there is one, so that two nodes never

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -43,6 +44,7 @@ type View struct {
 	Locks    *lockspace.Machine
 	Services *service.Machine
 	Settings *settings.Machine
+	Access   *access.Machine
 }
 
 // New makes an empty cluster state.
@@ -54,15 +56,17 @@ func New(log *zap.Logger) (*Cluster, error) {
 	re := pr.New()
 	lo := lockspace.New(me, fe)
 	sv := service.New(me)
+	ac := access.New(st)
+	st.BindTenants(ac)
 	fe.Connect(me)
 	me.Connect(se, fe, st, re, lo, sv) // a machine that keeps something for nodes stands here
 	st.Bind(re)
 	re.Bind(st)
-	f, err := fsm.New(log, me, fe, st, re, lo, sv, se)
+	f, err := fsm.New(log, me, fe, st, re, lo, sv, se, ac)
 	if err != nil {
 		return nil, fmt.Errorf("put state machines together: %w", err)
 	}
-	return &Cluster{FSM: f, v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se}}, nil
+	return &Cluster{FSM: f, v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se, Access: ac}}, nil
 }
 
 // Read runs fn on a state that stands still. fn must be short, must not call

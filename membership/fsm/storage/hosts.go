@@ -21,21 +21,30 @@ type Host struct {
 
 	// Since FormatWithTenants.
 
-	// Volumes are the UUIDs of the volumes that the host may attach, sorted. If there are none, the
-	// host may attach any free volume that no tenant owns.
-	Volumes []string `json:"volumes,omitempty"`
+	// Volumes has the UUIDs of the volumes that the host may attach, with commas between them. If it
+	// is empty, the host may attach any free volume of its tenant, or without a tenant.
+	Volumes string `json:"volumes,omitempty"`
 	// Tenant is the tenant that manages the host, or empty. A managed host attaches nothing itself.
 	// It only fetches the grants of the disks that its tenant has attached for it.
 	Tenant string `json:"tenant,omitempty"`
 	// Expires is the end of the token's validity. It is zero for a managed host, and for a token of
 	// cluster format 2 until the host uses it.
 	Expires time.Time `json:"expires,omitzero"`
+	// RevokedKey is the key that the host had before a revocation.
+	RevokedKey string `json:"revoked_key,omitempty"`
+	// Issued is the time of the token's creation or last renewal, if Expires is set.
+	Issued time.Time `json:"issued,omitzero"`
+}
+
+// VolumeIDs returns the UUIDs in Volumes.
+func (h *Host) VolumeIDs() []string {
+	return strings.FieldsFunc(h.Volumes, func(r rune) bool { return r == ',' })
 }
 
 // Allows reports whether the host's token may attach the volume v.
 func (h *Host) Allows(v *Volume) bool {
-	if len(h.Volumes) > 0 {
-		return slices.Contains(h.Volumes, v.Config.UUID)
+	if h.Volumes != "" {
+		return slices.Contains(h.VolumeIDs(), v.Config.UUID)
 	}
 	return h.Tenant == v.Owner
 }
@@ -52,6 +61,7 @@ type HostSet struct {
 	// Since version 2.
 
 	Expires time.Time `json:"expires,omitzero"`
+	Issued  time.Time `json:"issued,omitzero"`
 	Tenant  string    `json:"tenant,omitempty"`
 	// Volumes has the UUIDs of the volumes that the host may attach, with commas between them.
 	Volumes string `json:"volumes,omitempty"`
@@ -61,11 +71,13 @@ type HostSet struct {
 type HostChange struct {
 	Name string `json:"name"`
 	Key  string `json:"key"`
-	// Expires replaces the end of the token's validity, unless it is zero.
+	// Expires and Issued replace the token's validity period, unless Expires is zero.
 	Expires time.Time `json:"expires,omitzero"`
+	Issued  time.Time `json:"issued,omitzero"`
 	// FirstUse applies Expires only if the record has no expiry yet.
 	FirstUse bool `json:"first_use,omitempty"`
-	// Restrict replaces the volumes that the host may attach with Volumes.
+	// Restrict replaces the volumes that the host may attach with Volumes, and Extend adds them.
+	Extend   bool     `json:"extend,omitempty"`
 	Restrict bool     `json:"restrict,omitempty"`
 	Volumes  []string `json:"volumes,omitempty"`
 	// Revoke invalidates the key and detaches every disk of the host. Detaching deletes the CHAP
@@ -85,7 +97,7 @@ type hostCommand interface {
 
 // FSMKind implements fsm.Command.
 func (c HostSet) FSMKind() (fsm.ID, uint16, uint32) {
-	if c.Expires.IsZero() && c.Tenant == "" && c.Volumes == "" {
+	if c.Expires.IsZero() && c.Issued.IsZero() && c.Tenant == "" && c.Volumes == "" {
 		return fsm.Storage, kindHostSet, 1
 	}
 	return fsm.Storage, kindHostSet, 2
@@ -145,7 +157,7 @@ func (s *State) DisksOfHost(name string) (out []*Volume) {
 
 func (c *HostSet) apply(m *Machine, index uint64) (any, error) {
 	const op = "register host"
-	h := &Host{Name: c.Name, Key: c.Key, Created: index, Expires: c.Expires, Tenant: c.Tenant}
+	h := &Host{Name: c.Name, Key: c.Key, Created: index, Expires: c.Expires, Issued: c.Issued, Tenant: c.Tenant}
 	old := m.s.Hosts[c.Name]
 	if old != nil {
 		h.Volumes = old.Volumes
@@ -173,10 +185,14 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 	refuse := func(kind fsm.ErrKind, why, next string) error {
 		return &fsm.Error{Kind: kind, Op: "register host", Object: c.Name, Why: why, Next: next}
 	}
-	if old != nil {
-		if old.Tenant != c.Tenant {
-			return refuse(fsm.KindExists, "a host of this name has another owner", "run clusteradm host list")
-		}
+	switch {
+	case old == nil:
+	case old.Tenant != c.Tenant:
+		return refuse(fsm.KindExists, "a host of this name has another owner", "run clusteradm host list")
+	case old.RevokedKey == c.Key:
+		return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonRevoked, Op: "register host", Object: c.Name,
+			Why: "this key was revoked", Next: "repeat the request with a new key"}
+	default:
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.s.Hosts)) {
@@ -205,12 +221,12 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 // volume, because the host would lose that disk at its next boot.
 func (m *Machine) restrictHost(op string, h *Host, volumes []string) error {
 	for _, id := range volumes {
-		if m.s.Volumes[id] == nil && !slices.Contains(h.Volumes, id) {
+		if m.s.Volumes[id] == nil && !slices.Contains(h.VolumeIDs(), id) {
 			return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: h.Name,
 				Why: fmt.Sprintf("volume %q not found", id), Next: "run clusteradm volume list"}
 		}
 	}
-	h.Volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
+	h.Volumes = strings.Join(slices.Compact(slices.Sorted(slices.Values(volumes))), ",")
 	for _, v := range m.s.DisksOfHost(h.Name) {
 		if !h.Allows(v) {
 			return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: h.Name,
@@ -232,16 +248,20 @@ func (c *HostChange) apply(m *Machine, index uint64) (any, error) {
 			Why: "the host's token has just been replaced or revoked", Next: "run clusteradm credential list"}
 	}
 	h := *old
-	if c.Restrict {
-		if err := m.restrictHost(op, &h, c.Volumes); err != nil {
+	if c.Restrict || c.Extend {
+		volumes := c.Volumes
+		if c.Extend {
+			volumes = append(h.VolumeIDs(), volumes...)
+		}
+		if err := m.restrictHost(op, &h, volumes); err != nil {
 			return nil, err
 		}
 	}
 	if !c.Expires.IsZero() && (!c.FirstUse || h.Expires.IsZero()) {
-		h.Expires = c.Expires
+		h.Expires, h.Issued = c.Expires, c.Issued
 	}
-	if c.Revoke {
-		h.Key = ""
+	if c.Revoke && h.Key != "" {
+		h.Key, h.RevokedKey = "", h.Key
 		for _, v := range m.s.DisksOfHost(c.Name) {
 			d := v.Disk.clone()
 			m.diskTake(d, c.Name)

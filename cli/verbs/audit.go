@@ -1,0 +1,94 @@
+package verbs
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func init() { noun((*app).auditCmd) }
+
+func auditView() view[api.AuditEntry] {
+	return view[api.AuditEntry]{
+		kind: "AuditRecord",
+		name: func(e api.AuditEntry) string { return strconv.FormatUint(e.Seq, 10) },
+		cols: []col[api.AuditEntry]{
+			{head: "SEQ", wide: true, right: true, cell: func(e api.AuditEntry) string { return strconv.FormatUint(e.Seq, 10) }},
+			{head: "TIME", cell: func(e api.AuditEntry) string { return when(e.Time) }},
+			{head: "WHO", cell: auditWho},
+			{head: "CREDENTIAL", wide: true, cell: func(e api.AuditEntry) string { return dash(e.Credential) }},
+			{head: "FROM", cell: func(e api.AuditEntry) string { return e.Address }},
+			{head: "NODE", wide: true, cell: func(e api.AuditEntry) string { return e.Node }},
+			{head: "RESULT", cell: func(e api.AuditEntry) string { return e.Result }},
+			{head: "REQUEST", cell: func(e api.AuditEntry) string { return e.Method + " " + e.Path + " " + e.Request }},
+		},
+	}
+}
+
+func auditWho(e api.AuditEntry) string {
+	who := api.Principal{Kind: e.Kind, Name: e.Name}.String()
+	if e.Login != "" && e.Login != "root" {
+		who += " (" + e.Login + ")"
+	}
+	return who
+}
+
+func (a *app) auditCmd() *cobra.Command {
+	var (
+		c                *cobra.Command
+		limit            int
+		since, principal string
+	)
+	c = a.verb("audit", "show who changed what, from where, and the result", func(ctx context.Context, _ []string) error {
+		if limit < 1 {
+			return usagef("", "audit: --limit must be at least 1")
+		}
+		if c.Flags().Changed("who") && principal == "" {
+			return usagef("", "audit: --who needs a name")
+		}
+		q := url.Values{"limit": {strconv.Itoa(limit)}, "principal": {principal}}
+		if c.Flags().Changed("since") {
+			t, err := parseSince(since, a.Now())
+			if err != nil {
+				return err
+			}
+			q.Set("since", t.Format(time.RFC3339))
+		}
+		l, err := get[api.List[api.AuditEntry]](ctx, a, api.PathAudit+"?"+q.Encode())
+		if err != nil {
+			return err
+		}
+		if len(l.Items) == limit && !c.Flags().Changed("limit") {
+			defer a.warn(fmt.Sprintf("only the newest %d entries are shown; use --limit for more", limit))
+		}
+		return printList(a, l, auditView())
+	})
+	c.Long = `Show the newest entries of the audit log, oldest first. The log has every request that changes
+something or returns a secret, including failed and denied ones. Secrets in a request are masked.
+
+Each node also writes the requests that it receives to its journal, with the message "audit".`
+	c.Example = "  clusteradm audit --since 2d\n  clusteradm audit --who ann -o json"
+	c.Flags().IntVarP(&limit, "limit", "n", 100, "show at most this many entries")
+	c.Flags().StringVar(&since, "since", "", "show only entries after this time, such as 2h, 7d or 2027-01-31 (UTC)")
+	c.Flags().StringVar(&principal, "who", "", "show only the entries of this user, host, tenant, node or login account")
+	return c
+}
+
+// parseSince parses a point in time, or a duration before now.
+func parseSince(text string, now time.Time) (time.Time, error) {
+	if d, err := parseLongDuration(text); err == nil {
+		return now.Add(-d), nil
+	}
+	for _, layout := range []string{time.RFC3339, time.DateTime + "Z07:00", time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, usagef("", "audit: invalid --since %q: must be a duration such as 2h or 7d, or a time such as 2027-01-31 14:00", text)
+}

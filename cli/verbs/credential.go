@@ -1,0 +1,142 @@
+package verbs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func init() { noun((*app).credentialCmd) }
+
+// lifetimeFlag is the flag --valid. It is 0 if the flag is not given.
+type lifetimeFlag struct{ time.Duration }
+
+func (f *lifetimeFlag) addTo(c *cobra.Command) {
+	c.Flags().Var(f, "valid", "how long the credential is valid, such as 12h, 90d or 1y (default and maximum: 5y)")
+}
+
+func (*lifetimeFlag) Type() string { return "duration" }
+
+func (f *lifetimeFlag) String() string {
+	if f.Duration == 0 {
+		return ""
+	}
+	return f.Duration.String()
+}
+
+func (f *lifetimeFlag) Set(text string) (err error) {
+	f.Duration, err = parseLongDuration(text)
+	return err
+}
+
+// parseLongDuration parses a positive duration in Go's format, or a number of days or years.
+func parseLongDuration(text string) (time.Duration, error) {
+	const day = 24 * time.Hour
+	text = strings.ToLower(strings.Join(strings.Fields(text), ""))
+	d, err := time.ParseDuration(text)
+	for suffix, unit := range map[string]time.Duration{"d": day, "y": 365 * day} {
+		if number, ok := strings.CutSuffix(text, suffix); ok {
+			var n uint64
+			if n, err = strconv.ParseUint(number, 10, 32); n > uint64(200*365*day/unit) {
+				err = strconv.ErrRange
+			}
+			d = time.Duration(n) * unit
+		}
+	}
+	if err != nil || d <= 0 {
+		return 0, errors.New("must be a positive duration such as 12h, 90d or 1y")
+	}
+	return d, nil
+}
+
+func credentialView() view[api.Credential] {
+	return view[api.Credential]{
+		kind: "Credential",
+		name: func(c api.Credential) string { return c.ID },
+		cols: []col[api.Credential]{
+			{head: "ID", cell: func(c api.Credential) string { return c.ID }},
+			{head: "KIND", cell: func(c api.Credential) string { return string(c.Kind) }},
+			{head: "NAME", cell: func(c api.Credential) string { return dash(c.Name) }},
+			{head: "ROLE", cell: func(c api.Credential) string { return dash(string(c.Role)) }},
+			{head: "STATE", cell: func(c api.Credential) string { return string(c.State) }},
+			{head: "EXPIRES", cell: func(c api.Credential) string { return when(c.Expires) }},
+		},
+	}
+}
+
+func (a *app) credentialCmd() *cobra.Command {
+	list := a.verb("list", "list the certificates of users and all tokens", func(ctx context.Context, _ []string) error {
+		l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+		if err != nil {
+			return err
+		}
+		return printList(a, l, credentialView())
+	})
+	list.Long = `List the certificates of users, and the tokens of hosts, tenants and joining nodes.
+
+An administrator's certificate from before cluster format 3 appears after its next use.`
+
+	var valid lifetimeFlag
+	renew := a.verb("renew ID", "extend the validity of a credential", func(ctx context.Context, args []string) error {
+		c, err := post[api.Credential](ctx, a, api.PathCredentials+"/"+url.PathEscape(args[0])+"/renew",
+			api.CredentialRenew{ValidFor: valid.Duration})
+		if err != nil {
+			return err
+		}
+		return printOne(a, c, credentialView())
+	})
+	renew.Long = `Make a credential valid for the given time from now, even if it has expired. The cluster records
+the new expiry, so the holder keeps its file.`
+	renew.Example = "  clusteradm credential renew 3f9a61c20b7d48e5 --valid 1y"
+	valid.addTo(renew)
+
+	revoke := a.verb("revoke ID", "invalidate one credential permanently", nil)
+	revoke.RunE = func(c *cobra.Command, args []string) error {
+		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
+		defer cancel()
+		l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
+		if err != nil {
+			return err
+		}
+		found := api.Credential{ID: args[0]} // the leader answers for an unknown one
+		for _, x := range l.Items {
+			if strings.EqualFold(x.ID, args[0]) {
+				found = x
+			}
+		}
+		return a.revokeCredential(c.Context(), found)
+	}
+	revoke.Long = `Invalidate one credential at once and permanently. The holder's other credentials stay valid.
+
+Revoking the token of a host also detaches its disks, which invalidates their CHAP secrets.`
+	revoke.Example = "  clusteradm credential revoke 3f9a61c20b7d48e5"
+
+	for _, c := range []*cobra.Command{renew, revoke} {
+		c.ValidArgsFunction = complete(a, api.PathCredentials, func(c api.Credential) string { return c.ID })
+	}
+	return a.group(&cobra.Command{Use: "credential", Short: "manage certificates and tokens"}, alias(list, "ls"), renew, revoke)
+}
+
+// revokeCredential revokes c. It asks first if that takes disks from a host.
+func (a *app) revokeCredential(ctx context.Context, c api.Credential) error {
+	if c.Kind == api.KindHost {
+		if err := a.confirm(ctx, fmt.Sprintf("revoke the token of host %s and detach all its disks", clean(c.Name))); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	d, err := a.delete(ctx, api.PathCredentials+"/"+url.PathEscape(c.ID))
+	if err != nil {
+		return err
+	}
+	return a.printDone(d, "")
+}

@@ -1,0 +1,172 @@
+package verbs
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+func init() { noun((*app).userCmd) }
+
+const rolesHelp = `A viewer reads everything except secrets. An operator also does the daily work: it creates and
+resizes volumes, manages targets, accounts and replicas, and moves services. An admin may also
+delete data, fence nodes, define services, and manage nodes, users and tokens.`
+
+func userView() view[api.User] {
+	return view[api.User]{
+		kind: "User",
+		name: func(u api.User) string { return u.Name },
+		cols: []col[api.User]{
+			{head: "NAME", cell: func(u api.User) string { return u.Name }},
+			{head: "ROLE", cell: func(u api.User) string { return string(u.Role) }},
+			{head: "CERTIFICATES", right: true, cell: func(u api.User) string { return strconv.Itoa(u.Credentials) }},
+		},
+	}
+}
+
+// roleFlag adds --role to c. The result returns the validated value.
+func roleFlag(c *cobra.Command) func() (api.Role, error) {
+	text := c.Flags().String("role", "", "the user's role: viewer, operator or admin (required)")
+	_ = c.RegisterFlagCompletionFunc("role", // fails only for an unknown flag
+		cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp))
+	return func() (api.Role, error) {
+		role := api.Role(strings.ToLower(*text))
+		if !role.Includes(api.RoleViewer) {
+			return "", usagef(c.CommandPath()+" --help", "%s: --role must be viewer, operator or admin", what(c))
+		}
+		return role, nil
+	}
+}
+
+func userPath(name string) string { return api.PathUsers + "/" + url.PathEscape(name) }
+
+func (a *app) userCmd() *cobra.Command {
+	list := a.verb("list", "list the users and their roles", func(ctx context.Context, _ []string) error {
+		l, err := get[api.List[api.User]](ctx, a, api.PathUsers)
+		if err != nil {
+			return err
+		}
+		return printList(a, l, userView())
+	})
+
+	var role func() (api.Role, error)
+	set := a.verb("set NAME", "change the role of a user", func(ctx context.Context, args []string) error {
+		r, err := role()
+		if err != nil {
+			return err
+		}
+		u, err := post[api.User](ctx, a, userPath(args[0]), api.UserSet{Role: r})
+		if err != nil {
+			return err
+		}
+		return printOne(a, u, userView())
+	})
+	set.Long = "Change the role of a user. The change applies at once to all its certificates.\n\n" + rolesHelp
+	set.Example = "  clusteradm user set ann --role operator"
+	role = roleFlag(set)
+
+	var unrecorded bool
+	remove := a.verb("remove NAME", "remove a user, and revoke all its certificates", func(ctx context.Context, args []string) error {
+		path := userPath(args[0])
+		if unrecorded {
+			path += "?unrecorded=1"
+		}
+		d, err := a.delete(ctx, path)
+		if err != nil {
+			return err
+		}
+		return a.printDone(d, "")
+	})
+	remove.Flags().BoolVar(&unrecorded, "unrecorded", false,
+		"accept a name that is not listed, to revoke an administrator's certificate from before cluster format 3")
+
+	certificate := a.userCertificateCmd()
+	for _, c := range []*cobra.Command{set, remove, certificate} {
+		c.ValidArgsFunction = complete(a, api.PathUsers, func(u api.User) string { return u.Name })
+	}
+	return a.group(&cobra.Command{Use: "user", Short: "manage the people and programs that use the API"},
+		a.userCreateCmd(), certificate, alias(list, "ls"), set, remove)
+}
+
+func (a *app) userCreateCmd() *cobra.Command {
+	var (
+		role  func() (api.Role, error)
+		valid lifetimeFlag
+	)
+	c := a.verb("create NAME DIR", "create a user and its certificate", func(ctx context.Context, args []string) error {
+		r, err := role()
+		if err != nil {
+			return err
+		}
+		return a.writeCertificate("user create", args[0], args[1], func(csr string) (api.Certificate, error) {
+			return post[api.Certificate](ctx, a, api.PathUsers, api.UserCreate{Name: args[0], Role: r,
+				CredentialCreate: api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}})
+		})
+	})
+	c.Long = `Create a user, and write its certificate and key to the new directory DIR. Move DIR to the user's
+machine, and keep node.key secret.
+
+` + rolesHelp
+	c.Example = "  clusteradm user create prometheus ./prometheus --role viewer\n  clusteradm --addr n1:7420 --certs ./prometheus status"
+	c.ValidArgsFunction = nil
+	role = roleFlag(c)
+	valid.addTo(c)
+	return c
+}
+
+func (a *app) userCertificateCmd() *cobra.Command {
+	var valid lifetimeFlag
+	c := a.verb("certificate NAME DIR", "create another certificate for a user", func(ctx context.Context, args []string) error {
+		return a.writeCertificate("user certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
+			return post[api.Certificate](ctx, a, userPath(args[0])+"/certificates",
+				api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+		})
+	})
+	c.Long = `Create another certificate for a user, and write it with its key to the new directory DIR. The
+user's other certificates stay valid until you revoke them with "credential revoke".`
+	c.Example = "  clusteradm user certificate ann ./ann-laptop --valid 1y"
+	valid.addTo(c)
+	return c
+}
+
+// certificateCmd is "cluster certificate".
+func (a *app) certificateCmd() *cobra.Command {
+	c := a.verb("certificate NAME DIR", "create the certificate of an administrator",
+		func(ctx context.Context, args []string) error {
+			return a.writeCertificate("cluster certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
+				return post[api.Certificate](ctx, a, api.PathCertificate, api.CertificateRequest{Name: args[0], CSR: csr})
+			})
+		})
+	c.Long = `Create an administrator's certificate, and write it with its key to the new directory DIR. Keep
+node.key secret, because its holder may do everything.
+
+This command also works before cluster format 3, and earlier versions of clusteradm can use its
+certificate. Otherwise prefer "user create", which offers roles and lifetimes.`
+	c.Example = "  clusteradm cluster certificate alice ./alice\n  clusteradm --addr n1:7420 --certs ./alice status"
+	return c
+}
+
+// writeCertificate creates a certificate in dir, and prints the result.
+func (a *app) writeCertificate(command, name, dir string, request func(csr string) (api.Certificate, error)) error {
+	got, err := createCertificate(command, name, dir, request)
+	if err != nil {
+		return err
+	}
+	if a.format == "json" || a.format == "yaml" {
+		got.APIVersion = api.Version
+		return a.writeDoc(a.Out, got)
+	}
+	holder := string(got.Role)
+	if got.Role == "" || got.Role == api.RoleAdmin {
+		holder = "administrator"
+	}
+	fmt.Fprintf(a.Out, "%s has the certificate and key of %s %s, valid until %s\n", dir, holder, name, got.Ends.Format(time.DateOnly))
+	return nil
+}

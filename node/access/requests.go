@@ -1,0 +1,185 @@
+package access
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// maxURL limits the path and the query of a request, in bytes.
+const maxURL = 4096
+
+// auditWait is how long an answer waits until its audit entry is replicated.
+const auditWait = time.Second
+
+// fromClient reports whether a request comes straight from a client. The node that receives it
+// applies the limits and writes the audit entry, so a forwarded request counts only once.
+func fromClient(c web.Caller) bool { return c.Principal.Kind != "" && c.ID.Role != pki.Node }
+
+// audited reports whether a request changes something or returns a secret.
+func audited(r *http.Request, route api.Route) bool {
+	switch route.Path {
+	case "", api.PathRestorePlan:
+		return false
+	case api.PathNodeSecret:
+		return true
+	case api.PathClusterConf:
+		return route.Method != http.MethodGet || r.URL.Query().Has("secrets")
+	}
+	return route.Method != http.MethodGet
+}
+
+// Serve runs the handler of a request that the caller is authorized to make. It enforces the limits
+// on requests, and writes the audit entry.
+func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler) {
+	caller := web.CallerOf(r)
+	if !fromClient(caller) {
+		h.ServeHTTP(w, r)
+		return
+	}
+	if caller.Principal.Role != api.RoleAdmin { // then maxConcurrent also limits the connections
+		w.Header().Set("Connection", "close")
+	}
+	release, err := a.admit(caller.Principal, route.Method != http.MethodGet)
+	if err != nil {
+		web.WriteError(w, err)
+		return
+	}
+	defer release()
+	if len(r.RequestURI) > maxURL {
+		web.WriteError(w, api.Errorf(api.CodeUsage, "", "the path and query are too long: the limit is %d bytes", maxURL).
+			WithReason(api.ReasonTooLarge))
+		return
+	}
+	if route.Path == api.PathEvents && !caller.Local {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		a.Go(func() { a.cancelWhenInvalid(ctx, caller.Certificate, cancel) })
+		r = r.WithContext(ctx)
+	}
+
+	stored := a.audit.serve(w, r, route, h, a.origin())
+	if leader, us := a.Leader(); stored != nil && (us || leader.API != "") {
+		select {
+		case <-stored:
+		case <-time.After(auditWait):
+		}
+	}
+}
+
+// Denied writes the audit entry of a request that its authenticated caller may not make.
+func (a *Access) Denied(r *http.Request, route api.Route, err error) {
+	if c := web.CallerOf(r); fromClient(c) && audited(r, route) && a.mayAuditDenial(c.Principal) {
+		a.audit.add(r, a.origin(), document{}, web.Error(err))
+	}
+}
+
+func (a *Access) origin() Origin {
+	self := a.Self()
+	return Origin{Node: self.Node, Cluster: self.Cluster, Clock: a.Clock, Log: a.Log}
+}
+
+// cancelWhenInvalid closes an event stream when its credential is revoked or expires.
+func (a *Access) cancelWhenInvalid(ctx context.Context, c web.Certificate, cancel func()) {
+	for a.Clock.Sleep(ctx, time.Second) == nil {
+		c.Trusted = a.trusts(c.Authority)
+		if !a.Accepts(c) {
+			cancel()
+		}
+	}
+}
+
+// Around returns h with the length limits and the audit entry, for the requests that create a member.
+func (q *AuditQueue) Around(route api.Route, h http.Handler, at Origin) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := web.CallerOf(r)
+		c.Principal = api.Principal{Kind: api.KindRoot, Name: at.Node, Role: api.RoleAdmin}
+		q.serve(w, web.WithCaller(r, c), route, h, at)
+	})
+}
+
+// serve checks the lengths in a request, runs its handler, and queues its audit entry. The result is
+// closed when the entry is replicated. It is nil if there is nothing to wait for.
+func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler, at Origin) <-chan struct{} {
+	doc, err := readDocument(w, r, route)
+	out := &outcome{ResponseWriter: w}
+	switch {
+	case err != nil:
+		web.WriteError(out, err)
+	case !audited(r, route):
+		h.ServeHTTP(w, r)
+	default:
+		h.ServeHTTP(out, r)
+	}
+	failure := out.failure()
+	polls := route.Path == api.PathServiceEvacuation || route.Path == api.PathDisks && doc.flag("held")
+	if !audited(r, route) || polls && (failure == nil || failure.Code != api.CodeDenied) {
+		return nil
+	}
+	stored := q.add(r, at, doc, failure)
+	if failure != nil && (failure.Code == api.CodeNoQuorum || failure.Code == api.CodeTimeout) {
+		return nil
+	}
+	return stored
+}
+
+// readDocument reads the body of r within its limits, and leaves it in r for the handler.
+func readDocument(w http.ResponseWriter, r *http.Request, route api.Route) (document, error) {
+	if _, large := route.In.(api.Restore); large { // only root sends one, and its handler has its own limit
+		return document{}, nil
+	}
+	limit := bodyLimit(web.CallerOf(r).Principal)
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return document{}, api.Errorf(api.CodeUsage, "", "the request is too large: the limit is %d KiB", limit>>10).
+			WithReason(api.ReasonTooLarge)
+	}
+	if err != nil {
+		return document{}, api.Errorf(api.CodeUsage, "", "read the request: %v", err)
+	}
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	doc := parseDocument(route, body)
+	return doc, doc.checkLengths()
+}
+
+// outcome is a ResponseWriter that keeps the body of an error.
+type outcome struct {
+	http.ResponseWriter
+	status int
+	body   bytes.Buffer
+}
+
+func (o *outcome) WriteHeader(status int) {
+	o.status = status
+	o.ResponseWriter.WriteHeader(status)
+}
+
+func (o *outcome) Write(b []byte) (int, error) {
+	if o.status >= http.StatusBadRequest {
+		o.body.Write(b)
+	}
+	return o.ResponseWriter.Write(b)
+}
+
+// Unwrap supports http.ResponseController.
+func (o *outcome) Unwrap() http.ResponseWriter { return o.ResponseWriter }
+
+// failure returns the error that the handler has answered with, or nil.
+func (o *outcome) failure() *api.Error {
+	if o.status < http.StatusBadRequest {
+		return nil
+	}
+	var e api.ErrorBody
+	if json.Unmarshal(o.body.Bytes(), &e) != nil || e.Error == nil {
+		return &api.Error{Code: api.CodeInternal}
+	}
+	return e.Error
+}

@@ -1,0 +1,111 @@
+package control
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/web"
+)
+
+// A user, host or tenant is authorized twice. The node that receives the request checks it against
+// its own cluster state. If that node forwards the request, it sends along what it has read from the
+// client's certificate. The leader checks the credential and the role again, against the newest state.
+
+// clientCertificate returns the certificate of a user, host or tenant of this cluster. The argument
+// verifyErr is the result of Files.Verify. The cluster state decides about the expiry, and about the
+// key of a token, so those two errors do not count here.
+func (m *member) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (web.Certificate, bool) {
+	refused, _ := errors.AsType[*pki.RefusedError](verifyErr)
+	if id.Role == "" || id.Role == pki.Node ||
+		verifyErr != nil && (refused == nil || refused.Reason != pki.Expired && refused.Reason != pki.Untrusted) {
+		return web.Certificate{}, false
+	}
+	c := web.Certificate{Role: id.Role, Name: id.Name, Key: id.Key, NotAfter: chain[0].NotAfter}
+	c.Authority, c.Trusted = m.files.Issuer(chain[0])
+	return c, c.Authority != "" || id.Role == pki.Host || id.Role == pki.Tenant
+}
+
+// knowsPeer reports whether a connection has a valid credential, which exempts it from the limits
+// for unauthenticated clients.
+func (m *member) knowsPeer(cs *tls.ConnectionState) bool {
+	id, err := m.files.Verify(cs.PeerCertificates, m.d.clock.Wall(), pki.Want{})
+	if c, ok := m.clientCertificate(cs.PeerCertificates, id, err); ok {
+		return m.access.Accepts(c)
+	}
+	return err == nil
+}
+
+// forwardedCertificate returns the client's certificate that a node has sent along with a request.
+// The result is zero if the node makes the request for root or for itself.
+func forwardedCertificate(r *http.Request) (c web.Certificate, no *refusal) {
+	text := r.Header.Get(web.OnBehalfOf)
+	if text != "" && (json.Unmarshal([]byte(text), &c) != nil || c.Key == "") {
+		return c, refuse("bad-principal", "", "invalid header %s", web.OnBehalfOf)
+	}
+	return c, nil
+}
+
+// onBehalfOf returns the client with which this node forwards the request r to another node.
+func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
+	c := web.CallerOf(r).Certificate
+	// Before this format only administrators and hosts exist, and an old leader would not check
+	// the header. A node that has just started may not know the format, so other roles always get it.
+	if c.Key == "" || m.base.Format() < records.Format && m.isCaughtUp() && (c.Role == pki.Admin || c.Role == pki.Host) {
+		return m.client(p), nil
+	}
+	text, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	return m.client(p).WithHeader(web.OnBehalfOf, string(text)), nil
+}
+
+// authenticate sets the principal of the caller c.
+func (m *member) authenticate(ctx context.Context, c *web.Caller) *refusal {
+	if c.Certificate.Key == "" {
+		c.Principal = api.Principal{Kind: api.KindRoot, Name: c.ID.Name, Role: api.RoleAdmin}
+		if c.Local {
+			c.Principal.Name = m.identity().Node
+		}
+		return nil
+	}
+	var err error
+	if c.Principal, err = m.access.Authenticate(ctx, c.Certificate); err == nil {
+		return nil
+	}
+	no := &refusal{"not-known-yet", api.AsError(err)}
+	if no.err.Reason != "" {
+		no.reason = string(no.err.Reason)
+	}
+	if c.Certificate.Role == pki.Host && no.err.Reason == api.ReasonRevoked {
+		no.reason = "former-host"
+	}
+	return no
+}
+
+// authorizeChange checks a change again on the leader, right before its handler runs. A new leader
+// may not have applied a revocation yet, so it first waits until its state is current.
+func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
+	c := web.CallerOf(r)
+	if c.Certificate.Key == "" {
+		return r, nil
+	}
+	if err := m.current(r.Context()); err != nil {
+		return nil, err
+	}
+	no := m.authenticate(r.Context(), &c)
+	if no == nil {
+		no = allowsPrincipal(c.Principal, c.Who, m.identity().Node)
+	}
+	if no != nil {
+		return nil, no.err
+	}
+	return web.WithCaller(r, c), nil
+}
