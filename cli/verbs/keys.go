@@ -38,7 +38,7 @@ lists them first. Before cluster format 3, it also invalidates the tokens of hos
 			return usagef("", "%s: run it on a node, not with --addr: the certificate in --certs ends with it", name)
 		}
 		a.listEnded(c.Context())
-		const what = "end all join tokens and users' certificates, and give the cluster new keys"
+		const what = "end all join tokens and all users' and administrators' certificates, and give the cluster new keys"
 		if err := a.confirm(c.Context(), what); err != nil {
 			return err
 		}

@@ -17,7 +17,10 @@ func TestRotateKeys(t *testing.T) {
 	t.Parallel()
 	waits := api.KeyChange{Number: 3, Phase: "spread", Waiting: []api.KeyWait{{Node: "n2"}, {Node: "n3", Away: true}}}
 	var asked atomic.Int32
+	ann := api.Credential{ID: "a1", Kind: api.KindUser, Name: "ann", EndsWithRotation: true}
+	waits.Ends = []api.Credential{ann}
 	f := newFake(t, map[string]any{"POST /v1/cluster/keys": waits,
+		"GET /v1/credentials": api.List[api.Credential]{Items: []api.Credential{ann, {Kind: api.KindTenant, Name: "k8s"}}},
 		"GET /v1/cluster/keys": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			k := waits
 			if asked.Add(1) > 1 {
@@ -25,16 +28,17 @@ func TestRotateKeys(t *testing.T) {
 			}
 			_ = json.NewEncoder(w).Encode(k)
 		})})
-	if r := f.run(t, "", "cluster", "rotate-keys"); r.code != 9 || len(f.requests()) != 0 ||
+	if r := f.run(t, "", "cluster", "rotate-keys"); r.code != 9 || len(f.requests()) != 1 ||
+		f.requests()[0].Method != http.MethodGet || !strings.Contains(r.err, "ann") || strings.Contains(r.err, "k8s") ||
 		!strings.Contains(r.err, "administrators' certificates") {
 		t.Errorf("nobody confirmed it: exit %d, %s", r.code, r.err)
 	}
 	r := f.run(t, "", "cluster", "rotate-keys", "--yes", "--without", "n4,n5")
 	if r.code != 0 || !strings.Contains(r.out, "has new keys") || strings.Count(r.err, "waiting for n3: away") != 1 ||
-		!strings.Contains(r.err, "clusteradm cluster certificate") {
+		!strings.Contains(r.err, "clusteradm user certificate ann DIR") {
 		t.Errorf("exit %d, printed\n%s%s", r.code, r.out, r.err)
 	}
-	if got := f.requests()[0].Body["without"]; len(got.([]any)) != 2 {
+	if got := f.requests()[2].Body["without"]; len(got.([]any)) != 2 {
 		t.Errorf("sent %v", got)
 	}
 

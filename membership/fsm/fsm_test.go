@@ -92,7 +92,7 @@ func TestUnknownEntries(t *testing.T) {
 	}{
 		{"known", entry(9, 0, 1, 1, `{"by":2}`), ""},
 		{"known, ignorable", entry(9, FlagIgnorable, 1, 1, `{"by":2}`), ""},
-		{"unknown kind", entry(9, 0, 77, 1, `{}`), "unknown command machine-9/77"},
+		{"unknown kind", entry(9, 0, 77, 1, `{}`), "unknown command access/77"},
 		{"unknown kind, ignorable", entry(9, FlagIgnorable, 77, 1, `{}`), ""},
 		{"unknown machine", entry(4, 0, 1, 1, `{}`), "unknown command pr/1"},
 		{"unknown machine, ignorable", entry(4, FlagIgnorable, 1, 1, `{}`), ""},

@@ -23,7 +23,7 @@ var fieldLimits = map[string]int{"params": maxParameter, "value": maxParameter, 
 // so that a new field cannot leak a secret.
 var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
-	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles since store
+	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
 	target tenant to type volume volumes waiting with without`)
 
 func setOf(words string) map[string]bool {
@@ -65,7 +65,7 @@ func parseDocument(route api.Route, body []byte) (d document) {
 }
 
 // userKeyed has the JSON names of the maps whose keys the user chooses.
-var userKeyed = setOf("params labels accounts")
+var userKeyed = setOf("params labels set accounts")
 
 // rewrite replaces every string in v with the result of f. The argument field is the JSON name of the
 // field that holds the string. For a map with keys of the user, it is the name of the map, and f also

@@ -28,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/admin"
+	"github.com/blockhouse-san/blockhouse/node/host"
 	"github.com/blockhouse-san/blockhouse/node/identity"
 	"github.com/blockhouse-san/blockhouse/node/joins"
 	"github.com/blockhouse-san/blockhouse/node/link"
@@ -97,9 +98,16 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 	m.base = newBase(m)
 	m.keys, m.where = newKeys(m), newWhereabouts(m)
 	m.makeParts()
+	m.access.Host = alwaysCurrent{m.access.Host}
 	m.answers = m.answersOfParts()
 	return m
 }
+
+// alwaysCurrent stands in for Raft, which a member of these tests does not have.
+type alwaysCurrent struct{ host.Host }
+
+func (alwaysCurrent) Current(context.Context) error { return nil }
+func (alwaysCurrent) CaughtUp() bool { return true }
 
 func callersCA(t *testing.T) *pki.CA {
 	t.Helper()
@@ -162,9 +170,9 @@ func TestCallers(t *testing.T) {
 	ca, other := callersCA(t), callersCA(t)
 	n1, w1 := callersMember(t, ca, "n1"), callersMember(t, ca, "w1")
 	node := func(name string) *pki.Files { return callersKeys(t, ca, pki.Node, name) }
-	host := callersKeys(t, ca, pki.Host, "web1")
+	web1 := callersKeys(t, ca, pki.Host, "web1")
 	n1.cluster.Read(func(v machines.View) {
-		if _, err := v.Storage.Apply(1, &storage.HostSet{Name: "web1", Key: host.ID.Key}); err != nil {
+		if _, err := v.Storage.Apply(1, &storage.HostSet{Name: "web1", Key: web1.ID.Key}); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -180,7 +188,7 @@ func TestCallers(t *testing.T) {
 		{name: "storage", files: node("s1"), inc: 1, at: n1},
 		{name: "member", files: node("n2"), inc: 2, at: n1},
 		{name: "admin", files: callersKeys(t, ca, pki.Admin, "root"), at: n1},
-		{name: "host", files: host, at: n1},
+		{name: "host", files: web1, at: n1},
 		{name: "former-token", files: callersKeys(t, ca, pki.Host, "web1"), at: n1},
 		{name: "root", local: true, at: n1},
 		{name: "root@witness", local: true, at: w1},
@@ -292,7 +300,7 @@ func TestRoutesHaveCallers(t *testing.T) {
 		if rt.Handlers[r.Pattern()] == nil {
 			t.Errorf("%s has no handler", r.Pattern())
 		}
-		if r.Method != "GET" && r.Who == api.ForReaders {
+		if r.Method != "GET" && rights[r.Who].role == api.RoleViewer {
 			t.Errorf("%s changes something and is for readers", r.Pattern())
 		}
 	}
@@ -352,7 +360,7 @@ func TestCallersOfWhoKnowsNobody(t *testing.T) {
 }
 
 // A witness may read the configuration, and not the passwords in it.
-func TestPasswordsAreForOperators(t *testing.T) {
+func TestPasswordsAreForAdministrators(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "w1")
 	r := httptest.NewRequest("GET", api.PathClusterConf+"?secrets=1", nil)
