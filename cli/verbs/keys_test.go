@@ -29,7 +29,7 @@ func TestRotateKeys(t *testing.T) {
 			_ = json.NewEncoder(w).Encode(k)
 		})})
 	if r := f.run(t, "", "cluster", "rotate-keys"); r.code != 9 || len(f.requests()) != 1 ||
-		f.requests()[0].Method != http.MethodGet || !strings.Contains(r.err, "ann") || strings.Contains(r.err, "k8s") ||
+		f.requests()[0].Line != "GET /v1/credentials" || !strings.Contains(r.err, "ann") || strings.Contains(r.err, "k8s") ||
 		!strings.Contains(r.err, "administrators' certificates") {
 		t.Errorf("nobody confirmed it: exit %d, %s", r.code, r.err)
 	}

@@ -107,7 +107,7 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 type alwaysCurrent struct{ host.Host }
 
 func (alwaysCurrent) Current(context.Context) error { return nil }
-func (alwaysCurrent) CaughtUp() bool { return true }
+func (alwaysCurrent) CaughtUp() bool                { return true }
 
 func callersCA(t *testing.T) *pki.CA {
 	t.Helper()

@@ -259,8 +259,13 @@ func (w *accessWorld) do(c *api.Client, method string, q call) (string, error) {
 	if q.path == "/metrics" {
 		return "", c.Do(ctx, method, q.path, nil, nil)
 	}
-	_, err := again(w.t, func(context.Context) (any, error) { return nil, c.Do(ctx, method, q.path, q.body, &answer) })
-	return string(answer), err
+	for {
+		err := c.Do(ctx, method, q.path, q.body, &answer)
+		if err == nil || api.AsError(err).Code != api.CodeNoQuorum { // a busy machine can cause an election
+			return string(answer), err
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
 }
 
 // probe reports whether a client gets past the authorization of a route. The request changes

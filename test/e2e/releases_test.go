@@ -176,6 +176,7 @@ func openStoredCluster(t *testing.T, name string) {
 		return
 	}
 	admOn(t, n1, "volume", "undelete", "deleted")
+	checkTokenAfterRotation(t, c, want)
 	stop()
 
 	// Go back to what the release left, without any Raft log.
@@ -299,6 +300,33 @@ func checkHostTokens(t *testing.T, c *cluster.Cluster, want stored) {
 	}
 	if _, err := grant("revoked.token"); err == nil || api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("the revoked token is not denied: %v", err)
+	}
+}
+
+// checkTokenAfterRotation checks that the cluster has recorded the expiry of the release's host
+// token at its first use, and that the token survives a key rotation.
+func checkTokenAfterRotation(t *testing.T, c *cluster.Cluster, want stored) {
+	t.Helper()
+	var stored api.HostToken
+	readJSON(t, storedFile(c, "host.token"), &stored)
+	n1 := c.Nodes[0]
+	if h := listItems(t, n1, "host", "list")[0]; !containsJSON(h, map[string]any{"credential": map[string]any{
+		"state": "valid", "expires": stored.Ends.UTC().Format(time.RFC3339)}}) {
+		t.Errorf("the token ends at %v, but the host is listed as %v", stored.Ends, h)
+	}
+	changeKeys(t, c, n1, api.RotateKeys{})
+	waitKeys(t, c, n1, "the rotation is done", done)
+	keys, err := pki.TokenFiles([]byte(stored.Cert), []byte(stored.Key), []byte(stored.CAs))
+	if err != nil {
+		t.Fatal(err)
+	}
+	host := api.DialAny(stored.Addresses, keys.TokenTLS(want.now, func() {}), nil)
+	defer host.Close()
+	g, err := again(t, func(ctx context.Context) (api.DiskGrant, error) {
+		return api.Post[api.DiskGrant](ctx, host, api.PathDisks, api.DiskAttach{Volume: want.Grant.Volume, Held: true})
+	})
+	if err != nil || g.Secret != want.Grant.Secret {
+		t.Errorf("after the rotation, the host gets %+v, %v", g, err)
 	}
 }
 

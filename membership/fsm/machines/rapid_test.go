@@ -141,7 +141,7 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	c.Read(func(v machines.View) { change = v.Locks.State().Last })
 	switch r.IntN(122) {
 	case 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121:
-		return genAccess(r, now)
+		return genAccess(c, r, now)
 	case 96, 97, 98, 99, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109:
 		return genService(c, node, inc, r.IntN(1000), now)
 	case 94, 95:
