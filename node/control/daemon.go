@@ -537,8 +537,8 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	}
 	audited(api.PathInit, api.Init{}, web.Handler(d.init))
 	audited(api.PathJoin, api.Join{}, web.Handler(d.join))
-	mux.Handle("POST "+api.PathRestorePlan, web.Handler(d.restorePlan))
-	audited(api.PathRestore, api.Restore{}, web.Handler(d.restore))
+	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(d.restorePlan))
+	audited(api.PathRestore, api.Restore{}, restoreHandler(d.restore))
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
 	mux.Handle("GET "+api.PathStatus, web.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),

@@ -28,6 +28,7 @@ const accessTable = "../../docs/manual/access-table.md"
 const (
 	anyObject  = "yes"
 	ownObjects = "own"
+	noTenant   = "cluster"
 	noAccess   = "-"
 )
 
@@ -297,7 +298,7 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 	}
 
 	var own bool
-	others := 0
+	others, ofTenants := 0, 0
 	for _, e := range w.estates {
 		q := play(e, isHost && e == who.own)
 		if attach, ok := q.body.(api.DiskAttach); ok && isHost && e != who.own {
@@ -320,6 +321,9 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 			own = reached
 		case reached:
 			others++
+			if e.tenant != "" {
+				ofTenants++
+			}
 		}
 		if who.name == "tenant" && strings.Contains(answer, `"secret": "`) && !strings.Contains(answer, `"secret": ""`) {
 			w.t.Errorf("%s gives a tenant a CHAP secret", r.Pattern())
@@ -330,6 +334,8 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 		return anyObject
 	case own && others == 0:
 		return ownObjects
+	case !own && others == len(w.estates)/2 && ofTenants == 0:
+		return noTenant
 	case !own && others == 0:
 		return noAccess
 	}

@@ -209,8 +209,7 @@ func TestAuditThroughFailures(t *testing.T) {
 	others[1].Start()
 
 	want := []string{
-		`otto POST /v1/targets {"name":"first"`, "otto DELETE /v1/volumes/v  denied",
-		`otto POST /v1/targets {"name":"second"`, " " + string(api.AsError(err).Code) + "\n",
+		`"name":"first"`, "otto DELETE /v1/volumes/v  denied", `"name":"second"`, " " + string(api.AsError(err).Code) + "\n",
 	}
 	c.Wait("the audit log is complete", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.AuditEntry]](t.Context(), leader.API(), api.PathAudit+"?principal=otto")
