@@ -70,12 +70,12 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 	risks = append(risks, "if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
 		"an older replica, and the newer ones are overwritten when their nodes return. To keep those writes, force the quorum on such a node instead")
 	risks = append(risks, "changes that only the lost nodes knew are undone. Nodes that they added must be off too, "+
-		"and nodes, accounts, access rules and tokens that they removed are valid again")
+		"and nodes, accounts, access rules, users and credentials that they removed are valid again")
 	return append(risks, accessRisks(p, o, false)...)
 }
 
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
-	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations and host tokens " +
+	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations, users and credentials " +
 		"are as they were then, even those that were removed since. clusteradm volume adopt lists the volumes that were created since"}
 	if p.Warning != "" {
 		risks = append(risks, p.Warning)

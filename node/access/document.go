@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
@@ -33,8 +34,6 @@ func setOf(words string) map[string]bool {
 	}
 	return set
 }
-
-const masked = "***"
 
 // maxAudited limits the request and the path in an audit entry, in bytes.
 const maxAudited = 1024
@@ -122,11 +121,11 @@ func (d document) redacted() string {
 	b, err := json.Marshal(rewrite(d.tree, "", func(field, text string) string {
 		switch {
 		case !publicFields[field]:
-			return masked
+			return redact.Mask
 		case field == "address" || field == "store":
 			return withoutCredentials(text)
 		}
-		return text
+		return redact.Text(text)
 	}))
 	if err != nil || string(b) == "{}" {
 		return ""
@@ -139,15 +138,15 @@ func (d document) redacted() string {
 func withoutCredentials(text string) string {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
 		scheme, _, isURL := strings.Cut(text[:at], "://")
-		if text = masked + text[at:]; isURL {
+		if text = redact.Mask + text[at:]; isURL {
 			text = scheme + "://" + text
 		}
 	}
 	if before, _, ok := strings.Cut(text, "?"); ok {
-		return before + "?" + masked
+		return before + "?" + redact.Mask
 	}
 	if strings.HasPrefix(text, "bh1-") { // a join token in the place of an address
-		return masked
+		return redact.Mask
 	}
 	return text
 }
