@@ -154,7 +154,7 @@ func TestServiceSecretsSurvive(t *testing.T) {
 	}
 	admOn(t, n, "cluster", "rotate-keys", "--yes")
 	calls = append(calls, "stop first ABC-2")
-	for _, lost := range []string{"data/raft"} {
+	for _, lost := range []string{"data/raft", "data"} {
 		n.Stop()
 		if err := os.RemoveAll(filepath.Join(n.Dir, lost)); err != nil {
 			t.Fatal(err)
