@@ -205,6 +205,7 @@ func TestNoSecretLeaks(t *testing.T) {
 	s.plantJoinTokens()
 	s.plantArbiterSecrets()
 	s.plantStorageSecrets()
+	s.plantCredentials()
 	s.plantFenceSecrets()
 	s.plantServiceSecrets(agent)
 	s.plantImportedSecrets(agent)
@@ -304,12 +305,30 @@ func (s *leakSearch) plantStorageSecrets() {
 		s.t.Fatalf("the grant of a disk has no secret: %v", err)
 	}
 	s.canaries["CHAP secret of a disk"] = grant.Secret
+}
 
-	file := filepath.Join(s.t.TempDir(), "web1.token")
-	s.accepted("host token create web1 %s", file)
-	var token api.HostToken
-	readJSON(s.t, file, &token)
-	s.canaries["key of a host token"] = strings.Split(token.Key, "\n")[1][48:] // the beginning is the same in all keys
+// plantCredentials takes the private keys of a host, a tenant and a user as canaries.
+func (s *leakSearch) plantCredentials() {
+	dir := s.t.TempDir()
+	take := func(input, pem string) {
+		s.canaries[input] = strings.Split(pem, "\n")[1][48:] // the beginning is the same in all keys
+	}
+	for name, command := range map[string]string{"web1": "host token create", "team": "tenant create --quota 1G"} {
+		s.accepted("%s %s %s", command, name, filepath.Join(dir, name))
+		var token api.HostToken
+		readJSON(s.t, filepath.Join(dir, name), &token)
+		take("key in the token of "+name, token.Key)
+	}
+	s.accepted("user create monitor %s --role viewer", filepath.Join(dir, "monitor"))
+	files, _ := filepath.Glob(filepath.Join(dir, "monitor", "*.key")) // the pattern is valid
+	if len(files) != 1 {
+		s.t.Fatalf("the user has the keys %q", files)
+	}
+	key, err := os.ReadFile(files[0])
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	take("key of a user", string(key))
 }
 
 func (s *leakSearch) plantFenceSecrets() {
@@ -396,7 +415,7 @@ var wildcard = regexp.MustCompile(`\{\w+\}`)
 
 // searchRoutes calls every GET route on every node. A wildcard gets the name of each planted object.
 func (s *leakSearch) searchRoutes() {
-	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "printed", "alice", "bmc"}
+	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "team", "monitor", "printed", "alice", "bmc"}
 	for _, target := range listItems(s.t, s.node, "target", "list") {
 		names = append(names, fmt.Sprint(target["iqn"]))
 	}
@@ -409,9 +428,10 @@ func (s *leakSearch) searchRoutes() {
 			paths[wildcard.ReplaceAllLiteralString(route.Path, url.PathEscape(name))] = true
 		}
 		answered := false
+		query := map[string]string{api.PathEvents: "?follow=0", api.PathAudit: "?limit=1000"}[route.Path]
 		for path := range paths {
 			for _, n := range s.c.Nodes {
-				status, _ := s.request(n, http.MethodGet, path+"?follow=0", nil)
+				status, _ := s.request(n, http.MethodGet, path+query, nil)
 				answered = answered || status == http.StatusOK
 			}
 		}
@@ -426,7 +446,7 @@ func (s *leakSearch) searchRoutes() {
 func (s *leakSearch) searchCommands() {
 	commands := map[string]bool{"status": true, "config export": true, "service show app": true, "service show share": true,
 		"service show fails-start": true, "service plan": true, "fence history": true, "quorum show": true, "fence device list": true,
-		"fence method list": true}
+		"fence method list": true, "audit": true}
 	complete := func(words ...string) (out []string) {
 		for line := range strings.Lines(string(admOn(s.t, s.node, slices.Concat([]string{"__complete"}, words, []string{""})...))) {
 			out = append(out, strings.Fields(line)[0])
@@ -435,9 +455,7 @@ func (s *leakSearch) searchCommands() {
 	}
 	local := []string{"pv", "vg", "lv", "fs", "sbd", "qdisk", "multipath", "compat", "demo", "help"} // they read this machine's disks
 	for _, noun := range complete() {
-		if noun == "audit" {
-			commands[noun] = true
-		} else if noun[0] != ':' && !slices.Contains(local, noun) && slices.Contains(complete(noun), "list") {
+		if noun[0] != ':' && !slices.Contains(local, noun) && slices.Contains(complete(noun), "list") {
 			commands[noun+" list"] = true
 		}
 	}
