@@ -124,6 +124,31 @@ func isDataProtect(err error) bool {
 	return ok && sense.Key == scsi.DataProtect
 }
 
+// disk serve ends with an error, instead of waiting indefinitely, when a new token replaces its secret.
+func TestServedDiskEndsWithItsSecret(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, 1, cluster.Profile("fast")).Up()
+	n := c.Nodes[0]
+	token, socket := filepath.Join(n.Dir, "token"), filepath.Join(n.Dir, "nbd")
+	admOn(t, n, "volume", "create", "db", "--size", "1M")
+	admOn(t, n, "host", "token", "create", "web1", token)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	ended := make(chan string, 1)
+	go func() {
+		out, err := n.Command(ctx, "clusteradm disk serve db --token "+token+" --nbd "+socket)
+		ended <- fmt.Sprint(out, err)
+	}()
+	c.Wait("the disk is served", time.Minute, func() (bool, string) {
+		_, err := os.Stat(socket)
+		return err == nil, fmt.Sprint(err)
+	})
+	mustAttachDisk(t, newDiskHost(t, n, "web1"), api.DiskAttach{Volume: "db", Held: true})
+	if out := <-ended; !strings.Contains(out, "the targets refuse the disk's secret") {
+		t.Errorf("disk serve printed:\n%s", out)
+	}
+}
+
 // A detach from a shared disk does not succeed while a write of that host hangs in the backing store.
 func TestSharedDetachWaitsForAHungWrite(t *testing.T) {
 	t.Parallel()
