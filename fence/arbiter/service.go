@@ -8,7 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	stdlog "log"
+	stdlog "log" //nolint:depguard // http.Server reports its errors to a standard logger
 	"net"
 	"net/http"
 	"os"

@@ -82,7 +82,7 @@ func TestCredentialLifecycle(t *testing.T) {
 	admOn(t, n1, "host", "token", "create", "web1", file("web1"), "--volume", "www", "--valid", "100d")
 	admOn(t, n1, "tenant", "create", "k8s", file("k8s"), "--quota", "1G")
 	admOn(t, n1, "user", "create", "ann", file("ann"), "--role", "viewer")
-	host, tenant, ann := dialToken(t, file("web1")), dialToken(t, file("k8s")), dialUser(t, file("ann"), n2)
+	host, ann := dialToken(t, file("web1")), dialUser(t, file("ann"), n2)
 	grant, err := api.Post[api.DiskGrant](ctx, host.Client, api.PathDisks, api.DiskAttach{Volume: "www"})
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func TestCredentialLifecycle(t *testing.T) {
 	c.Wait("every node has dropped the old authorities", time.Minute, func() (bool, string) {
 		return !slices.ContainsFunc(c.Nodes, func(n *cluster.Node) bool { return len(certificates(t, n).Others) > 0 }), ""
 	})
-	host, tenant = dialToken(t, file("web1")), dialToken(t, file("k8s"))
+	host, tenant := dialToken(t, file("web1")), dialToken(t, file("k8s"))
 	expectSelf(t, "a host after two rotations", host.Client, "")
 	expectSelf(t, "a tenant after two rotations", tenant.Client, "")
 	if now, err := token.Read(file("k8s")); err != nil || now.CAs != string(pki.EncodeCAs(certificates(t, n1).CA)) {
@@ -153,7 +153,8 @@ func TestCredentialLifecycle(t *testing.T) {
 	}
 	admOn(t, n1, "credential", "revoke", third.Credential)
 	select {
-	case <-closed:
+	case err := <-closed:
+		t.Log("the event stream has ended:", err)
 	case <-time.After(time.Minute):
 		t.Fatal("the event stream of a revoked certificate is still open")
 	}
