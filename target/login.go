@@ -1,6 +1,7 @@
 package target
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -80,7 +81,8 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 	}
 
 	c.proof = string(s.own[id.InitiatorName].Secret)
-	a := iscsi.Admission{Alias: t.Alias, TPGT: t.TPGT, Auth: c.loginAuth(s.authOf(id.InitiatorName, t))}
+	c.auth = s.authOf(id.InitiatorName, t)
+	a := iscsi.Admission{Alias: t.Alias, TPGT: t.TPGT, Auth: c.loginAuth(c.auth)}
 	if t.Want.MaxRecv != 0 {
 		a.Want = &t.Want
 	}
@@ -123,6 +125,13 @@ func (s *session) allowed(a *ACL) bool {
 	return s.readOnly == a.readOnly(s.name)
 }
 
+// secretChanged reports whether the account of a login has received another secret since the login
+// began. Server.mu is held.
+func (s *Server) secretChanged(c *conn, id *iscsi.LoginIdentity, t *Target) bool {
+	now := s.authOf(id.InitiatorName, t)
+	return id.User != "" && now.required() && !bytes.Equal(c.auth.secret(id.User), now.secret(id.User))
+}
+
 // join adds a connection to the session of a login that succeeded.
 func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16, iscsi.LoginStatus) {
 	s.mu.Lock()
@@ -138,7 +147,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 			accountText(id.User))
 		return 0, iscsi.StatusAuthFailure
 	}
-	if c.proof != string(s.own[id.InitiatorName].Secret) { // it was changed during the login
+	if c.proof != string(s.own[id.InitiatorName].Secret) || s.secretChanged(c, id, x.tgt.conf.Load()) {
 		s.mu.Unlock()
 		return 0, iscsi.StatusAuthFailure
 	}
@@ -208,7 +217,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 			s.mu.Unlock()
 			return 0, iscsi.StatusForbidden
 		}
-		if !s.stays(x, t) {
+		if !s.stays(x, t) || s.secretChanged(c, id, t) {
 			s.mu.Unlock()
 			return 0, iscsi.StatusAuthFailure
 		}

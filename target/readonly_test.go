@@ -81,10 +81,16 @@ func validCommand(t *testing.T, cmd *scsi.Command) (scsi.CDB, []byte) {
 // A login that began before its initiator lost access does not open a session.
 func TestLoginThatOutlastsItsAccess(t *testing.T) {
 	t.Parallel()
-	for want, revoke := range map[iscsi.LoginStatus]func(*Target){
-		iscsi.StatusAuthFailure: func(x *Target) { x.Auth.Accounts = []Account{{"new", Secret("the new secret 1")}} },
-		iscsi.StatusForbidden:   func(x *Target) { x.ACL = ACL{Names: []string{"iqn.2026-01.net.host:other"}} },
+	for _, tc := range []struct {
+		want   iscsi.LoginStatus
+		revoke func(*Target)
+	}{
+		{iscsi.StatusAuthFailure, func(x *Target) { x.Auth.Accounts = []Account{{"new", Secret("the new secret 1")}} }},
+		// A disk that is detached and attached again has the same account name and a new secret.
+		{iscsi.StatusAuthFailure, func(x *Target) { x.Auth.Accounts = []Account{{"old", Secret("the new secret 1")}} }},
+		{iscsi.StatusForbidden, func(x *Target) { x.ACL = ACL{Names: []string{"iqn.2026-01.net.host:other"}} }},
 	} {
+		want, revoke := tc.want, tc.revoke
 		b := newBench(t, Options{}, lunOf(t, 0))
 		b.conf.Targets[0].Auth.Accounts = []Account{{"old", Secret("the old secret 1")}}
 		b.apply()
