@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
@@ -25,27 +24,29 @@ func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operati
 		nodes = slices.Sorted(maps.Keys(p.Members.Members))
 	}
 	if node := status.TooOldWorker(&p, nodes, format); node != "" {
-		return errOldWorker(operation+" volume "+v.Name, node)
+		return status.OldWorkerError(operation+" volume "+v.Name, node)
 	}
 	return nil
 }
 
 // refuseOldReplica refuses a new replica on a node whose storage worker would ignore a setting of the volume.
 func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node string) error {
-	var format uint32
-	switch {
-	case v.WriteThrough:
-		format = storage.FormatWithCacheMode
-	case v.Limits != storage.Limits{}:
-		format = storage.FormatWithLimits
-	}
-	if p := m.Picture(ctx); status.TooOldWorker(&p, []string{node}, format) != "" {
-		return errOldWorker("add a replica of volume "+v.Name, node)
+	if p := m.Picture(ctx); status.TooOldWorker(&p, []string{node}, formatToServe(v)) != "" {
+		return status.OldWorkerError("add a replica of volume "+v.Name, node)
 	}
 	return nil
 }
 
-func errOldWorker(operation, node string) error {
-	return api.Errorf(api.CodeRefused, "upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
-		"cannot %s: the storage worker of %s still runs an old version, which would not do that correctly", operation, node)
+// formatToServe returns the cluster format that a storage worker must know to enforce the settings
+// of a volume, or 0 if every worker enforces them.
+func formatToServe(v *storage.Volume) uint32 {
+	switch {
+	case v.Disk.HasReadOnlyHost():
+		return storage.FormatWithTenants
+	case v.WriteThrough:
+		return storage.FormatWithCacheMode
+	case v.Limits != storage.Limits{}:
+		return storage.FormatWithLimits
+	}
+	return 0
 }

@@ -140,7 +140,7 @@ func (m *Admin) scrub(q link.Scrub) error {
 	}
 	// Before cluster format 3, only this node knows the version of its worker.
 	if q.Compares() && !q.Stop && link.FormatOf(c.Hello.Protocol) < formatWithSafeVerify {
-		return errOldWorker("compare replicas", m.Self().Node)
+		return status.OldWorkerError("compare replicas", m.Self().Node)
 	}
 	return c.Scrub(q)
 }

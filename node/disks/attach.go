@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/status"
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
@@ -38,6 +39,11 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 	if err != nil {
 		return nil, err
 	}
+	if effect == storage.AttachNew && c.ReadOnly {
+		if err := d.refuseOldWorkers(ctx, c.Volume); err != nil {
+			return nil, err
+		}
+	}
 	if effect != storage.AttachNothing && (!legacy || effect != storage.AttachUpdate) {
 		if index, err = d.proposeAttach(ctx, c, legacy); err != nil {
 			return nil, err
@@ -47,6 +53,20 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 	}
 	d.Settle(ctx, index)
 	return d.grant(ctx, &c)
+}
+
+// refuseOldWorkers refuses a read-only attachment while a node that may serve the volume runs a
+// storage worker from before the upgrade. That worker would accept the host's writes.
+func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
+	p := d.Picture(ctx)
+	v := p.Storage.Volumes[volume]
+	if v == nil {
+		return nil // the command reports it
+	}
+	if node := status.TooOldWorker(&p, v.Paths(p.Members.Storage()), storage.FormatWithTenants); node != "" {
+		return status.OldWorkerError("attach volume "+v.Name+" read-only", node)
+	}
+	return nil
 }
 
 // checkAttach returns the effect of c on the current state, and the index of the volume's last change.

@@ -151,6 +151,7 @@ func newLabIn(t *testing.T, format uint32) *lab {
 	keys := &keyring.Ring{Base: base, ID: identity.Keep(identity.Identity{Node: "n1", ClusterKey: key}, t.TempDir())}
 	l.picture = func(context.Context) (p status.Picture) {
 		cluster.Read(func(v machines.View) { p.Members, p.Storage, p.Format = v.Members.State(), v.Storage.State(), format })
+		p.Leases = l.leases.Leases()
 		return p
 	}
 	l.leases = lease.NewTable(detect.Config{TTL: time.Hour}, env.Real{})

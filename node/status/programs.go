@@ -1,6 +1,9 @@
 package status
 
-import "github.com/blockhouse-san/blockhouse/node/lease"
+import (
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/lease"
+)
 
 // ProgramsNoun is the name under which nodes report Programs.
 const ProgramsNoun = "programs"
@@ -29,4 +32,10 @@ func TooOldWorker(p *Picture, nodes []string, format uint32) string {
 		}
 	}
 	return ""
+}
+
+// OldWorkerError returns the refusal of an operation that the storage worker of a node is too old for.
+func OldWorkerError(operation, node string) error {
+	return api.Errorf(api.CodeRefused, "upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
+		"cannot %s: the storage worker of %s still runs an old version, which would not do that correctly", operation, node)
 }

@@ -153,7 +153,7 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffect, error) {
 	d, shared := v.Disk, c.Shared || c.GFS2
 	switch {
-	case c.InUse && c.Grant != 0 && !d.Shared && !d.continues(h, c.Grant):
+	case c.InUse && c.Grant != 0 && (!d.Shared || h.Grant != 0) && !d.continues(h, c.Grant):
 		return 0, diskStale(v, c.Host)
 	case c.By.Kind == ByTenant && c.Shared != d.Shared, shared && d.joined():
 		return 0, mismatch(v, c.Host+" has it as "+d.mode(), "run clusteradm disk detach "+v.Name+" first")
@@ -183,7 +183,7 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 			return err
 		}
 	}
-	if c.InUse && !shared && (d.Last != c.Host || d.Grant != c.Grant || len(others) > 0) {
+	if c.InUse && !d.mayResume(c, shared, len(others)) {
 		return diskStale(v, c.Host)
 	}
 	if t := m.s.Targets[c.Target]; t != nil && t.Disk != c.Volume {
@@ -203,6 +203,18 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 			fmt.Sprintf("run clusteradm lun delete %s %d", l.Target, l.Number))
 	}
 	return nil
+}
+
+// mayResume reports whether a host that still has the disk open may get a new secret for it, because
+// no other host can have written while the host had no access (SAFETY §4.8).
+func (d *Disk) mayResume(c *DiskAttach, shared bool, others int) bool {
+	switch h := d.Host(c.Host); {
+	case shared && c.By.version() == 1:
+		return true
+	case shared && h != nil:
+		return d.continues(h, c.Grant)
+	}
+	return others == 0 && d.Last == c.Host && d.Grant == c.Grant
 }
 
 // checkOthers checks whether a host may get a disk next to the hosts that have it.
@@ -361,8 +373,8 @@ func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 		d.Last, d.Grant = c.Host, index
 	}
 	if c.By.version() > 1 {
-		if h.Grant = index; !d.Shared {
-			h.Grant = d.Grant
+		if h.Grant = index; c.InUse {
+			h.Grant = c.Grant
 		}
 		if rec := m.s.Hosts[c.Host]; rec != nil && !c.Member {
 			h.Token = rec.Key

@@ -86,6 +86,11 @@ func (d *Disk) joined() bool { return !d.Shared && len(d.Hosts) > 1 }
 // MultiHost reports whether several hosts have the disk or may get it.
 func (d *Disk) MultiHost() bool { return d != nil && (d.Shared || d.joined()) }
 
+// HasReadOnlyHost reports whether the disk is write-protected for one of its hosts.
+func (d *Disk) HasReadOnlyHost() bool {
+	return d != nil && slices.ContainsFunc(d.Hosts, func(h DiskHost) bool { return h.ReadOnly })
+}
+
 func (d *Disk) mode() string {
 	if d.Shared {
 		return "a shared disk"
@@ -218,6 +223,11 @@ func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
 	}
 	v := m.s.renewVolume(m.s.Volumes[c.Volume])
 	d := v.Disk.clone()
+	if c.By.version() > 1 && d.Shared { // only the last host to leave has missed no write
+		if d.Last = ""; len(d.Hosts) == 1 {
+			d.Last, d.Grant = c.Host, d.GrantOf(&d.Hosts[0])
+		}
+	}
 	m.diskTake(d, c.Host)
 	v.Disk, v.Changed = d, index
 	return v.Clone(), nil

@@ -1,0 +1,28 @@
+package disks
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/lease"
+	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/status"
+)
+
+// A storage worker of release 0.2.0 can outlive the upgrade, and would accept the host's writes.
+func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	old := lease.Renewal{Node: "n1", Incarnation: 1}
+	old.Said.Say(status.ProgramsNoun, status.Programs{OldWorkers: []string{string(link.Storage)}, StorageFormat: 2})
+	l.leases.Heard(old, 1, nil)
+
+	q := api.DiskAttach{Volume: "db", ReadOnly: true}
+	if e := l.refused(web1, q, api.CodeRefused, ""); !strings.Contains(e.Message, "storage worker of n1") {
+		t.Errorf("the refusal does not name the worker: %+v", e)
+	}
+	l.attach(web1, api.DiskAttach{Volume: "logs"})
+	l.leases.Heard(lease.Renewal{Node: "n1", Incarnation: 1}, 1, nil)
+	l.attach(web1, q)
+}
