@@ -59,6 +59,11 @@ func Acquire(name string, trusted func(uid uint32) bool) (*Lock, error) {
 	l.Listener, err = net.ListenUnix("unix", &net.UnixAddr{Name: name, Net: "unix"})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		owner, unknown := Owner(name)
+		if errors.Is(unknown, syscall.EAGAIN) { // Release 0.2.0 accepts no connections, so its queue fills up.
+			if uid, ok := listenerUID(name); ok {
+				owner, unknown = &unix.Ucred{Uid: uid}, nil
+			}
+		}
 		switch {
 		case unknown == nil && (file == nil || owner.Uid == 0 || trusted != nil && trusted(owner.Uid)):
 			err = &HeldError{PID: int(owner.Pid)}

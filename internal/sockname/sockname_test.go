@@ -61,3 +61,27 @@ func TestLocksOfOlderReleases(t *testing.T) {
 		t.Errorf("an older release gets %v", err)
 	}
 }
+
+// Release 0.2.0 never accepts on the name of a lock, so each check of the lock stays in its listen
+// queue. The lock still counts when that queue is full.
+func TestLockOfAnOlderReleaseWithAFullQueue(t *testing.T) {
+	t.Parallel()
+	name := socknametest.Name()
+	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Close(fd)
+	if err := errors.Join(syscall.Bind(fd, &syscall.SockaddrUnix{Name: name}), syscall.Listen(fd, 0)); err != nil {
+		t.Fatal(err)
+	}
+	for attempt := range 3 {
+		var held *HeldError
+		if l, err := Acquire(name, nil); !errors.As(err, &held) {
+			t.Errorf("attempt %d: got %v, want a held lock", attempt, err)
+			if err == nil {
+				_ = l.Close()
+			}
+		}
+	}
+}
