@@ -110,6 +110,9 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		if len(args) > 1 || all == (len(args) == 1) {
 			return usagef("clusteradm disk attach --help", "disk attach: name one volume, or give --all")
 		}
+		if all && other != "" {
+			return usagef("clusteradm disk attach VOLUME --print "+other, "disk attach: --print applies to one volume, not to --all")
+		}
 		if all && w.ReadOnly {
 			return usagef("clusteradm disk attach VOLUME --read-only", "disk attach: --read-only applies to one volume, not to --all")
 		}
