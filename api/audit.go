@@ -13,6 +13,10 @@ func init() {
 // AuditOK is the Result of a request that succeeded.
 const AuditOK = "ok"
 
+// AuditStarted is the Result of an entry that is written before a request to leave runs, because the
+// node cannot write to the cluster afterwards. If the request fails, a second entry has the error.
+const AuditStarted = "started"
+
 // AuditEntry records a request that changes something or returns a secret.
 type AuditEntry struct {
 	Seq  uint64        `json:"seq" yaml:"seq"` // rises with every entry
@@ -31,7 +35,8 @@ type AuditEntry struct {
 	Path   string `json:"path" yaml:"path"` // with the query
 	// Request is the request's JSON document with its secrets masked. A long one is cut off.
 	Request string `json:"request,omitempty" yaml:"request,omitempty"`
-	// Result is AuditOK or the Code of the error. After "timeout", the change may have been made.
+	// Result is AuditOK, AuditStarted or the Code of the error.
+	// After "timeout", the change may have been made.
 	Result string `json:"result" yaml:"result"`
 	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
 }

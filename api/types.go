@@ -606,6 +606,9 @@ type FenceDeviceSet struct {
 	Executors []string          `json:"executors,omitempty"`
 	TimeoutNS time.Duration     `json:"timeout_ns,omitempty"`
 	Replace   bool              `json:"replace,omitempty"`
+	// Secret names the options in Params that are secret although neither their name nor their value
+	// shows it. A leader of release 0.2.0 refuses this field.
+	Secret []string `json:"secret,omitempty"`
 }
 
 // FenceUse is a device in a method of a node.

@@ -2,7 +2,6 @@ package verbs
 
 import (
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
@@ -126,10 +125,17 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 				return err
 			}
 			if !agent.Sensitive(k, q.Params[k]) {
-				fmt.Fprintf(a.Err, "warning: the option %s is not a password, so it is stored and shown in clear\n", clean(k))
+				q.Secret = append(q.Secret, k)
 			}
 		}
 		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
+		if err != nil && len(q.Secret) > 0 && strings.Contains(err.Error(), `unknown field "secret"`) {
+			// The leader runs release 0.2.0, which has accepted this command before the upgrade began.
+			a.warn("the leader's version stores and shows these options in clear: " + strings.Join(q.Secret, ", ") +
+				"; repeat the command with --replace after the upgrade")
+			q.Secret = nil
+			d, err = post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
+		}
 		if err != nil {
 			return err
 		}

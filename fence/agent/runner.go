@@ -86,6 +86,8 @@ type Request struct {
 	// Params are the options of the device and of the node's use of it, in any
 	// spelling. action and option are not options: Action is.
 	Params map[string]string
+	// Secrets are values that are masked in the output, in addition to the passwords in Params.
+	Secrets []string
 	// Delay before the action, so that of two nodes that fence each other one is
 	// later. Sent as delay= where the agent has it, else waited for here.
 	Delay time.Duration
@@ -406,6 +408,7 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 		params["delay"] = strconv.Itoa(int(n))
 		p.delay = time.Duration(n) * time.Second
 	}
+	p.secrets = append(p.secrets, q.Secrets...)
 	for k, v := range params {
 		if Secret(k) {
 			p.secrets = append(p.secrets, v)

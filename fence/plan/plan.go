@@ -90,11 +90,14 @@ type Step struct {
 	// power back are not.
 	Required  bool
 	Executors []string // the device's
+	// Secrets are the values of the device's sealed options. The node that runs the step sets them.
+	Secrets []string
 }
 
 // Request is the step as the agent runner takes it.
 func (s Step) Request(victim string) agent.Request {
-	return agent.Request{Agent: s.Agent, Action: s.Action, Target: victim, Plug: s.Plug, Params: maps.Clone(s.Params), Delay: s.Delay, Timeout: s.Timeout}
+	return agent.Request{Agent: s.Agent, Action: s.Action, Target: victim, Plug: s.Plug, Params: maps.Clone(s.Params),
+		Secrets: s.Secrets, Delay: s.Delay, Timeout: s.Timeout}
 }
 
 // Wait is how long the step lies still before it acts: its own delay, or the option of

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -130,7 +131,7 @@ func (d document) redacted() string {
 	if err != nil || string(b) == "{}" {
 		return ""
 	}
-	return shorten(string(b))
+	return auditText(string(b))
 }
 
 // withoutCredentials masks the parts of an address or URL that can hold a secret: what precedes an
@@ -151,15 +152,21 @@ func withoutCredentials(text string) string {
 	return text
 }
 
-func shorten(text string) string {
+// joinToken matches the text of a pki.Token. Its group is the part that is not secret.
+var joinToken = regexp.MustCompile(`(?i)(bh1-[a-z2-7]{8}-)[a-z2-7]{16,}[a-z2-7-]*`)
+
+// auditText returns a path or a document as the audit log stores it: within maxAudited, and without a
+// join token that the caller has given in the wrong place, for example as the ID of a token.
+func auditText(text string) string {
+	text = joinToken.ReplaceAllString(text, "${1}"+redact.Mask)
 	if len(text) <= maxAudited {
 		return strings.ToValidUTF8(text, "")
 	}
 	return strings.ToValidUTF8(text[:maxAudited], "") + "…"
 }
 
-// flag reports whether the document has a field with the value true.
-func (d document) flag(field string) bool {
+// field returns the value of a field at the top of the document, or nil.
+func (d document) field(name string) any {
 	object, _ := d.tree.(map[string]any)
-	return object[field] == true
+	return object[name]
 }

@@ -32,9 +32,17 @@ func audited(r *http.Request, route api.Route) bool {
 	case api.PathNodeSecret:
 		return true
 	case api.PathClusterConf:
-		return route.Method != http.MethodGet || r.URL.Query().Has("secrets")
+		return route.Method != http.MethodGet || web.AsksForSecrets(r)
 	}
 	return route.Method != http.MethodGet
+}
+
+// polls reports whether a request is one that a host or a node repeats all the time. A request for the
+// grant of another host is not, because it hands that host's CHAP secret to a user or a tenant.
+func polls(r *http.Request, route api.Route, doc document) bool {
+	own := web.CallerOf(r).Principal.Kind == api.KindHost || doc.field("host") == nil || doc.field("host") == "" ||
+		doc.field("host") == "-"
+	return route.Path == api.PathServiceEvacuation || route.Path == api.PathDisks && doc.field("held") == true && own
 }
 
 // Serve runs the handler of a request that the caller is authorized to make. It enforces the limits
@@ -66,7 +74,23 @@ func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route api.Route, 
 		r = r.WithContext(ctx)
 	}
 
-	stored := a.audit.serve(w, r, route, h, a.origin())
+	if route.Path == api.PathLeave {
+		h = a.announced(route, h)
+	}
+	a.awaitAudit(a.audit.serve(w, r, route, h, a.origin()))
+}
+
+// announced returns h with an audit entry that is replicated before h runs.
+func (a *Access) announced(route api.Route, h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		doc, _ := readDocument(w, r, route) // the same body has already been read without an error
+		a.awaitAudit(a.audit.add(r, a.origin(), doc, &api.Error{Code: api.AuditStarted}))
+		h.ServeHTTP(w, r)
+	})
+}
+
+// awaitAudit waits up to auditWait until stored is closed, unless stored is nil or no leader is known.
+func (a *Access) awaitAudit(stored <-chan struct{}) {
 	if leader, us := a.Leader(); stored != nil && (us || leader.API != "") {
 		select {
 		case <-stored:
@@ -120,8 +144,7 @@ func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Rou
 		h.ServeHTTP(out, r)
 	}
 	failure := out.failure()
-	polls := route.Path == api.PathServiceEvacuation || route.Path == api.PathDisks && doc.flag("held")
-	if !audited(r, route) || polls && (failure == nil || failure.Code != api.CodeDenied) {
+	if !audited(r, route) || polls(r, route, doc) && (failure == nil || failure.Code != api.CodeDenied) {
 		return nil
 	}
 	stored := q.add(r, at, doc, failure)
@@ -174,8 +197,11 @@ func (o *outcome) Unwrap() http.ResponseWriter { return o.ResponseWriter }
 
 // failure returns the error that the handler has answered with, or nil.
 func (o *outcome) failure() *api.Error {
-	if o.status < http.StatusBadRequest {
+	if o.status < http.StatusMultipleChoices {
 		return nil
+	}
+	if o.status < http.StatusBadRequest { // http.ServeMux redirects an unclean path, and no handler has run
+		return &api.Error{Code: api.CodeUsage}
 	}
 	var e api.ErrorBody
 	if json.Unmarshal(o.body.Bytes(), &e) != nil || e.Error == nil {

@@ -136,9 +136,9 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	return c.out, nil
 }
 
-// Export answers with the cluster as a cluster.conf. Its secrets are for operators.
+// Export answers with the cluster as a cluster.conf. Only an administrator gets its secrets.
 func (cc *Conf) Export(r *http.Request) (any, error) {
-	open := r.URL.Query().Get("secrets") == "1"
+	open := web.AsksForSecrets(r)
 	if err := cc.Allows(web.CallerOf(r), api.ForAdmins); open && err != nil {
 		return nil, err
 	}
@@ -162,9 +162,7 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if !open {
-		for _, name := range slices.Sorted(maps.Keys(secrets)) {
-			out.LeftOut = append(out.LeftOut, name+": "+strings.Join(slices.Sorted(maps.Keys(secrets[name])), ", "))
-		}
+		out.LeftOut = append(out.LeftOut, hideFenceSecrets(devices, secrets, ways)...)
 		secrets = nil
 	}
 	for i := range services {
@@ -183,6 +181,31 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 	}
 	out.Text = string(clusterconf.Write(conf))
 	return out, nil
+}
+
+// hideFenceSecrets removes the secret options from devices, and masks the passwords in ways. It
+// returns their names for ClusterConfExport.LeftOut. sealed has the opened secrets of the devices.
+func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]string, ways map[string]fencing.Ways) (hidden []string) {
+	for i, d := range devices {
+		var secrets map[string]string
+		if devices[i], secrets = fences.SplitSecrets(d, sealed[d.Name]); len(secrets) > 0 {
+			hidden = append(hidden, d.Name+": "+strings.Join(slices.Sorted(maps.Keys(secrets)), ", "))
+		}
+	}
+	for node, w := range ways {
+		for _, way := range w.Ways {
+			for i, u := range way.Uses {
+				way.Uses[i].Params = fences.MaskPasswords(u.Params)
+				for k, v := range u.Params {
+					if way.Uses[i].Params[k] != v {
+						hidden = append(hidden, fmt.Sprintf("%s in method %s of %s: %s", u.Device, way.Name, node, k))
+					}
+				}
+			}
+		}
+	}
+	slices.Sort(hidden)
+	return slices.Compact(hidden)
 }
 
 // confOf is the cluster as the elements of a cluster.conf.

@@ -124,7 +124,7 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	}
 	old, secrets := fencing.Device{}, map[string]string(nil)
 	if i := slices.IndexFunc(c.devices, func(x fencing.Device) bool { return x.Name == d.Name }); i >= 0 {
-		old, secrets = c.devices[i], c.secrets[d.Name]
+		old, secrets = fences.SplitSecrets(c.devices[i], c.secrets[d.Name])
 	}
 	options := map[string]string{}
 	for _, a := range d.Args {
@@ -145,7 +145,7 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 			c.note(d.Line, clusterconf.Kept, what+": "+k, "the file has none, the cluster's stays")
 		}
 	}
-	nd, secret, err := fences.NewDevice(md, d.Name, program, options)
+	nd, secret, err := fences.NewDevice(md, d.Name, program, options, slices.Collect(maps.Keys(secrets)))
 	if err != nil {
 		return refuse("%v", err)
 	}
@@ -226,12 +226,6 @@ func (c *confImport) methods(devices []fencing.Device) {
 			}
 			y := fencing.Way{Name: x.Name}
 			for j, u := range x.Uses {
-				line := n.Methods[i].Uses[j].Line
-				for k, v := range u.Params {
-					if agent.Sensitive(k, v) {
-						c.note(line, clusterconf.Refused, what+": "+k, "is a secret: put it into the fencedevice, where it is sealed")
-					}
-				}
 				plug := u.Plug
 				if md, err := c.metadata(agents[u.Device]); err == nil && plug == "" && r.Name != n.Name && md.Knows(md.Spelling("plug")) {
 					plug = n.Name // fenced named the node to the agent as the file does
@@ -239,7 +233,13 @@ func (c *confImport) methods(devices []fencing.Device) {
 				if len(u.Params) == 0 {
 					u.Params = nil
 				}
-				y.Uses = append(y.Uses, fencing.Use{Device: u.Device, Plug: plug, Params: u.Params, Action: string(u.Action), Delay: u.Delay})
+				use, secret := fences.KeepPasswords(
+					fencing.Use{Device: u.Device, Plug: plug, Params: u.Params, Action: string(u.Action), Delay: u.Delay}, old)
+				for _, k := range secret {
+					c.note(n.Methods[i].Uses[j].Line, clusterconf.Refused, what+": "+k,
+						"is a secret: put it into the fencedevice, where it is sealed")
+				}
+				y.Uses = append(y.Uses, use)
 			}
 			w.Ways = append(w.Ways, y)
 		}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -174,6 +175,9 @@ func (f *Fencer) Steps(ctx context.Context, a fencing.Attempt) ([]plan.Step, err
 	}
 	for _, pm := range p.Methods {
 		if pm.Name == a.Device {
+			for i := range pm.Steps {
+				pm.Steps[i].Secrets = slices.Collect(maps.Values(secrets[pm.Steps[i].Device]))
+			}
 			return pm.Steps, nil
 		}
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/agent"
-	"github.com/blockhouse-san/blockhouse/internal/redact"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/selffence"
@@ -23,9 +22,7 @@ import (
 func deviceOf(d fencing.Device) api.FenceDevice {
 	x := api.FenceDevice{APIVersion: api.Version, Name: d.Name, Agent: d.Agent, Params: map[string]string{}, Actions: d.Actions, Unfence: d.Unfence,
 		Executors: d.Executors, TimeoutNS: d.Timeout, HasSecrets: len(d.Sealed) > 0, Version: d.Changed}
-	for k, v := range d.Params {
-		x.Params[k] = redact.Text(v) // release 0.2.0 did not seal a password inside a URL
-	}
+	maps.Copy(x.Params, MaskPasswords(d.Params))
 	return x
 }
 
@@ -51,24 +48,32 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	if exists && !q.Replace {
 		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list", "fence device %s exists; --replace changes it", q.Name)
 	}
+	for _, k := range q.Secret {
+		if _, given := q.Params[k]; !given {
+			return nil, api.Errorf(api.CodeUsage, "", "fence device %s: secret names an option that params does not have", q.Name)
+		}
+	}
 	md, err := fe.Fencer.Agents.Metadata(r.Context(), q.Agent)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "install it on "+fe.Self().Node+", which leads, and on every node that is to run it",
 			"fence device %s: what %s can do is not known: %v", q.Name, q.Agent, err)
 	}
-	d, secret, err := NewDevice(md, q.Name, q.Agent, q.Params)
+	d, secret, err := NewDevice(md, q.Name, q.Agent, q.Params, q.Secret)
 	if err != nil {
 		return nil, err
 	}
 	if slices.Contains(fencing.Builtin, q.Agent) && md.Advertises(agent.ValidateAll) {
-		res, err := fe.Fencer.Agents.Run(r.Context(), agent.Request{Agent: q.Agent, Action: agent.ValidateAll, Params: q.Params})
+		res, err := fe.Fencer.Agents.Run(r.Context(), agent.Request{Agent: q.Agent, Action: agent.ValidateAll, Params: q.Params,
+			Secrets: slices.Collect(maps.Values(secret))})
 		if err != nil || !res.OK() {
 			return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add --help", "fence device %s: %s", q.Name, cmp.Or(res.Why, fmt.Sprint(err)))
 		}
 	}
 	d.Executors, d.Timeout = q.Executors, q.TimeoutNS
 	if d.Agent == selffence.SBDName && d.Timeout == 0 {
-		d.Timeout = selffence.NewSBDAgent(fe.Config, fe.Self().Node, fe.Clock).Limit(d.Params)
+		options := maps.Clone(d.Params)
+		maps.Copy(options, secret)
+		d.Timeout = selffence.NewSBDAgent(fe.Config, fe.Self().Node, fe.Clock).Limit(options)
 	}
 	if err := fe.Seal(r.Context(), &d, secret); err != nil {
 		return nil, err
@@ -81,9 +86,10 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	return deviceOf(nd), nil
 }
 
-// NewDevice makes a device of options in any spelling, which its agent must know.
-// The secret ones are apart.
-func NewDevice(md *agent.Metadata, name, program string, options map[string]string) (d fencing.Device, secret map[string]string, err error) {
+// NewDevice returns a device with options in any spelling, which its agent must know. It returns the
+// secret options separately: the passwords, and the options that declared names.
+func NewDevice(md *agent.Metadata, name, program string, options map[string]string,
+	declared []string) (d fencing.Device, secret map[string]string, err error) {
 	params, _, err := md.Resolve(options)
 	if err != nil {
 		return d, nil, api.Errorf(api.CodeUsage, "", "fence device %s: %v", name, err)
@@ -94,7 +100,7 @@ func NewDevice(md *agent.Metadata, name, program string, options map[string]stri
 		switch {
 		case !md.Knows(k):
 			return d, nil, api.Errorf(api.CodeUsage, program+" -o metadata", "fence device %s: %s has no option %s", name, program, k)
-		case agent.Sensitive(k, params[k]):
+		case agent.Sensitive(k, params[k]), slices.ContainsFunc(declared, func(s string) bool { return md.Spelling(s) == k }):
 			secret[k] = params[k]
 		default:
 			d.Params[k] = params[k]

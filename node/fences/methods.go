@@ -6,7 +6,6 @@ import (
 	"net/http"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
@@ -20,7 +19,8 @@ func MethodsOf(w fencing.Ways) api.FenceMethods {
 	for _, x := range w.Ways {
 		y := api.FenceMethod{Name: x.Name}
 		for _, u := range x.Uses {
-			y.Uses = append(y.Uses, api.FenceUse{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, DelayNS: u.Delay})
+			y.Uses = append(y.Uses, api.FenceUse{Device: u.Device, Plug: u.Plug, Params: MaskPasswords(u.Params),
+				Action: u.Action, DelayNS: u.Delay})
 		}
 		out.Methods = append(out.Methods, y)
 	}
@@ -48,22 +48,23 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 	if _, known := fe.Record(q.Node); !known {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
 	}
+	var have fencing.Ways
+	var devices []fencing.Device
+	fe.Cluster().Read(func(v machines.View) { have, devices = v.Fencing.Ways(q.Node), v.Fencing.Devices() })
 	w := fencing.Ways{Node: q.Node, Off: q.Off}
 	for _, x := range q.Methods {
 		y := fencing.Way{Name: x.Name}
 		for _, u := range x.Uses {
-			for k, v := range u.Params {
-				if agent.Sensitive(k, v) {
-					return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add", "fence method %s of %s: %s is a secret and belongs to the device, where it is sealed", x.Name, q.Node, k)
-				}
+			use, secret := KeepPasswords(
+				fencing.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, Delay: u.DelayNS}, have)
+			if len(secret) > 0 {
+				return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add",
+					"fence method %s of %s: %s is a secret and belongs to the device, where it is sealed", x.Name, q.Node, secret[0])
 			}
-			y.Uses = append(y.Uses, fencing.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, Delay: u.DelayNS})
+			y.Uses = append(y.Uses, use)
 		}
 		w.Ways = append(w.Ways, y)
 	}
-	var have fencing.Ways
-	var devices []fencing.Device
-	fe.Cluster().Read(func(v machines.View) { have, devices = v.Fencing.Ways(q.Node), v.Fencing.Devices() })
 	if _, err := drive.PlanOf(w, devices); err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm fence device list", "%v", err)
 	}

@@ -60,6 +60,9 @@ func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if _, pattern := t.mux.Handler(r); pattern != "" {
 		route = t.Routes[pattern]
 	}
+	if route.Path == api.PathClusterConf && AsksForSecrets(r) {
+		route.Who = api.ForAdmins
+	}
 	r, err := t.letIn(r, route.Who)
 	switch {
 	case err != nil:
@@ -74,6 +77,9 @@ func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		t.mux.ServeHTTP(w, r)
 	}
 }
+
+// AsksForSecrets reports whether a request for the cluster's configuration includes the secrets.
+func AsksForSecrets(r *http.Request) bool { return r.URL.Query().Get("secrets") == "1" }
 
 // Read sets what answers a GET. The leader does where there is one, so that two nodes never
 // say two things.
