@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
 // serviceActions are the actions that have a timeout, in the order of api.ServiceTimeouts.
@@ -320,9 +321,16 @@ func (s *serviceFlags) setParams(b *editBuilder) error {
 		}
 		p := api.ServiceParam{Resource: name[:colon], Key: name[colon+1:], Secret: hasValue && i >= len(s.params)}
 		if p.Secret {
+			if value == "" {
+				return fmt.Errorf("--secret-file %s=: the file name is missing; give a file, or - for the standard input", name)
+			}
 			var err error
 			if value, err = s.readSecret(value); err != nil {
 				return err
+			}
+			if value == redact.Mask {
+				return fmt.Errorf("--secret-file %s: the file contains %s, which is the mask that commands show in place of "+
+					"a secret; put the real value into the file", name, redact.Mask)
 			}
 		}
 		if hasValue {
