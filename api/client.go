@@ -154,7 +154,8 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	// A certificate that was refused says so itself (membership/pki).
 	var denied interface{ Denied() bool }
 	if errors.As(err, &denied) && denied.Denied() {
-		return Errorf(CodeDenied, "", "connect to clusterd at %s: %v", c.name, err)
+		return Errorf(CodeDenied, "check the address; after a key rotation or a restore, create a new certificate or token on a node",
+			"connect to clusterd at %s: %v", c.name, err)
 	}
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) || strings.Contains(err.Error(), "malformed HTTP") { // net/http has no type for it

@@ -21,12 +21,12 @@ import (
 
 // Read returns the token in a file.
 func Read(file string) (t api.HostToken, err error) {
-	b, err := textfile.ReadFile(file, textfile.MaxSecret)
+	text, err := textfile.ReadText(file, textfile.MaxSecret)
 	if err != nil {
 		return t, err
 	}
-	if err := json.Unmarshal(b, &t); err != nil || len(t.Addresses) == 0 {
-		return t, api.Errorf(api.CodeUsage, "clusteradm host token create NAME FILE, on a node",
+	if err := json.Unmarshal([]byte(text), &t); err != nil || len(t.Addresses) == 0 {
+		return t, api.Errorf(api.CodeUsage, "copy the file again, or create a new token on a node",
 			"%s is not the token of a host or a tenant", file)
 	}
 	return t, nil

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/cli/gfs"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -298,12 +297,8 @@ func (a *app) checkFlags(c *cobra.Command) error {
 	if a.timeout <= 0 {
 		return usagef("", "--timeout %s: must be more than 0", a.timeout)
 	}
-	if a.addr == "" && isFile(a.certs) { // other commands test a.addr to learn that the daemon is remote
-		t, err := token.Read(a.certs)
-		if err != nil {
-			return err
-		}
-		a.addr, a.anyNode = t.Addresses[0], true
+	if err := a.checkRemote(c); err != nil {
+		return err
 	}
 	if (a.addr == "") != (a.certs == "") {
 		return usagef("", "--addr and --certs go together: the API on TCP takes only clients with a certificate of the cluster")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -49,7 +50,10 @@ func (a *app) auditCmd() *cobra.Command {
 		if limit < 1 {
 			return usagef("", "audit: --limit must be at least 1")
 		}
-		if c.Flags().Changed("who") && principal == "" {
+		if words := strings.Fields(principal); len(words) > 0 { // as the column shows it: "user ann", "root on n1"
+			principal = strings.Trim(words[len(words)-1], "()")
+		}
+		if c.Flags().Changed("who") && strings.TrimSpace(principal) == "" {
 			return usagef("", "audit: --who needs a name")
 		}
 		q := url.Values{"limit": {strconv.Itoa(limit)}, "principal": {principal}}
@@ -77,6 +81,7 @@ Each node also writes the requests that it receives to its journal, with the mes
 	c.Flags().IntVarP(&limit, "limit", "n", 100, "show at most this many entries")
 	c.Flags().StringVar(&since, "since", "", "show only entries after this time, such as 2h, 7d or 2027-01-31 (UTC)")
 	c.Flags().StringVar(&principal, "who", "", "show only the entries of this user, host, tenant, node or login account")
+	onlyOnce(c, "since", "who")
 	return c
 }
 

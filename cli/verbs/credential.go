@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
 func init() { noun((*app).credentialCmd) }
@@ -21,6 +23,7 @@ type lifetimeFlag struct{ time.Duration }
 
 func (f *lifetimeFlag) addTo(c *cobra.Command) {
 	c.Flags().Var(f, "valid", "how long the credential is valid, such as 12h, 90d or 1y (default and maximum: 5y)")
+	onlyOnce(c, "valid")
 }
 
 func (*lifetimeFlag) Type() string { return "duration" }
@@ -33,8 +36,31 @@ func (f *lifetimeFlag) String() string {
 }
 
 func (f *lifetimeFlag) Set(text string) (err error) {
-	f.Duration, err = parseLongDuration(text)
+	if f.Duration, err = parseLongDuration(text); err == nil && (f.Duration < time.Hour || f.Duration > pki.LeafLifetime) {
+		return errors.New("must be between 1h and 5y; write months as days, such as 180d")
+	}
 	return err
+}
+
+// onlyOnce makes it an error to repeat the named flags, where the last value would otherwise win.
+func onlyOnce(c *cobra.Command, names ...string) {
+	for _, name := range names {
+		f := c.Flags().Lookup(name)
+		f.Value = &singleValue{Value: f.Value}
+	}
+}
+
+type singleValue struct {
+	pflag.Value
+	set bool
+}
+
+func (v *singleValue) Set(text string) error {
+	if v.set {
+		return errors.New("the flag is given more than once")
+	}
+	v.set = true
+	return v.Value.Set(text)
 }
 
 // parseLongDuration parses a positive duration in Go's format, or a number of days or years.

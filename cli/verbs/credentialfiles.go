@@ -3,14 +3,43 @@ package verbs
 import (
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/api/token"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
+
+// checkRemote completes --addr. Other commands test it to learn that the daemon is remote.
+func (a *app) checkRemote(c *cobra.Command) error {
+	if a.certs == "" && c.Flags().Changed("certs") && !c.Flags().Changed("addr") {
+		// An unset variable in a script must not turn a token's request into one of root.
+		return usagef("", "--certs is empty: give a token file, or leave the flag out to use the local socket")
+	}
+	if _, _, err := net.SplitHostPort(a.addr); a.addr != "" && err != nil {
+		a.addr = net.JoinHostPort(strings.Trim(a.addr, "[]"), apiPort)
+	}
+	if a.addr != "" || a.certs == "" {
+		return nil
+	}
+	if fi, err := os.Stat(a.certs); err == nil && fi.IsDir() {
+		return nil // the caller reports that --addr is missing
+	}
+	t, err := token.Read(a.certs)
+	if _, known := errors.AsType[*api.Error](err); err != nil && !known {
+		return unread("--certs", err)
+	}
+	if err == nil {
+		a.addr, a.anyNode = t.Addresses[0], true
+	}
+	return err
+}
 
 // remoteClient returns the client for --certs, which names the directory of a user's certificate or
 // the file of a token. The server must be a node of the same cluster. Its address is not checked,
@@ -64,6 +93,9 @@ func (a *app) tokenClient(file string) (*token.Client, error) {
 // createToken requests a token for a new key, and writes both to a new file. It creates the file
 // first, because the request may invalidate the previous token.
 func createToken(command, name, file string, request func(csr string) (api.HostToken, error)) (t api.HostToken, err error) {
+	if file == "-" {
+		return t, usagef("", "%s: a token is not printed; give the name of a file", command)
+	}
 	csr, key, err := pki.NewCSR(name)
 	if err != nil {
 		return t, err

@@ -111,15 +111,25 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// The request invalidates the previous token, so an interrupt must not lose its answer.
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
+			defer cancel()
 			_, err = createToken(what(c), name, file, func(csr string) (api.HostToken, error) {
-				return post[api.HostToken](ctx, a, api.PathHosts,
+				t, err := post[api.HostToken](ctx, a, api.PathHosts,
 					api.HostCreate{Name: name, CSR: csr, Volumes: words, ValidFor: valid.Duration})
+				if err != nil && api.AsError(err).Code == api.CodeTimeout {
+					return t, api.Errorf(api.CodeTimeout, "the same command again", "%v; the host's previous token may already be invalid", err)
+				}
+				return t, err
 			})
 			if err != nil {
 				return err
 			}
-			allowed, first := "disks", "VOLUME"
-			if h, err := a.findHost(ctx, name); err == nil && h.Volumes != "" { // also a restriction that it has kept
+			allowed, first := "the volumes that clusteradm host list shows", "VOLUME"
+			switch h, err := a.findHost(ctx, name); { // the host may have kept a restriction
+			case err == nil && !h.Restricted:
+				allowed = "disks"
+			case err == nil && h.Volumes != "":
 				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
 			}
 			text := fmt.Sprintf("%s lets %s attach %s. There: clusteradm disk attach %s --token %s",

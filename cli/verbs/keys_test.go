@@ -1,14 +1,18 @@
 package verbs
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/api/token"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
@@ -82,5 +86,53 @@ func TestAdministratorsCertificate(t *testing.T) {
 	}
 	if r := f.run(t, "", "cluster", "certificate", "bob", dir); r.code != 4 || len(f.requests()) != 1 {
 		t.Errorf("over alice's folder: exit %d, %s", r.code, r.err)
+	}
+}
+
+// The request invalidates the host's previous token, so an interrupt must not lose the new one.
+func TestInterruptedHostTokenIsWritten(t *testing.T) {
+	t.Parallel()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	f := newFake(t, map[string]any{"POST /v1/hosts": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		interrupt()
+		select {
+		case <-r.Context().Done():
+		case <-time.After(200 * time.Millisecond): // a client that gives up has closed the connection by now
+			_ = json.NewEncoder(w).Encode(api.HostToken{Name: "web1", Addresses: []string{"192.0.2.1:7420"}})
+		}
+	})})
+	file := filepath.Join(t.TempDir(), "web1.token")
+	var out strings.Builder
+	code := Run(ctx, "clusteradm", []string{"--socket", f.socket, "host", "token", "create", "web1", file}, IO{Out: &out, Err: &out})
+	if got, err := token.Read(file); code != 0 || err != nil || got.Key == "" {
+		t.Errorf("exit %d, %v: %s", code, err, &out)
+	}
+}
+
+// A token replaces the one that the host boots with only after the cluster has accepted it.
+func TestTokenIsKeptOnlyAfterItWorked(t *testing.T) {
+	t.Parallel()
+	ca, err := pki.NewCA("3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, key, err := ca.Issue(pki.Host, "web1", now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, err := token.Dial(api.HostToken{Name: "web1", Addresses: []string{"192.0.2.1:7420"},
+		Cert: string(cert), Key: string(key), CAs: string(pki.EncodeCAs(ca.Cert))}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for works, answers := range map[bool]map[string]any{false: {}, true: {"POST /v1/disks": api.DiskGrant{}}} {
+		daemon := api.Dial(newFake(t, answers).socket)
+		k := keepsToken{hostdisk.Through(daemon), client, filepath.Join(t.TempDir(), "host.json")}
+		_, attachErr := k.Attach(t.Context(), api.DiskAttach{Volume: "db"})
+		daemon.Close()
+		if _, err := token.Read(k.file); (attachErr == nil) != works || (err == nil) != works {
+			t.Errorf("the token works: %t; attach: %v; kept token: %v", works, attachErr, err)
+		}
 	}
 }

@@ -76,19 +76,21 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations, users and credentials " +
-		"are as they were then, even those that were removed since. clusteradm volume adopt lists the volumes that were created since"}
+		"are as they were then, even those that were removed since. Stop all tenants until their volumes are adopted. clusteradm volume adopt lists the volumes that were created since"}
 	if p.Warning != "" {
 		risks = append(risks, p.Warning)
 	}
 	switch {
 	case len(p.NewerKeys) > 0:
-		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again; "+
-			"a restore on "+p.NewerKeys[0]+" keeps the new ones")
+		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again, "+
+			"and hosts and tenants then need new tokens; a restore on "+p.NewerKeys[0]+" keeps the new ones")
 	case p.OwnKeys:
-		risks = append(risks, "the keys were rotated after the save. The new keys of this node stay, so hosts need new tokens")
+		risks = append(risks, "the keys were rotated after the save. The new keys of this node stay, so the certificates of users "+
+			"must be created again. Before cluster format 3, hosts also need new tokens")
 	case p.Blank:
 		risks = append(risks, "if the keys were rotated after the save, the old keys and certificates become valid again: "+
-			"run clusteradm cluster rotate-keys when all nodes are back")
+			"run clusteradm cluster rotate-keys when all nodes are back. Hosts and tenants that have used the newer keys no longer "+
+			"trust the cluster, although it lists their tokens as valid: create new tokens for them before a host reboots")
 	}
 	if p.Blank {
 		risks = append(risks, "this node cannot tell whether the cluster still runs elsewhere. The machine that was "+p.Node+

@@ -34,6 +34,7 @@ func userView() view[api.User] {
 // roleFlag adds --role to c. The result returns the validated value.
 func roleFlag(c *cobra.Command) func() (api.Role, error) {
 	text := c.Flags().String("role", "", "the user's role: viewer, operator or admin (required)")
+	onlyOnce(c, "role")
 	_ = c.RegisterFlagCompletionFunc("role", // fails only for an unknown flag
 		cobra.FixedCompletions([]string{"viewer", "operator", "admin"}, cobra.ShellCompDirectiveNoFileComp))
 	return func() (api.Role, error) {

@@ -462,5 +462,11 @@ func readKey(path string) ([]byte, error) {
 	if m := fi.Mode().Perm(); m&0o077 != 0 {
 		return nil, fmt.Errorf("%s has mode %04o: others can read the key; run chmod 600 %s", path, m, path)
 	}
-	return textfile.ReadFile(path, textfile.MaxConfig)
+	return readPEM(path)
+}
+
+// readPEM reads a file in any text encoding, because users copy certificates through editors.
+func readPEM(path string) ([]byte, error) {
+	text, err := textfile.ReadText(path, textfile.MaxConfig)
+	return []byte(text), err
 }

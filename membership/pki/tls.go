@@ -10,8 +10,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
 // Reason says why a peer's certificate was refused. The strings are metric
@@ -186,11 +184,11 @@ func SaveFiles(dir string, certPEM, keyPEM, caPEM []byte) error {
 
 // LoadFiles reads what SaveFiles wrote.
 func LoadFiles(dir string) (*Files, error) {
-	ca, err := textfile.ReadFile(filepath.Join(dir, CAFile), textfile.MaxConfig)
+	ca, err := readPEM(filepath.Join(dir, CAFile))
 	if err != nil {
 		return nil, fmt.Errorf("load certificates: %w", err)
 	}
-	cert, err := textfile.ReadFile(filepath.Join(dir, CertFile), textfile.MaxConfig)
+	cert, err := readPEM(filepath.Join(dir, CertFile))
 	if err != nil {
 		return nil, fmt.Errorf("load certificates: %w", err)
 	}

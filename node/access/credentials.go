@@ -40,7 +40,7 @@ func replacement(c api.Credential) string {
 	case api.KindJoin:
 		return "clusteradm token create"
 	}
-	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + c.Name + ".token"
+	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + c.Name + "-" + c.ID[:4] + ".token" // the old file may still exist
 }
 
 func (a *Access) renew(r *http.Request) (any, error) {

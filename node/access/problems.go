@@ -47,6 +47,11 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 		case c.State == api.CredentialRotated && c.Kind == api.KindHost:
 			p.What = fmt.Sprintf("a key rotation has invalidated the token of %v", holder)
 			p.Action, p.Command = "create a new token, and attach the host's disks with it", replacement(c)
+		case c.State == api.CredentialRotated && !replaced[holder]:
+			replaced[holder] = true // one entry for each user
+			p.What = fmt.Sprintf("%v has no valid certificate since a key rotation", holder)
+			p.Cause = "a key rotation invalidates the certificates of all users"
+			p.Action, p.Command = "create a new certificate, or remove the user", replacement(c)
 		default:
 			continue
 		}

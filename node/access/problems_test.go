@@ -41,6 +41,10 @@ func TestCredentialProblems(t *testing.T) {
 		"tenant with 29 days":        {keys(records.KindTenant, 29*day), api.HealthDegraded, "credential renew"},
 		"tenant with a second token": {keys(records.KindTenant, 29*day, 99*day), api.HealthOK, "credential renew"},
 		"replaced and expired":       {keys(records.KindTenant, -day, 99*day), "", ""},
+		"user after a rotation": {func(in *inventory) {
+			keys(records.KindUser, 99*day, 98*day)(in)
+			in.authorities = []string{"new"}
+		}, api.HealthOK, "user certificate p"},
 		"rotation in format 2": {func(in *inventory) {
 			in.storage.Hosts["h"], in.hostsEnded = &storage.Host{Name: "h", Key: "k", Created: 5}, 6
 		}, api.HealthDegraded, "host token create h"},

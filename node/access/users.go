@@ -116,6 +116,9 @@ func (a *Access) userRemove(r *http.Request) (any, error) {
 			"user %q not found", name)
 	}
 	res, err := a.Apply(r.Context(), records.UserRemove{Name: name})
+	if existed, _ := res.Value.(bool); !existed {
+		return web.Done(res, err, fmt.Sprintf("the cluster has no record of user %s, and now refuses any earlier certificate with that name", name))
+	}
 	return web.Done(res, err, fmt.Sprintf("user %s is removed, and all its certificates are revoked", name))
 }
 

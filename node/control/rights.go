@@ -47,7 +47,7 @@ func allowsPrincipal(p api.Principal, who api.Who, me string) *refusal {
 	case p.Kind == api.KindHost:
 		no = refuse("only-disks", "the same command, on a node", "host %s may attach disks, and nothing else", p.Name)
 	case p.Kind == api.KindTenant:
-		no = refuse("only-own", "the same command, on a node", "tenant %s may only manage its own volumes and hosts", p.Name)
+		no = refuse("only-own", "the same command, as an operator or an administrator", "tenant %s may not make this request", p.Name)
 	case who == api.ForRoot:
 		no = refuse("not-here", "the same command, on "+me, "only root on %s may make this request, not %v", me, p)
 	case may.role == "":

@@ -279,9 +279,12 @@ func (c *HostRemove) apply(m *Machine, _ uint64) (any, error) {
 		return nil, hostNotFound(op, c.Name)
 	}
 	if disks := m.s.DisksOfHost(c.Name); len(disks) > 0 {
+		where := ", on " + c.Name
+		if m.s.Hosts[c.Name].Tenant != "" { // a managed host cannot detach a disk itself
+			where = " --host " + c.Name
+		}
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: c.Name,
-			Why:  "it has the disk " + disks[0].Name,
-			Next: "run clusteradm disk detach " + disks[0].Name + ", on " + c.Name}
+			Why: "it has the disk " + disks[0].Name, Next: "run clusteradm disk detach " + disks[0].Name + where}
 	}
 	m.s.Hosts = maps.Clone(m.s.Hosts)
 	if delete(m.s.Hosts, c.Name); len(m.s.Hosts) == 0 {

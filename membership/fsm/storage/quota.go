@@ -89,11 +89,20 @@ func (m *Machine) checkQuota(op, volume, owner string, bytes int64, isNew bool) 
 			owner, MaxTenantVolumes, used.DeletedVolumes)
 		refusal.Next = "run clusteradm volume list --deleted, as an administrator"
 	case quota > 0 && bytes > used.Available(quota):
-		refusal.Why = fmt.Sprintf("tenant %s needs %d more bytes, but only %d bytes of its quota of %d are left",
-			owner, bytes, used.Available(quota), quota)
+		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its quota of %s are left",
+			owner, sizeText(bytes), sizeText(used.Available(quota)), sizeText(quota))
 		refusal.Next = "run clusteradm tenant set " + owner + " --quota SIZE, as an administrator"
 	default:
 		return nil
 	}
 	return refusal
+}
+
+// sizeText formats a size in the largest unit that shows it exactly.
+func sizeText(n int64) string {
+	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB"}
+	for len(units) > 1 && n != 0 && n%1024 == 0 {
+		n, units = n/1024, units[1:]
+	}
+	return fmt.Sprintf("%d %s", n, units[0])
 }
