@@ -1,18 +1,16 @@
-// Package clvm is volume groups of LVM2 without LVM2: its parts read and write the
-// metadata that lies on the disks, so that the lvm2 of a distribution and Blockhouse
-// can use the same groups. Metadata never travels through Raft.
+// Package clvm implements LVM2 volume groups without LVM2. Its subpackages read and write the
+// on-disk metadata, so a distribution's lvm2 and Blockhouse can use the same volume groups.
+// Metadata never goes through Raft.
 //
-//	ondisk  labels, headers of metadata areas, the ring in which the texts lie
-//	text    the grammar of metadata, backups and lvm.conf
-//	meta    a group: its volumes, its checks, its free extents
-//	commit  replaces the copies of a group's text, so that a power cut leaves the old or the new
-//	backup  files with the metadata of groups, as they are and as they were
-//	lvmconf reads lvm.conf, and finds the settings that cannot be honored
-//	disks   finds and opens devices and files, and validates every write
-//	locks   which locks a change takes; those of one machine are LVM2's files
-//	groups  what groups a machine's disks hold, and changes of them
-//	lvmap   a logical volume as a block device, without device-mapper
-//	lockd   gives a distribution's lvm2 its locks, in the place of lvmlockd
-//
-// They may import dlm, membership, fence, the storage row and what is below.
+//	ondisk   encodes labels, metadata area headers and the ring buffer of metadata texts
+//	text     parses the syntax of metadata, backups and lvm.conf
+//	meta     models a volume group: its volumes, consistency checks and free extents
+//	commit   replaces the metadata copies so that a power failure leaves the old or new version
+//	backup   manages the backup and archive files of volume group metadata
+//	lvmconf  reads lvm.conf and detects the settings that cannot be honored
+//	disks    finds and opens devices and files, and validates every write
+//	locks    defines the locks of a change and implements the local ones with LVM2's lock files
+//	groups   scans a host's disks for volume groups and changes them
+//	lvmap    exposes a logical volume as a block device without device-mapper
+//	lockd    replaces lvmlockd and grants cluster locks to a distribution's lvm2
 package clvm
