@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// stillValid returns an error if a condition under which the volume was opened no longer holds. The caller holds d.mu.
+// stillValid returns an error if a condition under which the volume was opened no longer holds. The
+// caller holds d.mu.
 func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 	switch {
 	case g.Shared() != d.shared:
@@ -25,7 +26,8 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 	return g.Mappable(v)
 }
 
-// hostNow returns the host as lvm.conf describes it now, or as it was at the opening if that cannot be read.
+// hostNow returns the host as lvm.conf describes it now. If lvm.conf cannot be read, it returns the
+// host with which the volume was opened.
 func (d *Device) hostNow() *groups.Host {
 	if d.reload != nil {
 		if h, err := d.reload(); err == nil {
@@ -43,7 +45,8 @@ func (d *Device) strictHost() *groups.Host {
 	return &h
 }
 
-// Excluded returns an error if a disk of the volume is used only because earlier releases served volumes from such disks.
+// Excluded returns an error if a disk of the volume is used only because earlier releases served
+// volumes from such disks.
 func (d *Device) Excluded() error {
 	search := d.strictHost().Search
 	d.mu.RLock()
@@ -56,7 +59,8 @@ func (d *Device) Excluded() error {
 	return nil
 }
 
-// stop makes all further I/O fail with the cause. The loss of extents is final, and replaces any other cause.
+// stop makes all further I/O fail with the given cause. The loss of extents is final and replaces
+// any other cause.
 func (d *Device) stop(cause error) {
 	err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, cause)
 	if !d.taken.CompareAndSwap(nil, &err) && d.suspended() && !errors.As(cause, new(invalidError)) {
@@ -70,15 +74,18 @@ type invalidError struct{ cause error }
 func (e invalidError) Error() string   { return "it can no longer be served: " + e.cause.Error() }
 func (e invalidError) Unwrap() []error { return []error{ErrTaken, e.cause} }
 
-// suspended reports whether the volume was stopped although it has kept its extents. The watch keeps checking it.
+// suspended reports whether the volume was stopped even though it has kept its extents. Watch keeps
+// checking a suspended volume.
 func (d *Device) suspended() bool { return errors.As(d.Taken(), new(invalidError)) }
 
-// Reopenable reports whether the cause of the stop is gone, and the volume has kept its extents all along.
+// Reopenable reports whether the cause of the stop is gone and the volume has kept its extents the
+// whole time.
 func (d *Device) Reopenable() bool { return d.suspended() && d.valid.Load() }
 
-// stopIfUsed stops a volume that a program on this host uses through device-mapper. lvm2 does not see that a volume
-// of a local group is served, and activates it on request. That alone is harmless, and udev opens each new device
-// briefly, so the device must be open in two consecutive calls.
+// stopIfUsed stops a volume that a process on this host uses through device-mapper. lvm2 cannot see
+// that a volume of a local group is being served, so it activates the volume on request. Activation
+// alone is harmless, and udev opens each new device briefly, so the device must be open in two
+// consecutive calls.
 func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (int, error)) {
 	used, dir := false, active[groups.MapperID(*d.vgNow.Load(), d.lv)]
 	if d.active.Store(dir != ""); dir != "" {
@@ -90,7 +97,7 @@ func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (in
 	}
 }
 
-// fitting returns the runs before the first one that lies on a disk with sectors larger than blockSize.
+// fitting returns the runs that precede the first run on a disk with sectors larger than blockSize.
 func fitting(g *groups.Group, runs []run, blockSize int) []run {
 	i := slices.IndexFunc(runs, func(r run) bool {
 		return slices.ContainsFunc(g.PVs, func(p *groups.PV) bool {
@@ -103,8 +110,9 @@ func fitting(g *groups.Group, runs []run, blockSize int) []run {
 	return runs[:i]
 }
 
-// DisableAutoactivation marks the volume so that lvm2 does not activate it at boot, which would keep it from being
-// opened again. It does nothing for a volume that has the mark, or for one of a shared group, which has a lock.
+// DisableAutoactivation flags the volume so that lvm2 does not activate it at boot, which would
+// prevent it from being opened again. It does nothing if the volume already has the flag, or if the
+// volume belongs to a shared group, where a lock protects it.
 func (d *Device) DisableAutoactivation(ctx context.Context) error {
 	if !d.autoactivates.Load() || !d.disabling.CompareAndSwap(false, true) { // an earlier call may hang on a disk
 		return nil

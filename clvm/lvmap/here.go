@@ -12,21 +12,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// Here are the volumes of this machine, as lvm.conf has them. The zero value has those of its own groups.
+// Here gives access to the logical volumes of this host, as configured by lvm.conf. The zero value
+// can access the volumes of local (not shared) volume groups.
 type Here struct {
-	// DLM is the socket of the node's lock manager, and Cluster what the cluster is called: they are needed for groups
-	// that hosts share.
+	// DLM is the socket of the node's lock manager, and Cluster is the cluster's name. Both are
+	// required for shared volume groups.
 	DLM, Cluster string
-	// ID is the UUID of a volume that hosts share, where it is known already: another one may have its name by now.
+	// ID is the UUID of a shared volume, if it is already known. It is checked because another
+	// volume may have taken over the name.
 	ID string
-	// Owner and Note are of its lock (lockd.Direct).
+	// Owner and Note are set on the volume's lock (see lockd.Direct).
 	Owner, Note string
-	// Size is the number of bytes that must be served, or 0 for the whole volume. The rest may be left out if it lies
-	// on a disk whose sectors are too large.
+	// Size is the number of bytes that must be served, or 0 for the whole volume. The remainder may
+	// be omitted if it is on a disk whose sectors are too large.
 	Size int64
 }
 
-// thisHost is this machine for a daemon: a listed device that is not there is a missing disk, not a mistyped name.
+// thisHost returns this host as configured for a daemon. A listed device that does not exist is
+// treated as a missing disk, not as a mistyped name.
 func thisHost() (*groups.Host, error) {
 	h, _, err := groups.FromEnv(os.Getenv).Host()
 	if err != nil {
@@ -36,7 +39,7 @@ func thisHost() (*groups.Host, error) {
 	return h, nil
 }
 
-// OpenVolume opens one.
+// OpenVolume opens a logical volume as a block device.
 func (x Here) OpenVolume(ctx context.Context, group, volume string, blockSize int) (block.Device, error) {
 	h, err := thisHost()
 	if err != nil {
@@ -48,19 +51,19 @@ func (x Here) OpenVolume(ctx context.Context, group, volume string, blockSize in
 	}
 	d, err := open(ctx, h, group, volume, x, blockSize)
 	if err != nil {
-		return nil, err // not a nil *Device in an interface
+		return nil, err // avoid a nil *Device in a non-nil interface
 	}
 	d.reload = thisHost
 	return d, nil
 }
 
-// Free gives back what is left on this node of the lock of volume ID (lockd.Direct.Free).
+// Free releases any lock that this node still holds on the volume x.ID (see lockd.Direct.Free).
 func (x Here) Free(ctx context.Context, group string) error {
 	d := &lockd.Direct{DLM: x.DLM, Name: x.Cluster, Owner: x.Owner, Note: x.Note}
 	return d.Free(ctx, locks.Resource{Group: group, Volume: x.ID})
 }
 
-// SharedGroups are those in sight of a host, by name.
+// SharedGroups returns the shared volume groups that a host can see, by name.
 func SharedGroups(h *groups.Host) (map[string]lockd.SharedGroup, error) {
 	found, err := h.Search.Find()
 	if err != nil {
@@ -76,18 +79,19 @@ func SharedGroups(h *groups.Host) (map[string]lockd.SharedGroup, error) {
 	return out, inv.Close()
 }
 
-// Seen is a volume as the disks have it now.
+// Seen describes a logical volume according to the current on-disk metadata.
 type Seen struct {
 	Size int64 // bytes
-	// SmallSectors is the number of bytes before the first extent on a disk with sectors of more than 512 bytes.
+	// SmallSectors is the number of bytes before the first extent on a disk with sectors of more
+	// than 512 bytes.
 	SmallSectors int64
-	// Shared is the UUID of a volume that several hosts can have, since they share its group.
+	// Shared is the volume's UUID if its volume group is shared between hosts, and empty otherwise.
 	Shared string
-	// Lacks is why it could not be opened here: a disk is not there.
+	// Lacks is the reason why the volume could not be opened on this host, such as a missing disk.
 	Lacks error
 }
 
-// Look sees one that may be open, also on another host.
+// Look describes a logical volume. The volume may be open on this host or on another one.
 func (Here) Look(ctx context.Context, group, volume string) (Seen, error) {
 	h, err := thisHost()
 	if err != nil {
@@ -95,17 +99,18 @@ func (Here) Look(ctx context.Context, group, volume string) (Seen, error) {
 	}
 	s, err := Look(ctx, h, group, volume)
 	if err != nil && !errors.Is(err, groups.ErrNotFound) && ctx.Err() == nil {
-		s, err = Look(ctx, h, group, volume) // another host may have written just then
+		s, err = Look(ctx, h, group, volume) // another host may have been writing the metadata
 	}
 	return s, err
 }
 
-// reader looks at shared groups without the locks of the cluster: a change replaces the metadata at once.
+// reader is a Locker that allows shared groups to be read without cluster locks. This is safe
+// because a change replaces the metadata atomically.
 type reader struct{ locks.Locker }
 
 func (reader) Cluster() bool { return true }
 
-// Look sees a volume, also one that is open.
+// Look describes a logical volume, even if it is open.
 func Look(ctx context.Context, h *groups.Host, group, volume string) (s Seen, err error) {
 	r := *h
 	r.Locker = reader{h.Locker}

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Reach finds out which open volumes of shared groups lie on disks that this host cannot read any more (Lost). Each
-// volume is asked by its own way to the disk: a disk that was away may be back for those alone that are opened now.
+// Reach checks whether this host can still read the disks of the open volumes of shared groups.
+// Lost returns the result. Each volume is checked through its own file descriptors, because a disk
+// that disappeared and returned may work only for volumes opened since then.
 func Reach(open []*Device) {
 	for _, d := range open {
 		if d.id == "" {
@@ -20,7 +21,8 @@ func Reach(open []*Device) {
 	}
 }
 
-// Lost is why a disk of the volume could not be read when Reach looked last; nil: all could.
+// Lost returns the error with which a disk of the volume failed in the last call of Reach, or nil
+// if all disks were readable.
 func (d *Device) Lost() error {
 	if err := d.lost.Load(); err != nil {
 		return *err

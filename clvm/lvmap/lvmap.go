@@ -1,9 +1,10 @@
-// Package lvmap is a logical volume as a block device without device-mapper: it finds
-// out on which physical volumes each byte lies, and reads and writes there.
+// Package lvmap exposes a logical volume as a block device without device-mapper. It maps each
+// volume offset to a physical volume and performs the I/O there.
 //
-// A volume is open once: under its exclusive lock, and only while device-mapper does not
-// have it. Linear and striped ones can be opened, unless they are part of a snapshot or of another
-// volume. Watch stops an open volume when one of these conditions no longer holds.
+// A volume can be open only once: it is opened under its exclusive lock, and only if it is not
+// active in device-mapper. Linear and striped volumes can be opened, unless they are part of a
+// snapshot or of another volume. Watch stops an open volume when one of these conditions no longer
+// holds.
 package lvmap
 
 import (
@@ -25,10 +26,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// run is a range of the volume that lies on its stripes in one way. Bytes.
+// run is a range of the volume with a single stripe layout, that is, one segment. All values are in
+// bytes.
 type run struct {
 	start, size int64
-	chunk       int64 // of a stripe, before the next one's turn; size where there is one
+	chunk       int64 // stripe size; equal to size if there is only one stripe
 	on          []place
 }
 
@@ -41,34 +43,39 @@ type place struct {
 type Device struct {
 	host          *groups.Host
 	group, volume string
-	id            string // of a volume that hosts share; empty: whichever has the name
+	id            string // expected UUID of a shared volume; empty accepts any volume with the name
 	lock          locks.Lock
-	vg, lv        ondisk.ID                    // the volume that is open, and its group then
-	has           atomic.Int64                 // see Has
-	shared        bool                         // shared is whether the group was a shared one then.
-	autoactivates atomic.Bool                  // autoactivates is whether lvm2 would activate the volume at boot.
-	usedBefore    atomic.Bool                  // see stopIfUsed
-	active        atomic.Bool                  // active is whether device-mapper had the volume at the last look.
-	valid         atomic.Bool                  // valid is whether the last look found the volume suspended, but fit to be opened again.
-	disabling     atomic.Bool                  // disabling is set while DisableAutoactivation runs.
-	newIDs        sync.Map                     // newIDs maps the UUID under which a disk was opened to the one that its label had last.
-	vgNow         atomic.Pointer[ondisk.ID]    // vgNow is the UUID that the volume's group had at the last look.
-	reload        func() (*groups.Host, error) // reload reads lvm.conf again. It may be nil.
-	lost          atomic.Pointer[error]
-	taken         atomic.Pointer[error]
-	near          atomic.Pointer[[]string] // the disks of its group, when that was seen last
+	vg, lv        ondisk.ID    // UUIDs of the group and the volume at open time
+	has           atomic.Int64 // see Has
+	shared        bool         // whether the group was shared at open time
+	autoactivates atomic.Bool  // whether lvm2 would activate the volume at boot
+	usedBefore    atomic.Bool  // see stopIfUsed
+	// active is whether the volume was active in device-mapper at the last check.
+	active atomic.Bool
+	// valid is whether the last check found the volume suspended but fit to be reopened.
+	valid     atomic.Bool
+	disabling atomic.Bool // set while DisableAutoactivation runs
+	// newIDs maps the UUID under which a disk was opened to the UUID last read from its label.
+	newIDs sync.Map
+	// vgNow is the UUID that the volume's group had at the last check.
+	vgNow  atomic.Pointer[ondisk.ID]
+	reload func() (*groups.Host, error) // rereads lvm.conf; may be nil
+	lost   atomic.Pointer[error]
+	taken  atomic.Pointer[error]
+	// near lists the paths of the disks on which the volume's group was last seen.
+	near atomic.Pointer[[]string]
 
 	mu struct {
-		sync.RWMutex // read: I/O is under way
+		sync.RWMutex // read-locked while I/O is in flight
 		info         block.Info
 		runs         []run
-		seqno        uint64 // of the metadata that they are from
+		seqno        uint64 // sequence number of the metadata from which runs was built
 		disks        map[ondisk.ID]*disks.Disk
 		closed       bool
 	}
 	failed struct {
 		sync.Mutex
-		err error // of the first flush that failed
+		err error // error of the first failed flush
 	}
 }
 
@@ -78,11 +85,11 @@ var (
 	_ block.Failer  = (*Device)(nil)
 )
 
-// ErrActive is a volume that device-mapper has.
+// ErrActive is returned for a volume that is active in device-mapper.
 var ErrActive = errors.New("device-mapper has the volume on this host")
 
-// Open opens a volume. blockSize is 512 or 4096, and no smaller than the sectors of the
-// disks.
+// Open opens a logical volume. blockSize must be 512 or 4096, and no smaller than the sector size
+// of the disks.
 func Open(ctx context.Context, h *groups.Host, group, volume string, blockSize int) (*Device, error) {
 	return open(ctx, h, group, volume, Here{}, blockSize)
 }
@@ -122,7 +129,8 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	return d, nil
 }
 
-// look does f with the volume's metadata, while nobody changes them.
+// look calls f with the volume's metadata while holding the group's shared lock, so the metadata
+// cannot change.
 func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error) (err error) {
 	l, err := d.host.Locker.Lock(ctx, locks.Resource{Group: d.group}, locks.Shared)
 	if err != nil {
@@ -151,8 +159,10 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 		return err
 	}
 	v := g.LV(d.volume)
-	err = g.Newest(l)                                                           // by an old map it would write into other volumes
-	if may := d.host.MayUse(g); v != nil || !errors.Is(may, groups.ErrShared) { // a mistyped name needs no locks
+	// an outdated mapping would write into other volumes
+	err = g.Newest(l)
+	// For a mistyped volume name, report "not found" instead of the missing cluster locks.
+	if may := d.host.MayUse(g); v != nil || !errors.Is(may, groups.ErrShared) {
 		err = errors.Join(may, err)
 	}
 	if err != nil {
@@ -178,7 +188,7 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 	return f(g, v)
 }
 
-// layout is the map of v.
+// layout returns the mapping of v to its physical volumes.
 func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for _, s := range v.Segments {
@@ -202,8 +212,8 @@ func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 	return runs, nil
 }
 
-// add makes the map of v, and opens the disks that it needs. If needed is not 0, the map may end early at a disk
-// whose sectors are too large, provided that it covers so many bytes.
+// add builds the mapping of v and opens the disks that it uses. If needed is not 0, the mapping may
+// end early at a disk whose sectors are too large, provided that it covers needed bytes.
 func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 	runs, err := layout(g, v)
 	if err != nil {
@@ -232,7 +242,7 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 	return nil
 }
 
-// under finds the disk of a physical volume.
+// under returns the device path of a physical volume.
 func under(g *groups.Group, id ondisk.ID) (path string, err error) {
 	i := slices.IndexFunc(g.PVs, func(p *groups.PV) bool { return p.Label.ID == id })
 	if i < 0 {
@@ -261,7 +271,8 @@ func (d *Device) openDisk(id ondisk.ID, path string) error {
 			disk.Sector(), disk.Sector()), disk.Close())
 	}
 	d.mu.disks[id] = disk
-	_ = disk.MarkServed() // the mark is an extra guard, and some filesystems have no locks
+	// The mark is only an extra guard, and some filesystems do not support locks.
+	_ = disk.MarkServed()
 	return nil
 }
 
@@ -273,7 +284,7 @@ func sizeOf(runs []run) int64 {
 	return last.start + last.size
 }
 
-// ID is the UUID of the volume that is open, whatever it is called by now.
+// ID returns the UUID of the open volume, which does not change if the volume is renamed.
 func (d *Device) ID() string { return d.lv.String() }
 
 // Info implements block.Device.
@@ -283,7 +294,8 @@ func (d *Device) Info() block.Info {
 	return d.mu.info
 }
 
-// each does f for the pieces of [off, off+n), each on one disk. at counts from off.
+// each splits [off, off+n) into pieces that are contiguous on one disk and calls f for each piece.
+// at is relative to off, and where is the offset on the disk.
 func (d *Device) each(off, n int64, f func(disk *disks.Disk, at, where, n int64) error) error {
 	for at := int64(0); at < n; {
 		pos := off + at
@@ -298,7 +310,8 @@ func (d *Device) each(off, n int64, f func(disk *disks.Disk, at, where, n int64)
 	return nil
 }
 
-// begin checks a call; the caller unlocks d.mu when its I/O has ended.
+// begin validates an I/O request. On success d.mu is read-locked, and the caller must unlock it
+// when the I/O has completed.
 func (d *Device) begin(ctx context.Context, off, n int64, write bool) error {
 	d.mu.RLock()
 	err := ctx.Err()
@@ -343,7 +356,7 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return d.write(off, int64(len(p)), fl, func(at, n int64) []byte { return p[at : at+n] })
 }
 
-// write writes what data gives for each piece.
+// write writes the range piece by piece. data returns the bytes of each piece.
 func (d *Device) write(off, n int64, fl block.Flags, data func(at, n int64) []byte) error {
 	var touched []*disks.Disk
 	err := d.each(off, n, func(disk *disks.Disk, at, where, n int64) error {
@@ -361,7 +374,7 @@ func (d *Device) write(off, n int64, fl block.Flags, data func(at, n int64) []by
 	return err
 }
 
-// flush flushes disks. One that fails once is never believed again.
+// flush flushes the disks in l. After one flush has failed, every later flush fails too.
 func (d *Device) flush(l []*disks.Disk) error {
 	for _, disk := range l {
 		if err := disk.Flush(); err != nil {
@@ -404,7 +417,8 @@ func (d *Device) all() (l []*disks.Disk) {
 	return l
 }
 
-// Unmap implements block.Device: a volume keeps its extents, and the range what it holds.
+// Unmap implements block.Device. It changes nothing: the volume keeps its extents, and the range
+// keeps its data.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	if err := d.begin(ctx, off, n, true); err != nil {
 		return err
@@ -433,7 +447,7 @@ func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	return nil
 }
 
-// Extents implements block.Device: everything is there.
+// Extents implements block.Device. It reports the whole range as mapped.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	if err := d.begin(ctx, off, n, false); err != nil {
 		return nil, err
@@ -445,10 +459,10 @@ func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 	return []block.Extent{{Off: off, Len: n, Mapped: true}}, nil
 }
 
-// resizeTime is how long Resize waits for who changes the group.
+// resizeTime is how long Resize waits for a command that is changing the group.
 const resizeTime = 30 * time.Second
 
-// Resize implements block.Resizer: it takes the extents that lvextend has added.
+// Resize implements block.Resizer. It maps the extents that lvextend has added.
 func (d *Device) Resize(size int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), resizeTime)
 	defer cancel()
@@ -473,7 +487,7 @@ func (d *Device) Resize(size int64) error {
 	})
 }
 
-// release closes the disks and gives the lock back.
+// release closes the disks and releases the volume's lock.
 func (d *Device) release() error {
 	var errs []error
 	for _, disk := range d.mu.disks {

@@ -7,8 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 )
 
-// scan reads the metadata that tell of some volumes of one host. Disks of others, which may hang, are read only if
-// those that their groups had do not tell all.
+// scan reads the metadata that describes the given volumes, which all belong to one host. It first
+// reads only the disks on which their groups were last seen. Unrelated disks may hang, so they are
+// read only if that result is incomplete.
 func scan(all ...*Device) (*groups.Inventory, error) {
 	found, err := all[0].host.Search.Find()
 	if err != nil {
@@ -25,20 +26,21 @@ func scan(all ...*Device) (*groups.Inventory, error) {
 		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.wholeIn(inv) }) {
 			return inv, nil
 		}
-		_ = inv.Close() // they were only read
+		_ = inv.Close() // the disks were only read
 	}
 	return groups.Scan(found, false), nil
 }
 
-// rescan is scan for volumes that are open. If the search fails or no longer finds their disks, for example after an edit
-// of the devices file, it reads the disks on which their groups were seen last.
+// rescan is like scan, for volumes that are already open. If the search fails or no longer finds
+// their disks, for example after an edit of the devices file, rescan adds the disks on which their
+// groups were last seen.
 func rescan(all []*Device) *groups.Inventory {
 	inv, err := scan(all...)
 	if err == nil {
 		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.seenIn(inv) }) {
 			return inv
 		}
-		_ = inv.Close() // they were only read
+		_ = inv.Close() // the disks were only read
 	}
 	search := all[0].host.Search
 	found, _ := search.Find()
@@ -51,14 +53,15 @@ func rescan(all []*Device) *groups.Inventory {
 	return groups.Scan(found, false)
 }
 
-// seenIn reports whether all disks were read on which the volume's group was seen last.
+// seenIn reports whether inv includes all disks on which the volume's group was last seen.
 func (d *Device) seenIn(inv *groups.Inventory) bool {
 	return !slices.ContainsFunc(*d.near.Load(), func(path string) bool {
 		return !slices.ContainsFunc(inv.PVs, func(p *groups.PV) bool { return p.Path == path })
 	})
 }
 
-// liesIn notes the disks of the volume's group; not those with a twin, which would be overlooked.
+// liesIn records the disks of the volume's group. It omits disks with a duplicate label, because a
+// scan of only the recorded disks would miss the duplicate.
 func (d *Device) liesIn(g *groups.Group) {
 	var paths []string
 	for _, p := range g.PVs {
@@ -69,7 +72,8 @@ func (d *Device) liesIn(g *groups.Group) {
 	d.near.Store(&paths)
 }
 
-// wholeIn tells whether all disks of the volume's group were read, and those of the volume are still among them.
+// wholeIn reports whether inv includes all disks of the volume's group, and the volume's own disks
+// still belong to that group.
 func (d *Device) wholeIn(inv *groups.Inventory) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

@@ -10,13 +10,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// lvm2 does not see who has a volume of a local group open: it removes it, makes it smaller or moves it elsewhere. What the
-// volume had is free then, and another one gets it.
+// lvm2 cannot see that a volume of a local group is open here, so it may remove, shrink or move the
+// volume. The volume's old extents are then free and can be allocated to another volume.
 
-// ErrTaken reports an open volume that has lost its extents or may no longer be served. It has to be opened again.
+// ErrTaken is returned for an open volume that has lost its extents or may no longer be served. The
+// volume has to be reopened.
 var ErrTaken = errors.New("it was removed, made smaller or moved while it was open")
 
-// Taken tells whether Look has found that the extents of the volume are not its own any more: nothing is read or written.
+// Taken returns an error if the volume was stopped, for example because Watch.Look found that it no
+// longer owns its extents. A stopped volume refuses all reads and writes.
 func (d *Device) Taken() error {
 	if err := d.taken.Load(); err != nil {
 		return *err
@@ -24,8 +26,9 @@ func (d *Device) Taken() error {
 	return nil
 }
 
-// keeps sees whether the volume still has its extents, and how many. It returns the group that has it, under whichever
-// name; nil: none does, or none that can be seen.
+// keeps checks whether the volume still owns its extents, stops it if not, and updates its known
+// size. It returns the group that now contains the volume, even after a rename. It returns nil if
+// no visible group contains the volume, or if the volume may no longer be served.
 func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -33,11 +36,14 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 	if d.mu.closed || own != nil && own.Err != nil {
 		return nil
 	}
-	// vgcfgrestore lowers the sequence number, so a lower one is only ignored if a newer copy may be out of sight.
+	// vgcfgrestore lowers the sequence number, so metadata with a lower number is ignored only if a
+	// newer copy may be on a missing or damaged disk.
 	if own != nil && own.Seqno < d.mu.seqno && len(own.Missing)+len(own.Damaged) > 0 {
 		return own
 	}
-	for _, g := range inv.Groups { // vgsplit gives it to another group, with its disks; a copy has others
+	// vgsplit moves the volume to another group together with its disks. A cloned group has the
+	// same volume UUID, but on other disks.
+	for _, g := range inv.Groups {
 		i := slices.IndexFunc(g.LVs, func(v *meta.LV) bool { return v.ID == d.lv })
 		if i < 0 || g != own && !slices.ContainsFunc(g.PVs, d.isOn) {
 			continue
@@ -50,7 +56,7 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 			id := g.ID
 			d.vgNow.Store(&id)
 			d.autoactivates.Store(!d.shared && !g.LVs[i].Is(meta.NoAutoActivate))
-			if g.Name == d.group && g.LVs[i].Name == d.volume { // by which Resize finds it
+			if g.Name == d.group && g.LVs[i].Name == d.volume { // Resize finds the volume by name
 				d.has.Store(sizeOf(fitting(g, runs, d.mu.info.BlockSize)))
 			}
 			return g
@@ -62,11 +68,12 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 	return nil
 }
 
-// isOn tells whether a disk is one of the volume's. The caller holds d.mu.
+// isOn reports whether p is one of the volume's disks. The caller holds d.mu.
 func (d *Device) isOn(p *groups.PV) bool { return d.mu.disks[p.Label.ID] != nil }
 
-// disowned tells whether a disk of the volume says that it is no group's, or another one's. That tells a group that was
-// removed from one whose disks are away. The caller holds d.mu.
+// disowned reports whether the label of one of the volume's disks shows that the disk belongs to no
+// group or to another group. This distinguishes a removed group from a group whose disks are
+// missing. The caller holds d.mu.
 func (d *Device) disowned(inv *groups.Inventory) bool {
 	head := make([]byte, ondisk.LabelSpace)
 	for _, disk := range d.mu.disks {
@@ -84,10 +91,11 @@ func (d *Device) disowned(inv *groups.Inventory) bool {
 	return false
 }
 
-// saysInUse is the version of labels since which they tell whether a group has the disk.
+// saysInUse is the first label version that records whether the disk belongs to a group.
 const saysInUse = 2
 
-// covers tells whether by the map runs all that is open lies where it did. The caller holds d.mu.
+// covers reports whether runs maps every byte of the open device to the same location as the
+// current mapping. The caller holds d.mu.
 func (d *Device) covers(g *groups.Group, runs []run) bool {
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for pos := int64(0); pos < d.mu.info.Size; pos += unit {
@@ -111,7 +119,8 @@ func (d *Device) covers(g *groups.Group, runs []run) bool {
 	return true
 }
 
-// renamed reports whether the open disk with one UUID has got the other. The caller holds d.mu.
+// renamed reports whether the disk that was opened under the UUID was has since been given the UUID
+// now. The caller holds d.mu.
 func (d *Device) renamed(was, now ondisk.ID) bool {
 	if id, _ := d.newIDs.Load(was); id == now {
 		return true
@@ -121,7 +130,7 @@ func (d *Device) renamed(was, now ondisk.ID) bool {
 	return l.ID == now
 }
 
-// runAt is the run that has a byte of the volume, nil behind its end.
+// runAt returns the run that contains the volume offset pos, or nil if pos is past the end.
 func runAt(runs []run, pos int64) *run {
 	i := sort.Search(len(runs), func(i int) bool { return runs[i].start > pos }) - 1
 	if i < 0 || pos >= runs[i].start+runs[i].size {
@@ -130,7 +139,7 @@ func runAt(runs []run, pos int64) *run {
 	return &runs[i]
 }
 
-// place is where a byte of the volume lies that the run has.
+// place maps a volume offset within this run to a physical volume and an offset on it.
 func (r *run) place(pos int64) place {
 	chunk, within := (pos-r.start)/r.chunk, (pos-r.start)%r.chunk
 	n := int64(len(r.on))

@@ -10,14 +10,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Watch finds out which open volumes somebody has made larger or taken away, and told nobody: lvm2 does so. While a
-// group stays as it is a look at all of its volumes costs a label and a header on each of its disks.
+// Watch detects open volumes that were extended or taken away without notification, as lvm2 does.
+// While a group is unchanged, checking all of its volumes costs one label read and one header read
+// per disk.
 type Watch struct {
-	seen map[*Device][]mark // of the metadata by which each was judged last
+	seen map[*Device][]mark // marks of the metadata against which each volume was last validated
 }
 
-// mark is a metadata area that takes part in the changes of a group, and where the text in force lay in it. The disks
-// of a volume may have no such area.
+// mark identifies a metadata area that takes part in a group's changes, and the location of the
+// committed text in it. The disks of a volume may have no such area.
 type mark struct {
 	path string
 	pv   ondisk.ID
@@ -25,7 +26,8 @@ type mark struct {
 	text ondisk.Location
 }
 
-// marksOf returns one for each disk of the group that has one. Any disk may miss a change, because the writer does not see it.
+// marksOf returns one mark for each disk of the group that has a metadata area in use. All disks
+// are watched, because any one of them may miss a change if the writer cannot see it.
 func marksOf(g *groups.Group) (marks []mark) {
 	for _, p := range g.PVs {
 		if i := slices.IndexFunc(p.Copies, func(c *commit.Copy) bool { return c.Writes() && c.Text != nil }); i >= 0 {
@@ -35,7 +37,7 @@ func marksOf(g *groups.Group) (marks []mark) {
 	return marks
 }
 
-// stands tells whether the area is as it was, and can be read.
+// stands reports whether the metadata area is readable and unchanged.
 func (m mark) stands() bool {
 	disk, err := disks.Open(m.path, disks.Read)
 	if err != nil {
@@ -53,10 +55,12 @@ func (m mark) stands() bool {
 	return err == nil && h.Committed == m.text
 }
 
-// Has is how large the volume is on its disks, as far as that is known here: more than Info says when it has grown.
+// Has returns the last known size of the volume on its disks. The result exceeds the size in Info
+// if the volume was extended.
 func (d *Device) Has() int64 { return d.has.Load() }
 
-// Look has every open volume know its size (Has), and whether it is still there (Taken).
+// Look updates each open volume's size (see Has) and checks that the volume still owns its extents
+// (see Taken).
 func (w *Watch) Look(ctx context.Context, open []*Device) {
 	now := map[*Device][]mark{}
 	stands := map[mark]bool{}
@@ -72,7 +76,8 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 		switch {
 		case len(marks) > 0 && !moved:
 			now[d] = marks
-		case (d.Taken() == nil || d.suspended()) && d.reach() == nil: // without its disks it writes nothing
+		// A volume whose disks are unreachable cannot write, so it needs no check.
+		case (d.Taken() == nil || d.suspended()) && d.reach() == nil:
 			changed = append(changed, d)
 		}
 	}
@@ -85,8 +90,9 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 	}
 }
 
-// judge reads the metadata; of whom they tell nothing is looked at again. It takes no lock: a change of a group
-// replaces its metadata at once.
+// judge reads the metadata and validates the volumes against it. A volume for which the result is
+// inconclusive is checked again by the next Look. judge takes no lock, because a change replaces a
+// group's metadata atomically.
 func (w *Watch) judge(all []*Device) {
 	inv := rescan(all)
 	defer inv.Close()

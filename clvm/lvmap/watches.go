@@ -12,8 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Watches looks after the open volumes of all groups, each group beside the others: a disk that hangs holds up the news
-// of its own. The zero value is ready; one goroutine calls its methods.
+// Watches monitors the open volumes of all groups. The groups are checked concurrently, so a hung
+// disk delays only the results for its own group. The zero value is ready to use. Its methods must
+// be called from a single goroutine.
 type Watches struct {
 	groups map[ondisk.ID]*groupWatch
 	looks  sync.WaitGroup
@@ -21,17 +22,20 @@ type Watches struct {
 
 type groupWatch struct {
 	Watch
-	busy, reading atomic.Bool // busy is set while the volumes' own disks are checked, and reading while metadata is read.
+	// busy is set while the volumes' own disks are checked, and reading is set while metadata is
+	// read.
+	busy, reading atomic.Bool
 
-	mu       sync.Mutex
-	told     map[*Device]state // told is the last state that was reported, shared by looks that overlap.
+	mu sync.Mutex
+	// told is the last reported state of each volume. Overlapping checks share it.
+	told     map[*Device]state
 	reminded time.Time
 }
 
 // remindAfter is how often a volume whose autoactivation stays on is reported again.
 const remindAfter = time.Minute
 
-// state is what is looked for.
+// state holds the properties of a volume whose changes are reported.
 type state struct {
 	size                                   int64
 	lost, taken, reopenable, autoactivates bool
@@ -41,8 +45,9 @@ func (d *Device) state() state {
 	return state{d.Has(), d.Lost() != nil, d.Taken() != nil, d.Reopenable(), d.autoactivates.Load()}
 }
 
-// Look begins Watch.Look and Reach for each group whose last look has ended. changed is called, by another goroutine,
-// for each volume of which Has, Lost, Taken or Reopenable say something else then, or whose autoactivation has changed or stays on.
+// Look starts Reach and Watch.Look for each group whose previous check has finished. It calls
+// changed, from another goroutine, for each volume whose Has, Lost, Taken or Reopenable result has
+// changed, or whose autoactivation has changed or is still enabled.
 func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device)) {
 	if w.groups == nil {
 		w.groups = map[ondisk.ID]*groupWatch{}
@@ -75,23 +80,24 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 			changed(d)
 		}
 	}
-	tell() // this records the state of new volumes
+	tell() // records the state of new volumes
 	Reach(open)
 	active, _ := groups.Mapped()
 	for _, d := range open {
 		d.stopIfUsed(active, groups.OpenCount)
 	}
-	tell() // before the metadata are looked for, which may be on every disk of the machine
+	tell() // report before the metadata scan, which may read every disk of the host
 	g.busy.Store(false)
 	if !g.reading.CompareAndSwap(false, true) {
-		return // another disk of the group hangs
+		return // an earlier check hangs on another disk of the group
 	}
 	g.Look(ctx, open)
 	g.reading.Store(false)
 	tell()
 }
 
-// news returns the volumes whose state has changed since the last call, and those that are due for a reminder.
+// news returns the volumes whose state has changed since the last call, and the volumes that are
+// due for a reminder.
 func (g *groupWatch) news(open []*Device) (changed []*Device) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -109,5 +115,5 @@ func (g *groupWatch) news(open []*Device) (changed []*Device) {
 	return changed
 }
 
-// Wait returns when all looks have ended.
+// Wait returns when all checks have finished.
 func (w *Watches) Wait() { w.looks.Wait() }
