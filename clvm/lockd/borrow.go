@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// The commands of Blockhouse need no "vgchange --lockstart": they borrow a group that is not started on their host.
-// It counts as started meanwhile, and stays so if the server ends before them: their locks outlive it.
+// Blockhouse's own commands do not need "vgchange --lockstart". If a group is not started on their
+// host, they borrow it, which starts it temporarily. A borrowed group counts as started. It stays
+// started if the server exits before the commands do, because their locks outlive the server.
 
-// borrow has the command share a group until it ends.
+// borrow keeps a group started until the session's command exits.
 func (se *session) borrow(m message) (*group, error) {
 	of := Started{Name: m.text("vg_name"), UUID: m.text("vg_uuid"), Args: m.text("vg_lock_args")}
 	switch g, err := se.s.group(of.Name); {
@@ -25,7 +26,7 @@ func (se *session) borrow(m message) (*group, error) {
 	return g, nil
 }
 
-// lend starts a group unless it is started.
+// lend starts a group temporarily, unless it is already started, and counts one more borrower.
 func (s *Server) lend(of Started) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +41,8 @@ func (s *Server) lend(of Started) *group {
 	return g
 }
 
-// takeBack stops a group that was lent, after its last user. If LVM2 uses it by now it is started as any other.
+// takeBack counts one borrower less, and stops a temporarily started group after the last one. If
+// LVM2 has begun to use the group in the meantime, it becomes a normally started group.
 func (s *Server) takeBack(g *group) {
 	s.mu.Lock()
 	g.users--
@@ -59,7 +61,7 @@ func (s *Server) takeBack(g *group) {
 	g.stop()
 }
 
-// needed tells whether a command or a volume has a lock.
+// needed reports whether a command or an active volume holds a lock in the group.
 func (g *group) needed() bool {
 	g.mu.Lock()
 	n := len(g.held)
@@ -67,7 +69,8 @@ func (g *group) needed() bool {
 	return n > 0 || g.active()
 }
 
-// unstarted gives the lock of a group back if a host has started it: the group is about to go, and its name with it.
+// unstarted releases the group's lock and returns an error if any host has started the group. It is
+// used by commands that are about to remove the group or its name.
 func (se *session) unstarted(ctx context.Context, g *group) error {
 	j, err := g.now()
 	var on []string
@@ -86,7 +89,7 @@ func (se *session) unstarted(ctx context.Context, g *group) error {
 	return errors.Join(err, se.unlock(g, g.resource()))
 }
 
-// started tells whether a group is, and not only lent.
+// started reports whether a group was started explicitly, and not merely borrowed.
 func (s *Server) started(g *group) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

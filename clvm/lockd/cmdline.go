@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// The protocol names only the command. Its arguments show what the command is about to do.
+// The protocol carries only the command's name. The command line shows what the command is about to
+// do.
 
 // arguments returns the command line of the process, or nil if it cannot be read.
 func (p process) arguments() []string {

@@ -15,11 +15,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// Whether clusterd gives LVM2 its locks stands in lvm.conf, which LVM2 obeys as well: so the two agree. The line
+// Whether clusterd grants locks to LVM2 is configured in lvm.conf. LVM2 reads the same setting, so
+// the two always agree. This line enables it:
 //
 //	global/use_lvmlockd = 1 # locks by clusterd
 //
-// says yes. Where the file has that setting already, its value is changed in its place, and what it was stands above:
+// If the file already has that setting, the value is changed in place, and the previous value is
+// saved in a comment above it:
 //
 //	# locks by clusterd instead of: use_lvmlockd = 0
 //	use_lvmlockd = 1
@@ -29,17 +31,18 @@ const (
 	instead = mark + " instead of: "
 )
 
-// setting finds use_lvmlockd with its value, outside of comments.
+// setting matches use_lvmlockd and its value, outside of comments.
 var setting = regexp.MustCompile(`(?m)^([^#\n]*\b)(use_lvmlockd\s*=\s*\d+)`)
 
-// SwitchOn gives lvm.conf with which LVM2 uses the locks of clusterd. All else stays as it is.
+// SwitchOn returns conf, the text of lvm.conf, changed so that LVM2 uses clusterd's locks. All
+// other text is preserved.
 func SwitchOn(conf string) string {
 	if On(conf) {
 		return conf
 	}
 	conf = SwitchOff(conf)
 	if all := setting.FindAllStringSubmatchIndex(conf, -1); len(all) > 0 {
-		at := all[len(all)-1] // of several, LVM2 obeys the last
+		at := all[len(all)-1] // LVM2 uses the last occurrence
 		was := conf[at[4]:at[5]]
 		return conf[:at[0]] + instead + was + "\n" + conf[at[0]:at[4]] + "use_lvmlockd = 1" + conf[at[5]:]
 	}
@@ -49,7 +52,7 @@ func SwitchOn(conf string) string {
 	return conf + "\n" + onLine
 }
 
-// SwitchOff undoes SwitchOn, to the byte.
+// SwitchOff undoes SwitchOn and restores the text byte for byte.
 func SwitchOff(conf string) string {
 	lines := strings.SplitAfter(conf, "\n")
 	var out strings.Builder
@@ -60,7 +63,7 @@ func SwitchOff(conf string) string {
 		case strings.HasPrefix(text, instead):
 			was = strings.TrimPrefix(text, instead)
 		case text == onLine:
-			if text == l && i > 0 { // it was put behind a last line without an end
+			if text == l && i > 0 { // it was appended to a last line that had no newline
 				return strings.TrimSuffix(out.String(), "\n")
 			}
 		case was != "":
@@ -76,27 +79,28 @@ func SwitchOff(conf string) string {
 	return out.String()
 }
 
-// On tells whether lvm.conf has LVM2 use the locks of clusterd.
+// On reports whether conf, the text of lvm.conf, makes LVM2 use clusterd's locks.
 func On(conf string) (on bool) {
 	lines := strings.Split(conf, "\n")
 	for i, l := range lines {
 		at := setting.FindStringSubmatch(l)
-		if at != nil { // the last one counts
+		if at != nil { // the last occurrence wins
 			on = strings.HasSuffix(at[2], "1") && (strings.Contains(l, mark) || i > 0 && strings.HasPrefix(lines[i-1], instead))
 		}
 	}
 	return on
 }
 
-// Dir is the folder of lvm.conf, where LVM2 looks for it in an environment.
+// Dir returns the directory in which LVM2 looks for lvm.conf, given an environment.
 func Dir(getenv func(string) string) string { return cmp.Or(getenv("LVM_SYSTEM_DIR"), "/etc/lvm") }
 
-// SocketPath is where LVM2 looks for lvmlockd.
+// SocketPath returns the path at which LVM2 looks for lvmlockd's socket.
 func SocketPath(getenv func(string) string) string {
 	return cmp.Or(getenv("LVM_LVMLOCKD_SOCKET"), Socket)
 }
 
-// Local is what of use_lvmlockd stands in lvmlocal.conf, which counts more than lvm.conf; empty: nothing.
+// Local returns the use_lvmlockd setting of lvmlocal.conf, which overrides lvm.conf, or "" if there
+// is none.
 func Local(dir string) string {
 	b, err := textfile.ReadFile(filepath.Join(dir, "lvmlocal.conf"), lvmconf.MaxFile)
 	if err != nil {
@@ -108,11 +112,11 @@ func Local(dir string) string {
 	return ""
 }
 
-// ConfName is the name of lvm.conf.
+// ConfName is the file name of LVM2's configuration.
 const ConfName = "lvm.conf"
 
-// Change rewrites lvm.conf by f, and returns the lines that it had and has instead. With try nothing
-// is written. A link stays one, and the file keeps its rights.
+// Change rewrites lvm.conf with f and returns the affected lines before and after the change. If
+// try is true, nothing is written. A symbolic link and the file's permissions are preserved.
 func Change(path string, f func(string) string, try bool) (before, after []string, err error) {
 	if p, err := filepath.EvalSymlinks(path); err == nil {
 		path = p
@@ -138,7 +142,7 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 	return before, after, nil
 }
 
-// differ takes away what two texts have in common at their beginning and end.
+// differ strips the common leading and trailing lines from two texts.
 func differ(a, b []string) ([]string, []string) {
 	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
 		a, b = a[1:], b[1:]

@@ -12,27 +12,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// ServedOwner owns the locks of volumes that clusterd serves as LUNs (Direct.Owner).
+// ServedOwner is the lock owner for volumes that clusterd serves as LUNs (see Direct.Owner).
 const ServedOwner = "clusterd"
 
-// Direct takes the locks of shared groups from the lock manager of this node, for clusterd itself. Nobody has to start
-// the group for that, and a volume that is served stays locked while processes of clusterd are replaced. It is for one
-// volume.
+// Direct is the Locker that clusterd itself uses. It takes the locks of shared groups directly from
+// this node's lock manager. The group does not have to be started, and a served volume stays locked
+// while clusterd's processes are restarted. Each Direct is used for one volume.
 type Direct struct {
 	Machine locks.Locker
 	DLM     string // socket of the lock manager
-	Name    string // of the cluster
-	// Shared tells which groups are shared, by name.
+	Name    string // cluster name
+	// Shared returns the shared groups, by name.
 	Shared func() (map[string]SharedGroup, error)
-	// Owner has the lock of a volume outlive this process: who asks for it by this name on this node has it. Empty: it
-	// ends with the process.
+	// Owner makes a volume's lock outlive this process. Any process on this node that requests the
+	// lock with the same owner takes it over. If Owner is empty, the lock is released when the
+	// process exits.
 	Owner string
-	Note  string // what others are shown
+	Note  string // description of the lock, shown to other clients
 
 	cluster atomic.Bool
 }
 
-// Cluster tells whether the lock of the group that was locked last counts on all hosts.
+// Cluster reports whether the most recently taken group lock is cluster-wide.
 func (d *Direct) Cluster() bool { return d.cluster.Load() }
 
 // Lock implements locks.Locker.
@@ -69,20 +70,20 @@ func (d *Direct) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 	return x, nil
 }
 
-// direct is a lock of the cluster, and the machine's.
+// direct combines a cluster lock with the corresponding local lock.
 type direct struct {
 	d       *Direct
 	r       locks.Resource
 	mode    dlm.Mode
 	machine locks.Lock
-	c       *dlm.Client // nil: the lock stays without one
+	c       *dlm.Client // nil if the lock persists without a connection
 	lock    *dlm.Lock
 	version uint64
 }
 
 func (x *direct) Version() uint64 { return x.version }
 
-// stays tells whether the lock outlives its program.
+// stays reports whether the lock outlives its process.
 func (x *direct) stays() bool { return x.r.Volume != "" && x.d.Owner != "" }
 
 func (x *direct) take(ctx context.Context) (err error) {
@@ -119,7 +120,7 @@ func (x *direct) take(ctx context.Context) (err error) {
 	return err
 }
 
-// Unlock gives the lock back.
+// Unlock releases the lock.
 func (x *direct) Unlock(version uint64) (err error) {
 	if x.machine != nil {
 		err = x.machine.Unlock(version)
@@ -138,11 +139,13 @@ func (x *direct) Unlock(version uint64) (err error) {
 	return errors.Join(err, x.c.Close())
 }
 
-// leaveTime is how long to try to give a lock back. The lock manager may be replaced just now. Without a quorum there is
-// none, and a machine that stops does not wait for that.
+// leaveTime is how long to keep trying to release a lock, because the lock manager may be
+// restarting. The time is limited because no lock manager is available without quorum, and a node
+// that is shutting down must not wait for one.
 const leaveTime = 5 * time.Second
 
-// giveBack ends the lock of a volume that nobody holds by a program. It is taken once more for that.
+// giveBack releases a persistent volume lock that no process is attached to. To do so, it first
+// reacquires the lock under the same owner.
 func (x *direct) giveBack(ctx context.Context) error {
 	for {
 		c, err := dlm.Open(ctx, x.d.DLM)
@@ -166,7 +169,8 @@ func (x *direct) end(ctx context.Context, c *dlm.Client) error {
 		return err
 	}
 	l, err := s.Lock(ctx, x.r.Volume, x.mode, dlm.NoQueue(), dlm.Persistent(x.d.Owner), dlm.Note(x.d.Note))
-	if errors.Is(err, dlm.ErrWouldWait) { // this node was evicted meanwhile, and others have it
+	// This node was evicted in the meantime, and another node holds the lock.
+	if errors.Is(err, dlm.ErrWouldWait) {
 		return nil
 	}
 	if err == nil {
@@ -175,13 +179,14 @@ func (x *direct) end(ctx context.Context, c *dlm.Client) error {
 	return err
 }
 
-// Free gives back the lock of a volume that this node has left over, if it has: Owner was killed, or could not do it when
-// it closed the volume. No program may have it open.
+// Free releases a leftover volume lock of this node, if there is one. A lock is left over if its
+// Owner was killed, or could not release it when closing the volume. The volume must not be open in
+// any process.
 func (d *Direct) Free(ctx context.Context, r locks.Resource) error {
 	return (&direct{d: d, r: r, mode: dlm.EX}).giveBack(ctx)
 }
 
-// holders says who has a lock.
+// holders formats the holders of a lock for a message.
 func holders(all []dlm.Holder) string {
 	var out []string
 	for _, h := range all {

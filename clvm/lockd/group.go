@@ -13,41 +13,46 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// group is a volume group that is started on this host, or the place of the global lock.
+// group is a volume group that is started on this host. A group without a name represents the
+// lockspace of the global lock.
 type group struct {
 	Started
 	s      *Server
 	space  string
 	cancel context.CancelFunc
 	ended  chan struct{}
-	turn   chan struct{} // holds one token while nobody works on volumes
+	turn   chan struct{} // mutex for volume lock operations; holds a token while free
 
-	// Under the server's mu: it is started for the commands of Blockhouse alone, and how many they are.
+	// lent is true if the group is started only for Blockhouse's own commands, and users counts
+	// those commands. Both are guarded by the server's mu.
 	lent  bool
 	users int
 
 	mu      sync.Mutex
-	at      *joined       // nil: the lockspace is being joined
-	ready   chan struct{} // closed when at is there
+	at      *joined       // nil while the lockspace is being joined
+	ready   chan struct{} // closed when at is set
 	volumes map[string]*dlm.Lock
-	held    map[*held]struct{} // locks of commands
+	held    map[*held]struct{} // locks held by commands
 	// relying lists the volumes whose lock each running command has requested.
 	relying map[*session][]string
-	free    map[string]bool // owners of locks that were given back while the lock manager was away
+	// free holds the owners of locks that were released while the lock manager was unavailable.
+	free map[string]bool
 }
 
-// Started is what is kept of a started group.
+// Started is the persisted record of a started group.
 type Started struct {
-	Name string `json:"name"` // empty: none, it is the global lock
+	Name string `json:"name"` // empty for the global lockspace
 	UUID string `json:"uuid,omitempty"`
 	Args string `json:"args,omitempty"`
 }
 
-// joined is a connection with the lock manager that shares a group's lockspace.
+// joined is a connection to the lock manager that has joined a group's lockspace.
 type joined struct {
 	client *dlm.Client
 	space  *dlm.Space
-	base   *dlm.Lock // says that this host has started the group, and keeps the value block
+	// base is the NL lock that marks the group as started on this host. It also preserves the lock
+	// value block.
+	base *dlm.Lock
 }
 
 func (s *Server) newGroup(of Started) *group {
@@ -69,7 +74,7 @@ func (s *Server) newGroup(of Started) *group {
 	return g
 }
 
-// resource is what the group's own lock is on.
+// resource returns the resource name of the group's own lock.
 func (g *group) resource() string {
 	if g.Name == "" {
 		return GlobalLock
@@ -77,10 +82,10 @@ func (g *group) resource() string {
 	return GroupLock
 }
 
-// again is how long to wait before another try to reach the lock manager.
+// again is the delay between attempts to reach the lock manager.
 const again = 200 * time.Millisecond
 
-// run has this host share the lockspace until ctx ends.
+// run keeps this host joined to the lockspace until ctx is canceled.
 func (g *group) run(ctx context.Context) {
 	told := false
 	for ctx.Err() == nil {
@@ -113,7 +118,8 @@ func (g *group) run(ctx context.Context) {
 	}
 }
 
-// join shares the lockspace, and takes the volumes over that are active here.
+// join joins the lockspace and takes over the persistent locks of the volumes that are active on
+// this host.
 func (g *group) join(ctx context.Context) (_ *joined, err error) {
 	at := &joined{}
 	if at.client, err = dlm.Open(ctx, g.s.o.DLM); err != nil {
@@ -127,7 +133,8 @@ func (g *group) join(ctx context.Context) (_ *joined, err error) {
 	if at.space, err = at.client.Space(ctx, g.space); err != nil {
 		return nil, err
 	}
-	// Not behind those who wait: that may be for a lock which this host is to give back.
+	// Expedite bypasses the wait queue, because the waiters may be blocked by a lock that this host
+	// has yet to release.
 	at.base, err = at.space.Lock(ctx, g.resource(), dlm.NL, dlm.WithValue(), dlm.Flags(core.Expedite),
 		dlm.Note(started))
 	if err != nil {
@@ -157,10 +164,10 @@ func (g *group) join(ctx context.Context) (_ *joined, err error) {
 	return at, nil
 }
 
-// started is what others see of the lock that marks a started group.
+// started is the note, visible to other hosts, on the lock that marks a started group.
 const started = "started"
 
-// reap gives back the locks of commands that have ended while nobody heard them.
+// reap releases the locks of commands that exited while they had no connection to a server.
 func (g *group) reap(at *joined) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -189,7 +196,8 @@ func (g *group) reap(at *joined) {
 	}
 }
 
-// sweep gives back what nobody needs any more, and counts what is left of connections before this one.
+// sweep releases the command locks that are no longer needed. It returns how many locks from
+// earlier connections remain.
 func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err error) {
 	all, err := at.space.Locks(ctx)
 	if err != nil {
@@ -201,7 +209,8 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 			continue
 		}
 		if h.PID != 0 {
-			if !g.has(h.Owner) { // the lock manager has not noticed yet that the server before has ended
+			// The lock manager has not yet noticed that the previous server exited.
+			if !g.has(h.Owner) {
 				left++
 			}
 			continue
@@ -228,7 +237,7 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 	return left, nil
 }
 
-// wait returns the connection with the lock manager, once there is one.
+// wait waits for a connection to the lock manager and returns it.
 func (g *group) wait(ctx context.Context) (*joined, error) {
 	for {
 		g.mu.Lock()
@@ -253,8 +262,8 @@ func (g *group) wait(ctx context.Context) (*joined, error) {
 	}
 }
 
-// soon is wait for a command, which shall not fail because the lock manager is being replaced, nor hang on a host
-// that is no member.
+// soon is like wait, but with a timeout. A command should not fail just because the lock manager is
+// restarting, but it must not hang on a host that is not a cluster member.
 func (g *group) soon(ctx context.Context) (*joined, error) {
 	short, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -265,7 +274,7 @@ func (g *group) soon(ctx context.Context) (*joined, error) {
 	return at, err
 }
 
-// now returns it if it is there.
+// now returns the connection to the lock manager without waiting, or an error if there is none.
 func (g *group) now() (*joined, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -275,7 +284,7 @@ func (g *group) now() (*joined, error) {
 	return g.at, nil
 }
 
-// work has one caller at a time deal with volumes, until done is called.
+// work serializes operations on volume locks. The caller has exclusive access until it calls done.
 func (g *group) work(ctx context.Context) (done func(), err error) {
 	select {
 	case <-g.turn:
@@ -301,14 +310,15 @@ func (g *group) setVolume(uuid string, l *dlm.Lock) {
 	g.volumes[uuid] = l
 }
 
-// rely notes that a command requests the lock of a volume. The command may find that the host has the lock already.
+// rely records that a command requests the lock of a volume. The command may find that the host
+// already holds the lock.
 func (g *group) rely(se *session, uuid string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.relying[se] = append(g.relying[se], uuid)
 }
 
-// stopRelying notes that a command has ended.
+// stopRelying records that a command has exited.
 func (g *group) stopRelying(se *session) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -327,8 +337,9 @@ func (g *group) reliedOn(uuid string) bool {
 	return false
 }
 
-// active tells whether this host uses volumes: it has their locks, or device-mapper has them. One that was evicted has
-// no locks, and is let in again when none of the started groups has an active volume.
+// active reports whether this host uses volumes of the group, that is, whether it holds their locks
+// or they are active in device-mapper. An evicted host holds no locks, and it is readmitted only
+// when none of its started groups has an active volume.
 func (g *group) active() bool {
 	g.mu.Lock()
 	n := len(g.volumes)
@@ -343,7 +354,7 @@ func (g *group) active() bool {
 	return err != nil || len(names) > 0
 }
 
-// others are the hosts beside this one that have started the group.
+// others returns the other hosts that have started the group.
 func (g *group) others(ctx context.Context, at *joined) (out []string, err error) {
 	all, err := at.space.Holders(ctx, g.resource())
 	for _, h := range all {
@@ -354,14 +365,15 @@ func (g *group) others(ctx context.Context, at *joined) (out []string, err error
 	return out, err
 }
 
-// served says which volumes are LUNs, on any host; empty: none is. Under another name, or without cluster locks, nobody
-// would see that.
+// served describes the group's volumes that any host serves as LUNs, or returns "" if there are
+// none. Their locks would no longer be visible if the group were renamed or stopped using cluster
+// locks.
 func (g *group) served(ctx context.Context, at *joined) (string, error) {
 	all, err := at.space.Locks(ctx)
 	return holders(slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.Owner != ServedOwner })), err
 }
 
-// stop ends the group on this host, and gives back everything.
+// stop stops the group on this host and releases all of its locks.
 func (g *group) stop() {
 	g.mu.Lock()
 	locks := slices.Collect(maps.Values(g.volumes))
@@ -382,7 +394,7 @@ func (g *group) stop() {
 	<-g.ended
 }
 
-// hold notes the lock of a command, and forget that it was given back.
+// hold records a lock held by a command. forget removes the record.
 func (g *group) hold(h *held) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -395,7 +407,7 @@ func (g *group) forget(h *held) {
 	delete(g.held, h)
 }
 
-// has tells whether a lock of a command was given by this server.
+// has reports whether this server granted the command lock with the given owner.
 func (g *group) has(owner string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -407,7 +419,7 @@ func (g *group) has(owner string) bool {
 	return false
 }
 
-// blockers says who has a lock, or waits for it before others: what LVM2 does not tell its user.
+// blockers describes the holders of a lock, which LVM2 does not show to its user.
 func (g *group) blockers(at *joined, resource string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -11,10 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// dumpSocket is where lvmlockctl waits for what it has asked for, in the abstract namespace.
+// dumpSocket is the socket, in the abstract namespace, on which lvmlockctl waits for the requested
+// dump.
 const dumpSocket = "@lvmlockd-dump.sock"
 
-// What lvmlockctl has room for.
+// These limits match the buffer sizes of lvmlockctl.
 const (
 	maxClients  = 100
 	maxWord     = 64
@@ -22,7 +23,8 @@ const (
 	maxInfo     = 1 << 20
 )
 
-// info answers "lvmlockctl --info": the locks of this host. List has those of all.
+// info handles "lvmlockctl --info", which shows the locks of this host. List returns the locks of
+// all hosts.
 func (se *session) info(context.Context, message) answer {
 	text := se.s.describe()
 	return answer{more: []field{{"result", 0}, {"dump_len", len(text)}}, then: func() {
@@ -41,7 +43,8 @@ func (se *session) info(context.Context, message) answer {
 	}}
 }
 
-// describe writes clients, and then lockspaces with their resources and locks, in the form of lvmlockd.
+// describe formats the clients, followed by the lockspaces with their resources and locks, in
+// lvmlockd's format.
 func (s *Server) describe() string {
 	var clients, spaces strings.Builder
 	ids := 0
@@ -96,7 +99,8 @@ func (s *Server) describe() string {
 	return text
 }
 
-// short is a word for lvmlockctl, which takes no empty ones.
+// short truncates s to a word that lvmlockctl accepts. An empty string becomes ".", because
+// lvmlockctl cannot parse empty values.
 func short(s string) string {
 	if s == "" {
 		return "."

@@ -13,23 +13,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// Use is a lock of LVM2 on some host.
+// Use is an LVM2 lock on any host.
 type Use struct {
-	Group string `json:"group"` // empty: the global lock
+	Group string `json:"group"` // empty for the global lock
 	dlm.Holder
 }
 
-// Volume tells whether the lock is that of a volume.
+// Volume reports whether the lock is a logical volume's lock.
 func (u *Use) Volume() bool { return u.Resource != GroupLock && u.Resource != GlobalLock }
 
-// Listing is what a host knows of the groups that are started on it.
+// Listing holds the groups that are started on a host, and their locks.
 type Listing struct {
 	Cluster string    `json:"cluster"`
 	Groups  []Started `json:"groups"`
 	Locks   []Use     `json:"locks"`
 }
 
-// list answers List.
+// list handles the request that List sends.
 func (se *session) list(ctx context.Context, _ message) answer {
 	l := Listing{Cluster: se.s.o.Cluster, Groups: []Started{}, Locks: []Use{}}
 	for _, g := range se.s.all() {
@@ -41,7 +41,7 @@ func (se *session) list(ctx context.Context, _ message) answer {
 			continue
 		}
 		all, err := j.space.Locks(ctx)
-		if errors.Is(err, dlm.ErrLost) { // it is being stopped, or joins anew
+		if errors.Is(err, dlm.ErrLost) { // the group is stopping or rejoining
 			continue
 		}
 		if err != nil {
@@ -60,10 +60,10 @@ func (se *session) list(ctx context.Context, _ message) answer {
 	return answer{more: []field{{"listing", string(b)}}}
 }
 
-// ErrNotOurs is that lvmlockd answers, and not clusterd.
+// ErrNotOurs is returned if the real lvmlockd, not clusterd, listens on the socket.
 var ErrNotOurs = errors.New("lvmlockd itself answers")
 
-// List asks the server on a socket for the locks of the groups that are started on this host.
+// List queries the server on socket for the locks of the groups that are started on this host.
 func List(ctx context.Context, socket string) (l Listing, err error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	switch {

@@ -17,50 +17,59 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 )
 
-// OwnSocket is where clusterd answers the commands of Blockhouse while LVM2 does not ask it: a name in its run_dir.
+// OwnSocket is the name of the socket in clusterd's run_dir that serves Blockhouse's own commands
+// when LVM2 is not configured to use clusterd.
 const OwnSocket = "lvm.sock"
 
-// Locker takes the locks of one machine, and for shared groups those of the cluster, too: the same as the commands of
-// LVM2, on whichever host. It is for a command that changes one group after the other. Close ends it.
+// Locker takes local locks and, for shared groups, also cluster locks. These are the same locks
+// that LVM2 commands take on any host. A Locker is meant for a command that changes one group at a
+// time. The caller must call Close.
 type Locker struct {
 	Machine locks.Locker
-	// Sockets are where clusterd may answer; the first that does is asked.
+	// Sockets lists the paths on which clusterd may listen. The first one that accepts a connection
+	// is used.
 	Sockets []string
-	// Shared tells which groups are shared, by name, before their locks are taken.
+	// Shared returns the shared groups, by name. It is called before their locks are taken.
 	Shared func() (map[string]SharedGroup, error)
-	// Required has it fail where clusterd does not answer, also for what no group has.
+	// Required makes locking fail if clusterd is unreachable, even for the global lock.
 	Required bool
-	// Command is shown to who waits.
+	// Command is the command name that is shown to waiting clients.
 	Command string
-	// Alone refuses groups that a host has started, since the command takes them away.
+	// Alone refuses groups that any host has started. It is set by commands that remove a group or
+	// its name.
 	Alone bool
 
-	mu   sync.Mutex
-	c    *conn
-	of   map[string]SharedGroup
-	new  bool            // a shared group is being made: others must not change what no group has meanwhile
-	held map[string]bool // groups whose locks are held: whether by the cluster
+	mu sync.Mutex
+	c  *conn
+	of map[string]SharedGroup
+	// new is set while a shared group is being created. Other hosts must not change orphan physical
+	// volumes during that time.
+	new bool
+	// held lists the groups whose locks are held. The value is true for a cluster lock.
+	held map[string]bool
 }
 
-// SharedGroup is what clusterd has to know of one.
+// SharedGroup holds what clusterd needs to know about a shared volume group.
 type SharedGroup struct {
 	UUID string
-	Type string // its lock_type: dlm is ours
-	Args string // its lock_args
+	Type string // lock_type; this package supports only dlm
+	Args string // lock_args
 }
 
-// Errors of a Locker.
+// Errors returned by a Locker.
 var (
-	// ErrNoServer is that clusterd does not answer on this host.
+	// ErrNoServer is returned if clusterd is unreachable on this host.
 	ErrNoServer = errors.New("clusterd gives no locks on this host")
-	// ErrForeign is a group that another cluster shares, or another lock manager.
+	// ErrForeign is returned for a group that is shared by another cluster or through another lock
+	// manager.
 	ErrForeign = errors.New("the volume group belongs to another lock manager")
 )
 
-// tries is how long to go on asking for a lock that others have, or that is not there yet.
+// tries is how long to keep retrying a lock that is held elsewhere or is not yet available.
 const tries = 30 * time.Second
 
-// Cluster tells whether the locks of groups that are held now count on all hosts.
+// Cluster reports whether at least one group lock is held and all held group locks are
+// cluster-wide.
 func (l *Locker) Cluster() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,7 +81,7 @@ func (l *Locker) Cluster() bool {
 	return len(l.held) > 0
 }
 
-// Close ends the connection with clusterd, and every lock that it has given.
+// Close closes the connection to clusterd, which releases every lock granted through it.
 func (l *Locker) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,8 +93,8 @@ func (l *Locker) Close() error {
 	return err
 }
 
-// Lock takes a lock. The order is that of LVM2: for what no group has the machine's comes first, for a group the
-// cluster's.
+// Lock takes a lock, in the same order as LVM2. For the global lock, the local lock is taken first.
+// For a group, the cluster lock is taken first.
 func (l *Locker) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (locks.Lock, error) {
 	ask, err := l.request(ctx, r, m)
 	if err != nil {
@@ -103,7 +112,7 @@ func (l *Locker) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 		both.version, err = l.c.lock(ctx, ask)
 		switch {
 		case r.Volume != "" && errors.Is(err, locks.ErrHeld):
-			return err // it names the volume and its holder
+			return err // the error already names the volume and its holder
 		case err != nil:
 			return fmt.Errorf("lock %s: %w", r, err)
 		}
@@ -127,14 +136,15 @@ func (l *Locker) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 	return both, nil
 }
 
-// Found tells what makes a group that is about to be made a shared one of this cluster. What no group has is locked
-// in the whole cluster from then on.
+// Found prepares the creation of a shared group. It returns the lock type and lock arguments that
+// tie the new group to this cluster. From then on, the global lock is taken cluster-wide.
 func (l *Locker) Found(ctx context.Context, group string) (SharedGroup, error) {
 	m, err := l.tell(ctx, message{"request": "init_vg", "vg_name": group})
 	return SharedGroup{Type: dlmType, Args: m["vg_lock_args"]}, err
 }
 
-// Start has this host share a group that Found was called for, as "vgchange --lockstart" does.
+// Start starts the lockspace of a group on this host, like "vgchange --lockstart". Found must have
+// been called for the group.
 func (l *Locker) Start(ctx context.Context, group, uuid string) error {
 	g, err := l.Found(ctx, group)
 	if err == nil {
@@ -143,7 +153,7 @@ func (l *Locker) Start(ctx context.Context, group, uuid string) error {
 	return err
 }
 
-// tell asks clusterd for something about a group that is new.
+// tell sends clusterd a request about a new group.
 func (l *Locker) tell(ctx context.Context, ask message) (message, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,7 +168,7 @@ func (l *Locker) tell(ctx context.Context, ask message) (message, error) {
 	return l.c.ask(ctx, ask)
 }
 
-// request is what clusterd is asked for; nil: nothing, the machine's lock is enough.
+// request builds the lock request for clusterd. It returns nil if the local lock is sufficient.
 func (l *Locker) request(ctx context.Context, r locks.Resource, m locks.Mode) (message, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,7 +192,7 @@ func (l *Locker) request(ctx context.Context, r locks.Resource, m locks.Mode) (m
 		c, err := dial(ctx, l.Sockets)
 		switch {
 		case errors.Is(err, ErrNoServer) && !shared && !l.Required:
-			return nil, nil // shared groups are refused, and others need nobody
+			return nil, nil // shared groups will be refused, and local groups need no server
 		case err != nil:
 			return nil, err
 		}
@@ -218,12 +228,12 @@ func there(path string) bool {
 // dlmType is the lock type of groups that this cluster shares.
 const dlmType = "dlm"
 
-// bothLocks is a lock of the machine, and perhaps of the cluster.
+// bothLocks is a local lock, optionally combined with a cluster lock.
 type bothLocks struct {
 	l       *Locker
 	r       locks.Resource
 	machine locks.Lock
-	back    message // the request that got the cluster's; nil: there is none
+	back    message // the request that acquired the cluster lock, or nil
 	version uint64
 }
 
@@ -243,7 +253,8 @@ func (b *bothLocks) Unlock(version uint64) error {
 	if b.back == nil || c == nil {
 		return err
 	}
-	// Where clusterd was replaced meanwhile nobody answers: the lock ends with this process then.
+	// If clusterd has restarted in the meantime, these requests fail. The lock is then released
+	// when this process exits.
 	ctx, cancel := context.WithTimeout(context.Background(), tries)
 	defer cancel()
 	if version > 0 && b.back["request"] == "lock_vg" {
@@ -254,13 +265,13 @@ func (b *bothLocks) Unlock(version uint64) error {
 	return err
 }
 
-// conn is a connection with clusterd, as a command of LVM2 has one.
+// conn is a client connection to clusterd, like that of an LVM2 command.
 type conn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-// dial finds the socket on which clusterd answers.
+// dial connects to the first of the sockets on which clusterd listens.
 func dial(ctx context.Context, sockets []string) (*conn, error) {
 	for _, s := range sockets {
 		n, err := (&net.Dialer{}).DialContext(ctx, "unix", s)
@@ -283,7 +294,7 @@ func dial(ctx context.Context, sockets []string) (*conn, error) {
 	return nil, ErrNoServer
 }
 
-// talk sends a request and waits for the answer.
+// talk sends a request and waits for the response.
 func (c *conn) talk(ctx context.Context, ask message) (message, error) {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	var fields []field
@@ -303,7 +314,7 @@ func (c *conn) talk(ctx context.Context, ask message) (message, error) {
 	return m, nil
 }
 
-// ask is talk that fails with the result of the request.
+// ask is like talk, but also returns a negative op_result as an error.
 func (c *conn) ask(ctx context.Context, ask message) (message, error) {
 	m, err := c.talk(ctx, ask)
 	if err != nil {
@@ -315,7 +326,7 @@ func (c *conn) ask(ctx context.Context, ask message) (message, error) {
 	return m, nil
 }
 
-// refusal is a result with who is in the way.
+// refusal is a failed result together with a description of the conflicting holder.
 type refusal struct {
 	result
 	holder string
@@ -325,7 +336,7 @@ func (r *refusal) Error() string {
 	switch {
 	case r.holder != "":
 		return r.holder
-	case r.result == starting: // perhaps it has no quorum
+	case r.result == starting: // the cluster may have no quorum
 		return "the cluster gives no locks now\nnext: clusteradm status"
 	}
 	return r.result.Error()
@@ -335,7 +346,8 @@ func (r *refusal) Unwrap() error { return r.result }
 
 func (r *refusal) Is(err error) bool { return err == locks.ErrHeld && r.result == busy }
 
-// lock asks until the lock is there, and returns the version that stands in its value block.
+// lock repeats a lock request until it is granted, and returns the version from the lock value
+// block. It gives up after the time in tries, and never repeats a request for a volume's lock.
 func (c *conn) lock(ctx context.Context, ask message) (version uint64, err error) {
 	for end := time.Now().Add(tries); ; {
 		m, err := c.ask(ctx, ask)

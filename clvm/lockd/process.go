@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is one of this machine, also after its pid was given to another.
+// process identifies a local process, even after its PID has been reused.
 type process struct {
 	pid   int
-	start string // in ticks since the machine's start; empty: it was gone already
+	start string // start time in clock ticks since boot; empty if it had already exited
 }
 
-// peer is the process at the other end of a unix socket.
+// peer returns the process at the other end of a unix socket.
 func peer(c net.Conn) (p process) {
 	u, ok := c.(*net.UnixConn)
 	if !ok {
@@ -35,13 +35,14 @@ func peer(c net.Conn) (p process) {
 	return p
 }
 
-// startOf is when a process began; empty: it is gone.
+// startOf returns the start time of a process, or "" if the process has exited.
 func startOf(pid int) string {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return ""
 	}
-	// Behind the program's name in brackets, which may hold anything, fields 3 and up follow.
+	// Field 3 and the later fields follow the parenthesized command name, which may contain any
+	// character.
 	f := strings.Fields(string(b[strings.LastIndexByte(string(b), ')')+1:]))
 	if len(f) < 20 || f[0] == "Z" || f[0] == "X" {
 		return ""
@@ -49,21 +50,24 @@ func startOf(pid int) string {
 	return f[19]
 }
 
-// gone tells whether the process has ended.
+// gone reports whether the process has exited.
 func (p process) gone() bool { return p.start == "" || startOf(p.pid) != p.start }
 
-// The owners of persistent locks: those of volumes belong to the host, others to the process that works under them.
+// These are the owners of persistent locks. The lock of an active volume belongs to the host. Every
+// other lock belongs to the process that works under it.
 const (
 	volumeOwner  = "lvm"
 	commandOwner = "lvm command"
 )
 
-// owner names the locks of a process; serial tells its requests apart.
+// owner returns the owner name for a lock of this process. serial distinguishes the requests of one
+// process.
 func (p process) owner(serial int64) string {
 	return fmt.Sprintf("%s %d %s %d", commandOwner, p.pid, p.start, serial)
 }
 
-// ownedBy is the process that owner named; false: it is none's.
+// ownedBy parses a name created by process.owner. ok is false if the name does not identify a
+// process.
 func ownedBy(owner string) (p process, ok bool) {
 	f := strings.Fields(strings.TrimPrefix(owner, commandOwner))
 	if !strings.HasPrefix(owner, commandOwner) || len(f) != 3 {

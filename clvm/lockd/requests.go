@@ -11,30 +11,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// request is what a command can ask for.
+// request describes one type of request of the lvmlockd protocol.
 type request struct {
-	op int // its number in the answer
+	op int // operation number in the response
 	do func(se *session, ctx context.Context, m message) answer
-	// plain answers what has no result; instead of do.
+	// plain is set instead of do for a request whose response has no op_result.
 	plain func(se *session) []field
 }
 
 // protocol is the version of lvmlockd's protocol.
 const protocol = 1
 
-// dlmManager is the lock manager "dlm" in an answer.
+// dlmManager is the code for the lock manager "dlm" in a response.
 const dlmManager = result(2)
 
 var requests map[string]request
 
-func init() { // a table that its own functions use
+func init() { // avoids an initialization cycle with the handlers
 	nothing := func(*session, context.Context, message) answer { return answer{} }
 	refuse := func(r result) func(*session, context.Context, message) answer {
 		return func(*session, context.Context, message) answer { return answer{result: r} }
 	}
 	requests = map[string]request{
 		"hello": {op: 1, plain: func(*session) []field { return hello(done) }},
-		"quit":  {op: 2, plain: func(*session) []field { return hello(inUse) }}, // clusterd ends it
+		"quit":  {op: 2, plain: func(*session) []field { return hello(inUse) }}, // only clusterd stops the server
 
 		"init_vg": {op: 3, do: (*session).initGroup},
 		"init_lv": {op: 3, do: nothing},
@@ -60,24 +60,27 @@ func init() { // a table that its own functions use
 		"query_lock_vg":  {op: 23, do: (*session).query},
 		"query_lock_lv":  {op: 23, do: (*session).query},
 		"find_free_lock": {op: 19, do: nothing},
-		"locks":          {op: 14, do: (*session).list}, // ours: see List
+		"locks":          {op: 14, do: (*session).list}, // Blockhouse extension; see List
 		"info":           {op: 14, do: (*session).info},
 		"dump":           {op: 15, do: (*session).noLog},
 
-		// Of sanlock alone.
+		// These requests apply only to sanlock.
 		"enable_gl": {op: 10, do: refuse(invalid)}, "disable_gl": {op: 11, do: refuse(invalid)},
 		"kill_vg": {op: 20, do: refuse(cannot)}, "drop_vg": {op: 21, do: refuse(cannot)},
-		// It would have other hosts run commands. LVM2 tells its user to do so.
+		// This request would run commands on other hosts. When it is refused, LVM2 prompts the user
+		// to do that.
 		"refresh_lv": {op: 24, do: refuse(cannot)},
 	}
 }
 
-// noLog answers "lvmlockctl --dump": our log is clusterd's.
+// noLog handles "lvmlockctl --dump". The dump is empty, because this server writes to clusterd's
+// log.
 func (*session) noLog(context.Context, message) answer {
 	return answer{more: []field{{"result", 0}, {"dump_len", 0}}}
 }
 
-// twice tries again what has failed because the lock manager was replaced at that moment.
+// twice wraps a handler so that it is retried once if it failed because the lock manager was
+// restarting.
 func twice(do func(*session, context.Context, message) answer) func(*session, context.Context, message) answer {
 	return func(se *session, ctx context.Context, m message) answer {
 		a := do(se, ctx, m)
@@ -88,14 +91,15 @@ func twice(do func(*session, context.Context, message) answer) func(*session, co
 	}
 }
 
-// ourName tells our commands that lvmlockd itself does not answer.
+// ourName lets Blockhouse's own commands distinguish this server from the real lvmlockd.
 const ourName = "clusterd"
 
 func hello(r result) []field {
 	return []field{{"result", int(r)}, {"protocol", "lvmlockd"}, {"version", protocol}, {"server", ourName}}
 }
 
-// modes are those of LVM2. Those that are missing cannot be asked for.
+// modes maps LVM2's lock modes to those of package dlm. Modes that are not listed cannot be
+// requested.
 var modes = map[string]dlm.Mode{"un": dlm.None, "sh": dlm.PR, "ex": dlm.EX}
 
 func modeName(m dlm.Mode) string {
@@ -108,12 +112,13 @@ func modeName(m dlm.Mode) string {
 	return "un"
 }
 
-// argsVersion begins what stands in the metadata of a group beside its lock type. The cluster's name ends it.
+// argsVersion is the first part of the lock_args in a group's metadata. The last part is the
+// cluster's name.
 const argsVersion = "1.0.0"
 
 func (s *Server) args() string { return argsVersion + ":" + s.o.Cluster }
 
-// ours tells whether a group with these arguments belongs to this cluster.
+// ours reports whether a group with these lock arguments belongs to this cluster.
 func (s *Server) ours(args string) bool { return ours(args, s.o.Cluster) }
 
 func ours(args, cluster string) bool {
@@ -167,7 +172,7 @@ func (se *session) status(_ context.Context, m message) answer {
 	return answer{}
 }
 
-// awaitStarts returns when every group has its locks.
+// awaitStarts returns when every started group has joined its lockspace.
 func (se *session) awaitStarts(ctx context.Context, _ message) answer {
 	for _, g := range se.s.all() {
 		if _, err := g.wait(ctx); err != nil && !errors.Is(err, notStarted) {
@@ -177,7 +182,7 @@ func (se *session) awaitStarts(ctx context.Context, _ message) answer {
 	return answer{}
 }
 
-// leave has this host no longer share a group. Locks of commands on it end.
+// leave stops a group on this host and releases the locks that commands hold in it.
 func (se *session) leave(g *group) {
 	for at, h := range se.held {
 		if h.g == g {
@@ -201,7 +206,8 @@ func (se *session) stopGroup(_ context.Context, m message) answer {
 	return answer{}
 }
 
-// stopAll stops what has no active volumes; the result counts what has.
+// stopAll stops every group that has no active volumes. The result is the number of groups that
+// remain started.
 func (se *session) stopAll(_ context.Context, m message) answer {
 	left := 0
 	for _, g := range se.s.all() {
@@ -214,7 +220,8 @@ func (se *session) stopAll(_ context.Context, m message) answer {
 	return answer{result: result(left)}
 }
 
-// busyGroup tells whether other hosts have started a group.
+// busyGroup reports whether other hosts have started a group, or any host serves one of its volumes
+// as a LUN.
 func (se *session) busyGroup(ctx context.Context, m message) answer {
 	_, r := se.alone(ctx, m)
 	return answer{result: r}
@@ -249,22 +256,23 @@ func (se *session) alone(ctx context.Context, m message) (*group, result) {
 	return g, done
 }
 
-// freeGroup is that a group is removed, or gets another name.
+// freeGroup handles the removal or renaming of a group.
 func (se *session) freeGroup(ctx context.Context, m message) answer {
 	g, r := se.alone(ctx, m)
 	if r != done {
 		return answer{result: r}
 	}
-	// Another group may get the name, and begins to count anew.
+	// Clear the value block, because another group may reuse the name and restart its sequence
+	// numbers.
 	if h := se.held[place{g.space, GroupLock}]; h != nil && h.lock.Mode() == dlm.EX {
 		h.changed = 0
-		_ = h.lock.Write(nil) // the lock is in EX
+		_ = h.lock.Write(nil) // the lock is held in EX mode
 	}
 	se.leave(g)
 	return answer{}
 }
 
-// freeVolume is that a volume was removed. Its lock was given back before.
+// freeVolume handles the removal of a volume. The volume's lock has already been released.
 func (se *session) freeVolume(_ context.Context, m message) answer {
 	_, err := se.s.group(m.text("vg_name"))
 	return answer{result: resultOf(err)}
@@ -307,7 +315,7 @@ func (se *session) lockGroup(ctx context.Context, m message) answer {
 	return a
 }
 
-// update says which sequence number the group's metadata get.
+// update records the new sequence number of the group's metadata.
 func (se *session) update(_ context.Context, m message) answer {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
@@ -328,7 +336,7 @@ func (se *session) update(_ context.Context, m message) answer {
 	return answer{}
 }
 
-// query says how this host has a lock.
+// query reports the mode in which this host holds a lock.
 func (se *session) query(_ context.Context, m message) answer {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {

@@ -9,18 +9,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// result is how an operation ended, as LVM2 knows it: a negative errno, or one of lvmlockd's own numbers.
+// result is the outcome of an operation as LVM2 expects it: a negative errno, or one of lvmlockd's
+// own codes.
 type result int
 
 const (
 	done       = result(0)
 	notStarted = result(-210) // the group is not started on this host
-	starting   = result(-211) // it is being started
+	starting   = result(-211) // the group is being started
 	badArgs    = result(-212) // the group belongs to another cluster
-	failed     = result(-216) // of lvmlockd itself
+	failed     = result(-216) // internal error of lvmlockd
 
 	notFound    = result(-int(syscall.ENOENT))
-	busy        = result(-int(syscall.EAGAIN)) // somebody else has the lock
+	busy        = result(-int(syscall.EAGAIN)) // another client holds the lock
 	inUse       = result(-int(syscall.EBUSY))
 	exists      = result(-int(syscall.EEXIST))
 	invalid     = result(-int(syscall.EINVAL))
@@ -29,7 +30,7 @@ const (
 	already     = result(-int(syscall.EALREADY))
 )
 
-// Error makes a result an error, so that functions return either.
+// Error implements error, so that functions can return a result in place of an error.
 func (r result) Error() string {
 	switch r {
 	case notStarted:
@@ -47,7 +48,7 @@ func (r result) Error() string {
 	return fmt.Sprintf("result %d", int(r))
 }
 
-// resultOf is what LVM2 hears of an error.
+// resultOf converts an error to the result that is sent to LVM2.
 func resultOf(err error) result {
 	var r result
 	switch {

@@ -20,36 +20,40 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// Where the commands of LVM2 look for lvmlockd.
+// These are the paths at which LVM2 commands look for lvmlockd.
 const (
 	Socket  = "/run/lvm/lvmlockd.socket"
-	PidFile = "/run/lvmlockd.pid" // without it they say that lvmlockd does not run
+	PidFile = "/run/lvmlockd.pid" // without it, they report that lvmlockd is not running
 )
 
-// Options of Run.
+// Options configures Run.
 type Options struct {
-	Socket  string // empty: Socket
-	PidFile string // empty: PidFile
+	Socket  string // defaults to Socket
+	PidFile string // defaults to PidFile
 	DLM     string // socket of the node's lock manager
-	Node    string // as the lock manager calls this node
-	Cluster string // its name stands in the metadata of each shared group
-	// State is a file that remembers which groups are started, also when the machine starts again. Empty: none.
+	Node    string // this node's name in the lock manager
+	Cluster string // cluster name, recorded in the metadata of each shared group
+	// State is the path of a file that records the started groups across restarts and reboots. If
+	// it is empty, nothing is recorded.
 	State string
-	// Uses hears that a command of this host is about to write to the disks of a group, its metadata or the data of
-	// volumes, before it gets the lock for that. An error refuses it. nil: nobody has to know.
+	// Uses is called before a local command is granted a lock to write to a group's disks. data is
+	// true for writes to volume data and false for writes to metadata. If Uses returns an error,
+	// the lock is refused. Uses may be nil.
 	Uses func(ctx context.Context, group string, data bool) error
-	// Active names the volumes of a group that device-mapper has active on this host: while the lock manager is away
-	// their locks do not tell. nil: there is no device-mapper.
+	// Active returns the names of a group's volumes that are active in device-mapper on this host.
+	// It is needed because their locks cannot be inspected while the lock manager is unavailable.
+	// Nil means that there is no device-mapper.
 	Active func(Started) ([]string, error)
-	// Inactive reports whether device-mapper certainly does not have the volume with that UUID on this host. Nil means
-	// that this is never known.
+	// Inactive reports whether the volume with this UUID is known to be inactive in device-mapper
+	// on this host. Nil means that this is never known.
 	Inactive func(uuid string) bool
-	// MayShare returns an error if the existing local group of that name must not become a shared one. Nil allows it.
+	// MayShare returns an error if the existing local group of that name must not become a shared
+	// group. Nil allows it.
 	MayShare func(ctx context.Context, group string) error
 	Log      *zap.Logger
 }
 
-// Server answers LVM2.
+// Server serves the lock requests of LVM2.
 type Server struct {
 	o   Options
 	ctx context.Context
@@ -57,13 +61,13 @@ type Server struct {
 
 	mu     sync.Mutex
 	groups map[string]*group // by lockspace
-	serial int64             // of owners
+	serial int64             // last serial number used in an owner name
 }
 
-// ErrTaken is that a lvmlockd runs on this machine.
+// ErrTaken is returned if an lvmlockd is already running on this host.
 var ErrTaken = errors.New("lvmlockd runs on this machine")
 
-// Run serves LVM2 until ctx ends. Volumes stay locked then.
+// Run serves LVM2 until ctx is canceled. Active volumes stay locked after it returns.
 func Run(ctx context.Context, o Options) error {
 	if o.Socket == "" {
 		o.Socket = Socket
@@ -98,7 +102,7 @@ func Run(ctx context.Context, o Options) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err != nil: // out of descriptors, most likely
+		case err != nil: // most likely out of file descriptors
 			o.Log.Warn("a command of LVM2 was not accepted", zap.Error(err))
 			time.Sleep(again)
 			continue
@@ -107,10 +111,11 @@ func Run(ctx context.Context, o Options) error {
 	}
 }
 
-// pidFile says that a lvmlockd runs, and keeps another one from starting.
+// pidFile signals that an lvmlockd is running, and prevents another one from starting.
 type pidFile struct{ f *os.File }
 
-// claim fails with ErrTaken if somebody has the file, or answers on the socket.
+// claim locks and writes the PID file. It returns ErrTaken if another process has locked the file
+// or listens on the socket.
 func claim(path, socket string) (*pidFile, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
@@ -156,7 +161,7 @@ func listen(path string) (net.Listener, error) {
 	return ln, nil
 }
 
-// restore starts the groups that were started when the last server ended.
+// restore starts the groups that were started when the previous server exited.
 func (s *Server) restore() error {
 	if s.o.State == "" {
 		return nil
@@ -166,14 +171,14 @@ func (s *Server) restore() error {
 	defer s.mu.Unlock()
 	for _, x := range all {
 		g := s.newGroup(x)
-		g.lent = x.Name == "" // until what commands have left there is given back
+		g.lent = x.Name == "" // only until leftover global locks of commands are released
 		s.groups[g.space] = g
 	}
 	return err
 }
 
-// ReadStarted reads Options.State: the groups that are started, and without a name the place of the global lock.
-// Without the file there are none.
+// ReadStarted reads the file Options.State and returns the started groups. An entry without a name
+// stands for the global lockspace. If the file does not exist, no group is started.
 func ReadStarted(path string) (all []Started, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -188,7 +193,7 @@ func ReadStarted(path string) (all []Started, err error) {
 	return all, nil
 }
 
-// save remembers which groups are started. The caller holds s.mu.
+// save writes the started groups to the state file. The caller holds s.mu.
 func (s *Server) save() {
 	if s.o.State == "" {
 		return
@@ -207,7 +212,7 @@ func (s *Server) save() {
 	}
 }
 
-// group is one that is started, by the name of LVM2.
+// group returns the started group with the given volume group name.
 func (s *Server) group(name string) (*group, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -217,7 +222,7 @@ func (s *Server) group(name string) (*group, error) {
 	return nil, notStarted
 }
 
-// global is the place of the global lock, which starts when it is needed.
+// global returns the group of the global lockspace, and starts it on first use.
 func (s *Server) global() *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,13 +230,14 @@ func (s *Server) global() *group {
 	if g == nil {
 		g = s.newGroup(Started{})
 		s.groups[GlobalSpace] = g
-		s.save() // a command may outlive this server, and the next one has to give its lock back
+		s.save() // a command may outlive this server, and the next server must release its lock
 	}
 	g.lent = false
 	return g
 }
 
-// swept stops the place of the global lock if it was started for what the server before has left, and for nothing else.
+// swept stops the global lockspace if it was started only to release the locks left by the previous
+// server.
 func (s *Server) swept(g *group) {
 	s.mu.Lock()
 	idle := g.lent && s.groups[GlobalSpace] == g
@@ -241,11 +247,11 @@ func (s *Server) swept(g *group) {
 	}
 	s.mu.Unlock()
 	if idle {
-		s.wg.Go(g.stop) // it waits for the caller
+		s.wg.Go(g.stop) // stop waits for the calling goroutine
 	}
 }
 
-// start has this host share a group.
+// start starts a group on this host.
 func (s *Server) start(of Started) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -264,7 +270,7 @@ func (s *Server) start(of Started) error {
 	return nil
 }
 
-// stop ends that.
+// stop stops a group on this host.
 func (s *Server) stop(g *group) {
 	s.mu.Lock()
 	if s.groups[g.space] != g {
@@ -277,7 +283,7 @@ func (s *Server) stop(g *group) {
 	g.stop()
 }
 
-// all are the started groups, by name.
+// all returns the started groups, sorted by name.
 func (s *Server) all() (out []*group) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,42 +14,44 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// session is the connection of a command.
+// session is the connection of one command.
 type session struct {
 	s    *Server
 	peer process
-	name string // of the command
+	name string // command name
 	held map[place]*held
 
 	activated []activation
 	borrowed  map[*group]bool
-	blocked   string // who is in the way of the request, for people
+	blocked   string // human-readable reason why the current request was refused
 }
 
-// place is what a lock is on.
+// place identifies a lockable resource.
 type place struct {
 	space, resource string
 }
 
-// held is a lock that ends with its command.
+// held is a lock that is released when its command exits.
 type held struct {
 	g       *group
 	lock    *dlm.Lock
 	owner   string
-	pid     int     // of the command
-	name    string  // and what it is called
-	changed uint32  // sequence number of the metadata that were written under it
-	uses    *joined // Options.Uses has allowed it to write to the group's volumes, which are where they were since
+	pid     int    // PID of the command
+	name    string // name of the command
+	changed uint32 // sequence number of the metadata written under this lock
+	// uses is the connection under which Options.Uses allowed the command to write to the group's
+	// volumes. It is reset when the metadata changes, because the volumes may have moved.
+	uses *joined
 }
 
-// answer is what a command hears of a request.
+// answer is the response to a request.
 type answer struct {
 	result
 	flags string
 	more  []field
-	text  []byte // all of it, as it is sent
-	undo  func() // what to do if the command is gone before it has heard
-	then  func() // what to do after it has heard
+	text  []byte // the complete encoded response
+	undo  func() // called if the response cannot be delivered
+	then  func() // called after the response was delivered
 }
 
 func (s *Server) serve(c net.Conn) {
@@ -61,7 +63,7 @@ func (s *Server) serve(c net.Conn) {
 	defer se.end()
 
 	requests := make(chan message)
-	s.wg.Go(func() { // it hears also that the command is gone while a request waits
+	s.wg.Go(func() { // reading concurrently detects a disconnect while a request is waiting
 		defer cancel()
 		r := bufio.NewReader(c)
 		for {
@@ -93,8 +95,9 @@ func (s *Server) serve(c net.Conn) {
 	}
 }
 
-// tell sends the answer. What the command does not hear of is undone. One that has heard goes on, and may have
-// ended well by now: ctx counts no more then.
+// tell sends the response, and undoes the request if the response cannot be delivered. ctx is
+// ignored after the write, because a command that received the response continues and may already
+// have finished successfully.
 func (a *answer) tell(ctx context.Context, w io.Writer) error {
 	err := ctx.Err()
 	if err == nil {
@@ -109,7 +112,7 @@ func (a *answer) tell(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// answer does what a request asks for.
+// answer executes a request and returns the response.
 func (se *session) answer(ctx context.Context, m message) (a answer) {
 	name := m["request"]
 	se.blocked = ""
@@ -140,7 +143,7 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	}
 	se.s.o.Log.Debug("answered LVM2", zap.String("command", se.who()), zap.String("request", name), zap.String("mode", m["mode"]),
 		zap.String("group", m["vg_name"]), zap.String("volume", m["lv_name"]), zap.Int("result", int(a.result)))
-	if se.blocked != "" { // LVM2 does not look for it
+	if se.blocked != "" { // LVM2 ignores this field
 		a.more = append(a.more, field{"holder", se.blocked})
 	}
 	a.text = encode(append([]field{
@@ -149,13 +152,14 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	return a
 }
 
-// who names the command for people.
+// who returns the command's name and PID for messages.
 func (se *session) who() string { return fmt.Sprintf("%s[%d]", se.name, se.peer.pid) }
 
-// patience is how long a command waits for a lock that another one has. LVM2 tries again three times.
+// patience is how long a command waits for a lock that another command holds. LVM2 then retries
+// three times.
 const patience = 5 * time.Second
 
-// lock takes the lock of a group or the global one.
+// lock takes a group's lock or the global lock.
 func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
 	j, err := g.soon(ctx)
 	if err != nil {
@@ -183,12 +187,13 @@ func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
 	opts := []dlm.Option{dlm.WithValue(), dlm.Persistent(h.owner), dlm.Note(se.who())}
 	h.lock, err = j.space.Lock(short, resource, mode, opts...)
 	if err != nil && ctx.Err() == nil && short.Err() != nil {
-		// Nobody has it, perhaps, and the lockspace stands still until a dead host is fenced. That is waited for.
+		// The lock may be free, and the lockspace may only be paused until a dead host is fenced.
+		// Wait for that without a timeout, but do not queue behind another holder.
 		h.lock, err = j.space.Lock(ctx, resource, mode, append(opts, dlm.NoQueue())...)
 	}
 	if err != nil {
 		switch {
-		case errors.Is(err, dlm.ErrLost): // perhaps it was granted at that moment
+		case errors.Is(err, dlm.ErrLost): // the lock may have been granted just before the loss
 			g.giveBack(h.owner)
 		case errors.Is(err, dlm.ErrWouldWait):
 			se.refused(g, j, resource, "")
@@ -205,8 +210,9 @@ func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
 	return nil
 }
 
-// delayRefresh handles a refused shared lock. lvm2 would print a warning and refresh the volumes without the lock,
-// so a refresh gets no response until the lock can be granted. Other commands, such as a deactivation, get the refusal.
+// delayRefresh handles a refused shared lock. lvm2 would print a warning and refresh the volumes
+// without the lock, so a refresh gets no response until the lock can be granted. Other commands,
+// such as a deactivation, get the refusal.
 func (se *session) delayRefresh(ctx context.Context, g *group, refusal error) error {
 	if !hasRefresh(se.peer.arguments()) {
 		return refusal
@@ -222,13 +228,14 @@ func (se *session) delayRefresh(ctx context.Context, g *group, refusal error) er
 	return se.lock(ctx, g, dlm.PR)
 }
 
-// refreshes tells whether the command may have active volumes follow what another host has made of them: "--refresh" asks
-// for no lock of a volume.
+// refreshes reports whether the command might reload active volumes to apply changes made on
+// another host. This needs its own check, because "--refresh" requests no volume lock.
 func (se *session) refreshes(g *group) bool {
 	return g.Name != "" && (se.name == "lvchange" || se.name == "vgchange") && g.active()
 }
 
-// uses tells whoever has to know that the command is about to write to a group's disks, under locks from j.
+// uses calls Options.Uses to announce that the command is about to write to a group's disks, under
+// locks from the connection j.
 func (se *session) uses(ctx context.Context, g *group, j *joined, data bool) error {
 	h := se.held[place{g.space, GroupLock}]
 	if se.s.o.Uses == nil || h != nil && h.uses == j {
@@ -246,30 +253,30 @@ func (se *session) uses(ctx context.Context, g *group, j *joined, data bool) err
 	return nil
 }
 
-// holds is a lock that this command is about to get.
+// holds returns the record for a lock that this command is about to acquire.
 func (se *session) holds(g *group) *held {
 	return &held{g: g, owner: se.peer.owner(se.s.nextSerial()), pid: se.peer.pid, name: se.name}
 }
 
-// refused says who is in the way.
+// refused records and logs the holders of a lock that was refused.
 func (se *session) refused(g *group, j *joined, resource, volume string) {
 	se.blocked = g.blockers(j, resource)
 	se.s.o.Log.Warn("a lock was refused: somebody else has it", zap.String("group", g.Name), zap.String("volume", volume),
 		zap.String("command", se.who()), zap.String("holder", se.blocked))
 }
 
-// leave has the value block say what was changed under an exclusive lock.
+// leave writes the version changed under an exclusive lock to the lock value block.
 func (h *held) leave() {
 	switch {
 	case h.lock.Mode() != dlm.EX:
 	case h.lock.Resource() == GlobalLock:
-		_ = h.lock.Write(Block(Version(h.lock) + 1)) // the lock is in EX
+		_ = h.lock.Write(Block(Version(h.lock) + 1)) // the lock is held in EX mode
 	case h.changed != 0:
 		_ = h.lock.Write(Block(h.changed))
 	}
 }
 
-// unlock gives a lock back.
+// unlock releases a lock of the command.
 func (se *session) unlock(g *group, resource string) error {
 	at := place{g.space, resource}
 	h := se.held[at]
@@ -289,8 +296,9 @@ func (se *session) unlock(g *group, resource string) error {
 	return err
 }
 
-// end gives back all that a command has left. Where it is the server that ends, the command goes on under its locks:
-// the next server gives them back (reap), and has to know of their groups for that.
+// end releases everything that a command still holds. If the session ends because the server is
+// stopping, the command continues under its locks. The next server releases them (see reap), so
+// their groups must stay recorded as started.
 func (se *session) end() {
 	if se.s.ctx.Err() != nil && len(se.held) > 0 {
 		return
@@ -316,7 +324,7 @@ func (se *session) end() {
 	}
 }
 
-// giveBack has the lock of an owner end as soon as the lock manager is there.
+// giveBack schedules the release of an owner's lock for when the lock manager is available again.
 func (g *group) giveBack(owner string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

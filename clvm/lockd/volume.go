@@ -9,8 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// lockVolume takes or gives back the lock of a volume: for as long as it is active on this host ("persistent"),
-// or for a command that changes it. It never waits for another host.
+// lockVolume takes or releases the lock of a volume. The lock is held either for as long as the
+// volume is active on this host ("persistent"), or for a command that changes the volume.
+// lockVolume never waits for another host.
 func (se *session) lockVolume(ctx context.Context, m message) answer {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
@@ -50,7 +51,7 @@ func (se *session) lockVolume(ctx context.Context, m message) answer {
 	return v.change(ctx, mode)
 }
 
-// volume is one that a command asks for.
+// volume is the logical volume that a lock request refers to.
 type volume struct {
 	se         *session
 	g          *group
@@ -60,9 +61,9 @@ type volume struct {
 
 func (v *volume) note() string { return cmp.Or(v.name, "volume") + ": " + v.se.who() }
 
-// activate takes the lock for the host.
+// activate takes the volume's lock on behalf of the host.
 func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
-	if h := v.se.held[place{v.g.space, v.uuid}]; h != nil { // this command has it for itself
+	if h := v.se.held[place{v.g.space, v.uuid}]; h != nil { // the command already holds a non-persistent lock
 		if h.lock.Mode() != mode {
 			return answer{result: exists}
 		}
@@ -74,7 +75,8 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
 	l := v.g.volume(v.uuid)
 	switch {
 	case l != nil && l.Mode() == mode:
-		v.se.activated = append(v.se.activated, activation{*v, l}) // the command that took the lock may fail as well
+		// The command that took the lock may fail as well.
+		v.se.activated = append(v.se.activated, activation{*v, l})
 		return answer{result: already}
 	case l != nil:
 		return answer{result: v.outcome(l.Convert(ctx, mode, dlm.NoQueue()))}
@@ -85,7 +87,7 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
 	}
 	v.g.setVolume(v.uuid, l)
 	v.se.activated = append(v.se.activated, activation{*v, l})
-	return answer{undo: func() { // the command is gone: it activates nothing
+	return answer{undo: func() { // the command is gone, so it will not activate the volume
 		short, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		_ = v.deactivate(short)
@@ -98,8 +100,8 @@ type activation struct {
 	lock *dlm.Lock
 }
 
-// undoFailed releases the lock if the command has ended without activating the volume. lvm2 keeps it in that case,
-// which would block the volume on every other host.
+// undoFailed releases the lock if the command has exited without activating the volume. lvm2 keeps
+// the lock in that case, which would block the volume on every other host.
 func (a activation) undoFailed() error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -114,7 +116,7 @@ func (a activation) undoFailed() error {
 	return a.deactivate(ctx)
 }
 
-// deactivate gives it back.
+// deactivate releases the host's lock on the volume.
 func (v *volume) deactivate(ctx context.Context) error {
 	l := v.g.volume(v.uuid)
 	if l == nil {
@@ -127,7 +129,8 @@ func (v *volume) deactivate(ctx context.Context) error {
 	return nil
 }
 
-// change takes the lock for the command. Where the host has it already, that is enough.
+// change takes the volume's lock on behalf of the command. If the host already holds the lock in a
+// sufficient mode, no further lock is needed.
 func (v *volume) change(ctx context.Context, mode dlm.Mode) answer {
 	switch l := v.g.volume(v.uuid); {
 	case l == nil:
@@ -149,7 +152,7 @@ func (v *volume) change(ctx context.Context, mode dlm.Mode) answer {
 	h.lock, err = v.j.space.Lock(ctx, v.uuid, mode, dlm.Persistent(h.owner), dlm.NoQueue(), dlm.Note(v.note()))
 	switch {
 	case errors.Is(err, dlm.ErrWouldWait) && onlyGrows(v.se.name, v.se.peer.arguments()) && v.served(ctx):
-		return answer{} // it adds extents, and whoever serves the volume takes them
+		return answer{} // the command only adds extents, which the serving node picks up
 	case err != nil:
 		return answer{result: v.outcome(err)}
 	}
@@ -158,14 +161,14 @@ func (v *volume) change(ctx context.Context, mode dlm.Mode) answer {
 	return answer{}
 }
 
-// served tells whether the volume is a LUN, and nothing else.
+// served reports whether the volume is locked only because it is served as a LUN.
 func (v *volume) served(ctx context.Context) bool {
 	all, err := v.j.space.Holders(ctx, v.uuid)
 	return err == nil && len(all) > 0 &&
 		!slices.ContainsFunc(all, func(h dlm.Holder) bool { return h.Owner != ServedOwner })
 }
 
-// outcome tells who is in the way, if somebody is.
+// outcome converts err to a result. On a lock conflict, it also records the holders.
 func (v *volume) outcome(err error) result {
 	if errors.Is(err, dlm.ErrWouldWait) {
 		v.se.refused(v.g, v.j, v.uuid, v.name)

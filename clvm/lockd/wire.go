@@ -9,18 +9,19 @@ import (
 	"strings"
 )
 
-// A message of LVM2's daemons is lines of "key = value" in the grammar of lvm.conf, and ends with a line "##".
+// messageEnd terminates a message. A message of LVM2's daemon protocol consists of "key = value"
+// lines in the syntax of lvm.conf, followed by a line "##".
 const messageEnd = "\n##\n"
 
-// maxMessage is the most that a message takes, in bytes.
+// maxMessage is the maximum size of a message, in bytes.
 const maxMessage = 1 << 20
 
 var errTooLong = errors.New("a message has no end")
 
-// message has the values of a request or an answer, without quotes.
+// message holds the unquoted values of a request or a response.
 type message map[string]string
 
-// read takes the next message from r.
+// read reads the next message from r.
 func read(r *bufio.Reader) (message, error) {
 	var b []byte
 	for {
@@ -38,7 +39,7 @@ func read(r *bufio.Reader) (message, error) {
 	}
 }
 
-// parse reads the lines of a message. Blanks around "=" are optional.
+// parse parses the lines of a message. Spaces around "=" are optional.
 func parse(text string) (message, error) {
 	m := message{}
 	for line := range strings.Lines(text) {
@@ -68,7 +69,7 @@ var (
 	escape   = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 )
 
-// text is a value that is there, and not "none".
+// text returns the value of key, or "" if the value is missing or "none".
 func (m message) text(key string) string {
 	if v := m[key]; v != "none" {
 		return v
@@ -76,22 +77,22 @@ func (m message) text(key string) string {
 	return ""
 }
 
-// number is a value that is one, or 0.
+// number returns the value of key as an integer, or 0 if it is not a number.
 func (m message) number(key string) int64 {
 	n, _ := strconv.ParseInt(m[key], 10, 64)
 	return n
 }
 
-// has tells whether opts has an option.
+// has reports whether the field "opts" contains option.
 func (m message) has(option string) bool { return strings.Contains(m["opts"], option) }
 
-// field is a line of an answer.
+// field is one line of a message.
 type field struct {
 	key   string
 	value any // a string or an int
 }
 
-// encode makes a message of lines.
+// encode encodes fields as a message.
 func encode(fields ...field) []byte {
 	var b bytes.Buffer
 	for _, f := range fields {
