@@ -1,7 +1,7 @@
-// Package locks says which locks volume groups need, and has those of one machine.
-// They are the files of LVM2, so its commands and ours wait for each other.
+// Package locks defines the locks that volume groups need, and implements the local ones. The local
+// locks use LVM2's lock files, so LVM2's commands and Blockhouse's commands exclude each other.
 //
-// It knows nothing of metadata. Those of the cluster are lockd.Locker.
+// The package does not deal with metadata. lockd.Locker implements the cluster locks.
 package locks
 
 import (
@@ -19,20 +19,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Mode of a lock.
+// Mode is a lock mode.
 type Mode uint8
 
-// The modes.
+// The lock modes.
 const (
-	Shared    Mode = iota + 1 // others may read, too
-	Exclusive                 // nobody else
+	Shared    Mode = iota + 1 // allows other readers
+	Exclusive                 // excludes all other holders
 )
 
-// Resource is what a lock protects: everything that has no group and the names of
-// groups (the zero value), the metadata of a group, or the data of a volume.
+// Resource identifies what a lock protects: a group's metadata or a volume's data. The zero value
+// is the global lock, which protects orphan physical volumes and the names of groups.
 type Resource struct {
 	Group string
-	// Args are the lock manager's, of a shared group.
+	// Args holds the lock_args of a shared group.
 	Args string
 	// Volume is the UUID of a logical volume.
 	Volume string
@@ -50,37 +50,37 @@ func (r Resource) String() string {
 
 // Locker takes locks.
 type Locker interface {
-	// Lock waits until the lock is there or ctx ends. That of a volume is refused at
-	// once where somebody has it (ErrHeld, with the name of the holder).
+	// Lock waits until the lock is granted or ctx is canceled. If a volume's lock is already held,
+	// Lock fails immediately with ErrHeld and the name of the holder.
 	Lock(ctx context.Context, r Resource, m Mode) (Lock, error)
-	// Cluster tells that other hosts heed the locks of groups that are held now. Without it
-	// shared groups are read-only.
+	// Cluster reports whether other hosts honor the group locks that are currently held. If they do
+	// not, shared groups are read-only.
 	Cluster() bool
 }
 
-// Lock is one that is held.
+// Lock is a lock that is currently held.
 type Lock interface {
-	// Version is the sequence number of the group's metadata that the last holder left,
-	// 0 where that is not known. Older metadata are not believed.
+	// Version returns the sequence number of the group's metadata that the last holder recorded, or
+	// 0 if it is unknown. Metadata with a lower number may be outdated.
 	Version() uint64
-	// Unlock gives the lock back. version is the new sequence number, 0 if there is none.
+	// Unlock releases the lock. version is the new sequence number, or 0 if there is none.
 	Unlock(version uint64) error
 }
 
-// ErrHeld is a lock that somebody else has.
+// ErrHeld is returned if another process holds the lock.
 var ErrHeld = errors.New("somebody else has the lock")
 
-// DefaultDir is where LVM2 has its lock files.
+// DefaultDir is the directory of LVM2's lock files.
 const DefaultDir = "/run/lock/lvm"
 
-// Files are the locks of one machine.
+// Files is a Locker that uses lock files on the local host.
 type Files struct {
-	Dir string // empty: DefaultDir
+	Dir string // defaults to DefaultDir
 	// NoWait makes Lock fail at once if another process holds the lock.
 	NoWait bool
 }
 
-// Cluster is false.
+// Cluster returns false, because lock files are local.
 func (f Files) Cluster() bool { return false }
 
 // Lock takes the lock file of a resource.
@@ -120,8 +120,8 @@ func (f Files) lock(ctx context.Context, name string, m Mode, once bool) (*fileL
 	return flock(ctx, filepath.Join(dir, name), m, once)
 }
 
-// Changes names the process that changes a group on this machine: it has the group's lock for itself. "": none does.
-// An empty group name selects the global lock.
+// Changes describes the local process that is changing a group, that is, the exclusive holder of
+// the group's lock. It returns "" if there is none. An empty group name selects the global lock.
 func (f Files) Changes(group string) (string, error) {
 	path := filepath.Join(cmp.Or(f.Dir, DefaultDir), fileName(Resource{Group: group}))
 	l, err := os.Open(path)
@@ -139,12 +139,13 @@ func (f Files) Changes(group string) (string, error) {
 	return "", err
 }
 
-// pause is between two tries: flock(2) cannot be waited for and given up.
+// pause is the polling interval. Polling is needed because a blocking flock(2) cannot be canceled.
 const pause = 5 * time.Millisecond
 
 type fileLock struct {
-	f    *os.File
-	keep bool // keep is true for a file that lvm2 never removes and never checks for replacement.
+	f *os.File
+	// keep is true for a file that lvm2 never removes and never checks for replacement.
+	keep bool
 }
 
 func flock(ctx context.Context, path string, m Mode, once bool) (*fileLock, error) {
@@ -178,7 +179,7 @@ func flock(ctx context.Context, path string, m Mode, once bool) (*fileLock, erro
 	}
 }
 
-// holder names the process that has a lock file, as far as can be known.
+// holder describes the process that holds a lock file, or returns "" if it cannot be determined.
 func holder(path string) string {
 	var st unix.Stat_t
 	if unix.Stat(path, &st) != nil {
@@ -209,10 +210,10 @@ func same(f *os.File, path string) bool {
 
 func (l *fileLock) Version() uint64 { return 0 }
 
-// Unlock removes the file where nobody else has it, as LVM2 does.
+// Unlock releases the lock. Like LVM2, it removes the file if no other process holds it.
 func (l *fileLock) Unlock(uint64) error {
 	if !l.keep && unix.Flock(int(l.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && same(l.f, l.f.Name()) {
-		_ = os.Remove(l.f.Name()) // one that stays harms nobody
+		_ = os.Remove(l.f.Name()) // a leftover file is harmless
 	}
 	return l.f.Close()
 }
