@@ -12,8 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Active lists the volumes that device-mapper has on this machine: their directories in /sys, by UUID. ok is false
-// where there is no device-mapper. An imported clone has the UUIDs of its original, which only Mapped tells apart.
+// Active returns the /sys directories of the volumes that are active in device-mapper on this host,
+// by volume UUID. ok is false if there is no device-mapper. An imported clone has the same volume
+// UUIDs as its original, so only Mapped can distinguish the two.
 func Active() (folders map[string]string, ok bool) {
 	mapped, ok := Mapped()
 	if ok {
@@ -44,7 +45,8 @@ func Mapped() (dirs map[string]string, ok bool) {
 	return dirs, true
 }
 
-// OpenCount returns how often the device with a directory from Mapped is open. A mount counts as one.
+// OpenCount returns the open count of a device, given its directory from Mapped. A mount counts as
+// one.
 func OpenCount(dir string) (int, error) {
 	name, err := os.ReadFile(filepath.Join(dir, "dm/name"))
 	if err != nil {

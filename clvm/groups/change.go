@@ -16,23 +16,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Host is what changes need of the machine that they are made on.
+// Host holds the configuration and the locks of the host on which changes are made.
 type Host struct {
 	Locker locks.Locker
 	Search *disks.Search
-	// SystemID of this machine; empty: it has none.
+	// SystemID is this host's system ID, or empty if it has none.
 	SystemID string
 	Origin   func() meta.Origin
-	// Backups are files with what is changed; nil: there are none. Command is noted in them.
+	// Backups stores the metadata backups. Nil disables them. Command is recorded in each backup.
 	Backups *backup.Files
 	Command string
-	// Warn hears of a backup that could not be written: it stops no change, since a full disk
-	// may be the reason for one.
+	// Warn is called if a backup could not be written. That failure does not stop the change,
+	// because a full disk may be the very reason for the change.
 	Warn func(error)
 
-	// ExtraSystemIDs are the system IDs of further groups that this host may use.
+	// ExtraSystemIDs lists the system IDs of other groups that this host may use.
 	ExtraSystemIDs []string
-	// NoSystemID is the reason why lvm.conf asks for a system ID and the host has none.
+	// NoSystemID explains why the host has no system ID even though lvm.conf configures one.
 	NoSystemID error
 	// Test makes every change stop after its validation, so that nothing is written.
 	Test bool
@@ -40,7 +40,8 @@ type Host struct {
 	Refusal error
 }
 
-// saved notes a version of a group in the files. when is before or after a change.
+// saved writes a version of a group to the archive or the backup. when is the constant before or
+// after.
 func (h *Host) saved(g *meta.Group, when string) {
 	if h.Backups == nil || h.Test {
 		return
@@ -65,13 +66,14 @@ const (
 	after  = "after"
 )
 
-// Change is one that is being made: the group is locked and can be edited.
+// Change is a change in progress. The group is locked and can be edited.
 type Change struct {
-	// Group is the new version. Edits of its metadata are written when Edit returns.
+	// Group is the new version. Edits of its metadata are written before Edit returns.
 	*Group
-	// All is everything that was found, under the same locks.
+	// All is the complete inventory, scanned under the same locks.
 	All *Inventory
-	// Behind is done after the change is in force and before the locks are given back.
+	// Behind lists functions to run after the change is committed and before the locks are
+	// released.
 	Behind []func() error
 
 	t *transaction
@@ -79,26 +81,26 @@ type Change struct {
 	then []func() error
 }
 
-// What a change may do besides.
+// What holds the options of a change.
 type What struct {
-	// Global also locks the names of groups, and what physical volumes belong to nobody.
+	// Global also takes the global lock, which protects group names and orphan physical volumes.
 	Global bool
-	// Missing allows it though a physical volume is missing.
+	// Missing allows the change even if a physical volume is missing.
 	Missing bool
-	// Repair has every copy read, and replaces damaged ones.
+	// Repair reads every metadata copy and replaces the damaged ones.
 	Repair bool
-	// Exported allows it though the group is exported.
+	// Exported allows the change even if the group is exported.
 	Exported bool
-	// Always writes, also where edit has changed nothing.
+	// Always writes the metadata even if the edit function changed nothing.
 	Always bool
-	// Discard releases the freed extents to their devices, if devices/issue_discards in lvm.conf is set.
+	// Discard discards the freed extents if devices/issue_discards is set in lvm.conf.
 	Discard bool
 
 	one bool // see Inventory
 }
 
-// Edit changes the group of a name. edit gets a copy; when it returns nil and has
-// changed something, that is in force before Edit returns.
+// Edit changes the named group. edit receives a copy of the metadata. If edit changes the copy and
+// returns nil, the change is committed before Edit returns.
 func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change) error) error {
 	return h.EditWith(ctx, name, nil, w, edit)
 }
@@ -194,8 +196,8 @@ func (c *Change) plan(t *transaction, w What, edit func(*Change) error) error {
 	return nil
 }
 
-// updateMissing sets the flag MISSING on each absent physical volume, and clears it on each one that has returned
-// and holds no data, as lvm2 does.
+// updateMissing sets the MISSING flag on each absent physical volume, and clears it on each one
+// that has returned and holds no data, as lvm2 does.
 func (c *Change) updateMissing() {
 	for _, absent := range c.Missing {
 		if m := c.PV(string(absent.ID)); m != nil {
@@ -209,7 +211,8 @@ func (c *Change) updateMissing() {
 	}
 }
 
-// find returns the devices to scan: those of the search, and further ones that it admits.
+// find returns the devices to scan: the result of the search, plus the devices in further, which
+// the search must admit.
 func (h *Host) find(further []string) ([]disks.Found, error) {
 	found, err := h.Search.Find()
 	if err != nil {
@@ -234,7 +237,8 @@ func (h *Host) find(further []string) ([]disks.Found, error) {
 	return found, nil
 }
 
-// named gives the name of a group that is called by its UUID: its lock goes by the name.
+// named resolves a group's UUID to its name, because groups are locked by name. Any other argument
+// is returned unchanged.
 func (h *Host) named(name string) (string, error) {
 	if _, err := ondisk.ParseID(name); err != nil {
 		return name, nil
@@ -250,7 +254,7 @@ func (h *Host) named(name string) (string, error) {
 	return name, inv.Close()
 }
 
-// locked finds a group whose lock was taken by that name.
+// locked looks up a group and verifies that it still has the name under which it was locked.
 func (inv *Inventory) locked(name, lock string) (*Group, error) {
 	g, err := inv.Group(name)
 	if err == nil && g.Name != lock {
@@ -259,7 +263,8 @@ func (inv *Inventory) locked(name, lock string) (*Group, error) {
 	return g, err
 }
 
-// writable opens physical volumes for writing: those of the change, and no other disk.
+// writable opens the given physical volumes for writing. Only the disks of the change are opened
+// this way.
 func writable(l ...*PV) error {
 	for _, p := range l {
 		if err := p.Writable(); err != nil {
@@ -269,7 +274,7 @@ func writable(l ...*PV) error {
 	return nil
 }
 
-// may tells why this machine must not change the group now.
+// may returns an error if this host must not change the group now.
 func (h *Host) may(g *Group, l locks.Lock, w What) error {
 	if w.Exported {
 		back := *g
@@ -280,16 +285,18 @@ func (h *Host) may(g *Group, l locks.Lock, w What) error {
 	if err := g.Changeable(w.Missing); err != nil {
 		return err
 	}
-	if err := h.MayUse(g); err != nil || w.Missing || w.Repair && len(g.Missing) == 0 { // the user has asked for a repair
+	if err := h.MayUse(g); err != nil || w.Missing || w.Repair && len(g.Missing) == 0 { // the user requested a repair
 		return err
 	}
 	return g.Newest(l)
 }
 
-// Newest returns an error if this host's disks may not show the latest version of the group. l is the group's lock.
+// Newest returns an error if this host's disks may not show the latest version of the group. l is
+// the group's lock.
 //
-// The version in the lock is only a hint. lvm2 announces a version before it commits it, and vgcfgrestore lowers
-// the version without the lock. If every physical volume is present and readable, the disks are therefore right.
+// The version in the lock is only a hint. lvm2 announces a version before it commits it, and
+// vgcfgrestore lowers the version without the lock. The disks are therefore authoritative if every
+// physical volume is present and readable.
 func (g *Group) Newest(l locks.Lock) error {
 	if v := l.Version(); v > g.Seqno && len(g.Missing)+len(g.Damaged) > 0 {
 		return fmt.Errorf("group %s: the disks show version %d, and another host has written %d: "+
@@ -304,7 +311,7 @@ func (h *Host) Owns(g *meta.Group) bool {
 	return g.SystemID == "" || g.SystemID == h.SystemID || slices.Contains(h.ExtraSystemIDs, g.SystemID)
 }
 
-// MayUse tells why this machine must not use the group's volumes, or nil.
+// MayUse returns an error if this host must not use the group's volumes.
 func (h *Host) MayUse(g *Group) error {
 	switch {
 	case g.Err != nil:
@@ -326,8 +333,8 @@ func (g *Group) lockType() string {
 	return g.LockType
 }
 
-// Unused tells that nobody has the data of a volume open. The caller holds the group's
-// lock, without which nobody opens one.
+// Unused returns an error if any process has the volume open. The caller holds the group's lock,
+// which prevents the volume from being opened after the check.
 func (h *Host) Unused(ctx context.Context, g *Group, v *meta.LV) error {
 	l, err := h.Locker.Lock(ctx, locks.Resource{Group: g.Name, Args: g.LockArgs, Volume: v.ID.String()},
 		locks.Exclusive)
@@ -337,7 +344,7 @@ func (h *Host) Unused(ctx context.Context, g *Group, v *meta.LV) error {
 	return l.Unlock(0)
 }
 
-// Vacant tells that a new group can have a name.
+// Vacant returns an error if a group with this name already exists.
 func (inv *Inventory) Vacant(name string) error {
 	if g, err := inv.Group(name); g != nil || errors.Is(err, ErrTwice) {
 		return fmt.Errorf("a volume group called %s %w", name, meta.ErrExists)
@@ -345,7 +352,8 @@ func (inv *Inventory) Vacant(name string) error {
 	return nil
 }
 
-// Create makes a group of physical volumes. fill sets what is not the default.
+// Create creates a group from existing physical volumes. fill sets the properties that differ from
+// the defaults.
 func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize uint64, devices []string,
 	fill func(*meta.Group) error) error {
 	g, err := meta.New(name, id, extentSize)
@@ -370,8 +378,8 @@ func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize
 	})
 }
 
-// CreateWith writes the new group g after build has added its physical volumes. The devices file need not list
-// the devices yet.
+// CreateWith writes the new group g after build has added its physical volumes. The devices file
+// need not list the devices yet.
 func (h *Host) CreateWith(ctx context.Context, g *meta.Group, devices []string, build func(*Change) error) error {
 	return h.global(ctx, g.Name, devices, func(inv *Inventory, t *transaction) error {
 		if err := inv.Vacant(g.Name); err != nil {
@@ -386,7 +394,7 @@ func (h *Host) CreateWith(ctx context.Context, g *meta.Group, devices []string, 
 	})
 }
 
-// Remove removes a group. Its physical volumes stay, and belong to nobody.
+// Remove removes a group. Its physical volumes remain as orphans.
 func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) error {
 	locked, err := h.named(name)
 	if err != nil {
@@ -414,8 +422,8 @@ func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) 
 	})
 }
 
-// global runs a transaction under the global lock and, unless name is empty, under the lock of that group.
-// The inventory includes the further devices.
+// global runs a transaction under the global lock and, unless name is empty, under the lock of that
+// group. The inventory also includes the devices in further.
 func (h *Host) global(ctx context.Context, name string, further []string, plan func(*Inventory, *transaction) error) (failed error) {
 	need := []locks.Resource{{}}
 	if name != "" {

@@ -33,13 +33,14 @@ func (d Data) ReadAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// Zero plans to fill a range with zeros before the change is committed. The change fails unless it is the one that
-// allocates the range.
+// Zero plans to fill a range with zeros before the change is committed. The change fails if the
+// range was already allocated before the change.
 func (d Data) Zero(off, n int64) error {
 	return d.each(off, n, func(disk *disks.Disk, _, at, n int64) error { return errors.Join(disk.Zero(at, n), disk.Flush()) })
 }
 
-// each calls f for every piece of a range that is contiguous on a disk. done counts from off, and at is on the disk.
+// each calls f for every piece of a range that is contiguous on a disk. done is relative to off,
+// and at is the offset on the disk.
 func (d Data) each(off, n int64, f func(disk *disks.Disk, done, at, n int64) error) error {
 	g := d.change.Group.Group
 	unit := int64(g.ExtentSize * meta.SectorSize)

@@ -1,7 +1,5 @@
-// Package groups finds the volume groups on a machine's disks, and changes them under
-// their locks. To look at them writes nothing, whatever state they are in.
-//
-// It imports the other packages of clvm.
+// Package groups finds the volume groups on a host's disks and changes them under their locks.
+// Scanning never writes to a disk, whatever state the groups are in.
 package groups
 
 import (
@@ -18,40 +16,41 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// PV is a device with a label of LVM2.
+// PV is a physical volume: a device with an LVM2 label.
 type PV struct {
 	*disks.Disk
 	Label  ondisk.Label
 	Copies []*commit.Copy
-	// Group is nil for one that no group has; Member is what the group says of it.
+	// Group is nil for an orphan physical volume. Member is the physical volume's entry in the
+	// group's metadata.
 	Group  *Group
 	Member *meta.PV
-	// Twin is another device with the same label: a second path to the same disk, or a
-	// copy of it. Groups with such a physical volume are not changed.
+	// Twin is the path of another device with the same label, which is either a second path to the
+	// same disk or a clone. A group with such a duplicate cannot be changed.
 	Twin string
-	// Outdated is the group that this one belonged to when it was last seen, and that
-	// has gone on without it.
+	// Outdated is the name of the group that this physical volume's stale metadata describes. That
+	// group has since been changed without this physical volume.
 	Outdated string
 }
 
-// Group is a volume group as its disks have it now.
+// Group is a volume group as currently recorded on its disks.
 type Group struct {
 	*meta.Group
 	commit.State
 	Copies []*commit.Copy
 	PVs    []*PV
-	// Missing are physical volumes whose device is not there.
+	// Missing lists the physical volumes whose device was not found.
 	Missing []*meta.PV
 }
 
-// Inventory is what was found.
+// Inventory is the result of a scan.
 type Inventory struct {
 	PVs    []*PV
 	Groups []*Group
-	// Warnings are for people: damaged labels and devices that cannot be read.
+	// Warnings holds human-readable messages about damaged labels and unreadable devices.
 	Warnings []string
 
-	one bool // the devices are those of one group, whatever their metadata call it
+	one bool // treat all devices as one group, whatever their metadata says
 }
 
 // Close closes the devices.
@@ -63,8 +62,8 @@ func (inv *Inventory) Close() error {
 	return errors.Join(errs...)
 }
 
-// Scan reads the labels and metadata of devices. verify has it read every copy, not
-// only one of those that have the same checksum.
+// Scan reads the labels and metadata of devices. Normally only one of the metadata copies with the
+// same checksum is read. If verify is true, every copy is read.
 func Scan(found []disks.Found, verify bool) *Inventory { return scan(found, verify, false) }
 
 func scan(found []disks.Found, verify, one bool) *Inventory {
@@ -105,7 +104,8 @@ func scan(found []disks.Found, verify, one bool) *Inventory {
 	return inv
 }
 
-// look opens a device and reads what it says. It is nil for one without a label.
+// look opens a device and reads its label and metadata. It returns nil for a device without a
+// label.
 func look(f disks.Found, known *commit.Known) (*PV, error) {
 	d, err := f.Open(disks.Read)
 	if err != nil {
@@ -132,7 +132,8 @@ func (p *PV) inArray() error {
 	if p.Label.Size == uint64(p.Size) {
 		return nil
 	}
-	// lvm2's pvresize leaves the old size in the label, so the metadata tells how far the extents reach.
+	// lvm2's pvresize leaves the old size in the label, so take the range of the extents from the
+	// metadata.
 	var extents []disks.Allocation
 	for _, c := range p.Copies {
 		if c.Text == nil {
@@ -148,12 +149,12 @@ func (p *PV) inArray() error {
 	return p.InArray()
 }
 
-// Read reads the label of an open device, and its metadata areas.
+// Read reads the label and the metadata areas of an open device.
 func Read(d *disks.Disk, known *commit.Known) (*PV, error) {
 	head := make([]byte, ondisk.LabelSpace)
 	if _, err := d.ReadAt(head, 0); err != nil {
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			err = ondisk.ErrNoLabel // too small for one
+			err = ondisk.ErrNoLabel // too small for a label
 		}
 		return nil, err
 	}
@@ -170,7 +171,7 @@ func Read(d *disks.Disk, known *commit.Known) (*PV, error) {
 	return p, nil
 }
 
-// sort finds out which physical volume belongs to which group.
+// sort assigns the physical volumes to their groups.
 func (inv *Inventory) sort() {
 	slices.SortFunc(inv.PVs, func(a, b *PV) int { return strings.Compare(a.Path, b.Path) })
 	byID := map[ondisk.ID]*PV{}
@@ -205,7 +206,7 @@ func (inv *Inventory) sort() {
 	}
 
 	var all []*Group
-	claims := map[ondisk.ID]int{} // groups that name a physical volume
+	claims := map[ondisk.ID]int{} // number of groups that list each physical volume
 	for _, id := range order {
 		s := commit.Resolve(copies[id])
 		if s.Group == nil {
@@ -230,10 +231,10 @@ func (inv *Inventory) sort() {
 			g.PVs = append(g.PVs, p)
 			g.Copies = append(g.Copies, p.Copies...)
 		}
-		// Areas without a text belong to the group, too; those of a physical volume that it
-		// has given up do not.
+		// Resolve again with the members' areas. This adds areas that hold no text, and drops the
+		// areas of physical volumes that were removed from the group.
 		g.State = commit.Resolve(g.Copies)
-		if g.State.Group == nil { // no member has a copy: the group has gone on elsewhere
+		if g.State.Group == nil { // no member has a copy, so the group now lives on other disks
 			continue
 		}
 		g.Group = current(g.State.Group, byID)
@@ -252,13 +253,15 @@ func (inv *Inventory) sort() {
 	slices.SortFunc(inv.Groups, func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// holds tells whether the physical volume itself says that it belongs to a group. A disk that
-// was away can name one that its group has given up since, and that another one has now.
+// holds reports whether the physical volume's own metadata belongs to the group. The stale metadata
+// of a disk that was missing can list a physical volume that has since left that group and joined
+// another one.
 func (p *PV) holds(group ondisk.ID) bool {
 	return slices.ContainsFunc(p.Copies, func(c *commit.Copy) bool { return groupOf(c) == group })
 }
 
-// groupOf is the group whose text an area has; empty: none that can be read.
+// groupOf returns the UUID of the group whose metadata the area holds, or "" if the area has no
+// readable metadata.
 func groupOf(c *commit.Copy) ondisk.ID {
 	if c.Text == nil {
 		return ""
@@ -270,7 +273,7 @@ func groupOf(c *commit.Copy) ondisk.ID {
 	return g.ID
 }
 
-// disown forgets texts of other groups: the next change writes over them.
+// disown drops the metadata texts of other groups, so that the next change overwrites them.
 func (p *PV) disown(group ondisk.ID) {
 	for _, c := range p.Copies {
 		if id := groupOf(c); id != "" && id != group {
@@ -279,7 +282,7 @@ func (p *PV) disown(group ondisk.ID) {
 	}
 }
 
-// Errors of looking something up.
+// Errors returned by lookups.
 var (
 	ErrNotFound = errors.New("not found")
 	ErrTwice    = errors.New("there are two")
@@ -303,7 +306,7 @@ func (inv *Inventory) Group(name string) (*Group, error) {
 		found[1].ID)
 }
 
-// PV finds a physical volume by its device or its UUID, or gives nil.
+// PV returns the physical volume with the given device path or UUID, or nil.
 func (inv *Inventory) PV(name string) *PV {
 	for _, p := range inv.PVs {
 		if p.Path == name || p.Label.ID.String() == name || string(p.Label.ID) == name {
@@ -318,7 +321,7 @@ func (inv *Inventory) PV(name string) *PV {
 	return nil
 }
 
-// Device is where a physical volume of the group was found, or "[unknown]".
+// Device returns the path at which a physical volume of the group was found, or "[unknown]".
 func (g *Group) Device(m *meta.PV) string {
 	for _, p := range g.PVs {
 		if p.Member.ID == m.ID {
@@ -328,7 +331,7 @@ func (g *Group) Device(m *meta.PV) string {
 	return "[unknown]"
 }
 
-// Errors of groups that are not changed now.
+// Errors returned for a group that cannot be changed at present.
 var (
 	ErrMissing   = errors.New("a physical volume is missing")
 	ErrDuplicate = errors.New("two devices have the same label")
@@ -337,11 +340,12 @@ var (
 	ErrHost      = errors.New("the group belongs to another host")
 )
 
-// Check tells everything that is wrong with the group, or nil: also where a device has not the
-// extents that the metadata give it.
+// Check returns all inconsistencies of the group as one error, or nil. This includes devices that
+// are too small for the extents that the metadata assigns to them.
 func (g *Group) Check() error { return errors.Join(g.Group.Check(), g.Shrunk()) }
 
-// Shrunk tells which devices are smaller than the group takes them for, or nil.
+// Shrunk returns an error for each device that is smaller than the group's metadata requires, or
+// nil.
 func (g *Group) Shrunk() error {
 	var errs []error
 	for _, p := range g.PVs {
@@ -353,7 +357,8 @@ func (g *Group) Shrunk() error {
 	return errors.Join(errs...)
 }
 
-// Changeable tells why the group must not be changed, or nil.
+// Changeable returns an error if the group must not be changed. If missing is true, missing
+// physical volumes are tolerated.
 func (g *Group) Changeable(missing bool) error {
 	if g.Err != nil {
 		return g.Err

@@ -11,12 +11,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// A physical volume has its UUID in its label and in the metadata of its group, which cannot change in one moment.
-// So the metadata first name the next one beside it; then the label gets that, and the metadata follow. A cut in
-// between leaves a group that is whole, and that the next change brings to its end. LVM2 sees a disk missing until
-// then.
+// The UUID of a physical volume is stored both in its label and in its group's metadata, and the
+// two cannot be changed atomically. The metadata therefore first records the new UUID next to the
+// old one. Then the label gets the new UUID, and finally the metadata drops the old one. A power
+// failure between the steps leaves a consistent group, and the next change completes the update.
+// Until then, LVM2 reports the disk as missing.
 
-// Renew gives a physical volume of c another UUID. Renewed is called after the change.
+// Renew gives a physical volume of c a new UUID. The caller must call Host.Renewed after the
+// change.
 func (c *Change) Renew(p *PV, id ondisk.ID) {
 	c.Group.Group.PV(string(p.Label.ID)).Next = id
 	c.then = append(c.then, func() error {
@@ -26,12 +28,12 @@ func (c *Change) Renew(p *PV, id ondisk.ID) {
 	})
 }
 
-// Renewed has the metadata of a group follow the labels.
+// Renewed updates a group's metadata to the new UUIDs in the labels.
 func (h *Host) Renewed(ctx context.Context, group string) error {
 	return h.Edit(ctx, group, What{Always: true}, func(*Change) error { return nil })
 }
 
-// current is a group with the UUIDs that its labels have by now.
+// current returns g with each pending UUID applied that a label already carries.
 func current(g *meta.Group, byID map[ondisk.ID]*PV) *meta.Group {
 	now := g
 	for i, m := range g.PVs {
@@ -46,7 +48,7 @@ func current(g *meta.Group, byID map[ondisk.ID]*PV) *meta.Group {
 	return now
 }
 
-// forget drops UUIDs that old names as the next ones, and that came to nothing.
+// forget drops the pending UUIDs that were already in old and never reached a label.
 func forget(old, now *meta.Group) {
 	for _, m := range now.PVs {
 		if was := old.PV(string(m.ID)); was != nil && was.Next == m.Next {
@@ -55,15 +57,16 @@ func forget(old, now *meta.Group) {
 	}
 }
 
-// Errors of Ignore.
+// Errors returned by Ignore.
 var (
 	ErrIgnored = errors.New("its metadata areas are ignored already")
 	ErrUsed    = errors.New("its metadata areas are in use already")
 	ErrLast    = errors.New("the group would have no metadata area")
 )
 
-// Ignore has the metadata areas of a physical volume of c take no part in changes from the next one on, or again with
-// this one.
+// Ignore sets or clears the ignored flag on the metadata areas of a physical volume of c. Areas
+// that become ignored still receive this change, but no later one. Areas that are no longer ignored
+// take part starting with this change.
 func (c *Change) Ignore(p *PV, yes bool) error {
 	others := false
 	for _, x := range c.Copies {
@@ -77,7 +80,7 @@ func (c *Change) Ignore(p *PV, yes bool) error {
 	}
 	for _, x := range p.Copies {
 		if !yes {
-			x.Header.Committed.Ignored = false // the change is written there, too
+			x.Header.Committed.Ignored = false // so that this change is written there too
 			continue
 		}
 		c.then = append(c.then, func() error { return x.Ignore(true) })
@@ -104,8 +107,8 @@ func (p *PV) canIgnore(yes bool) error {
 	return nil
 }
 
-// Alter changes a physical volume that no group has: it gets another UUID, unless id is empty, and its metadata areas
-// are ignored or not, unless that is nil.
+// Alter changes an orphan physical volume. If id is not empty, it becomes the new UUID. If ignore
+// is not nil, it sets whether the metadata areas are ignored.
 func (h *Host) Alter(ctx context.Context, device string, id ondisk.ID, ignore *bool) error {
 	return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 		p := inv.PV(device)
@@ -138,23 +141,26 @@ func (h *Host) Alter(ctx context.Context, device string, id ondisk.ID, ignore *b
 	})
 }
 
-// CloneRequest is what ImportClone does.
+// CloneRequest holds the arguments of ImportClone.
 type CloneRequest struct {
-	Devices []string // all that the copy of the group has
-	Name    string   // of the group from then on, with a number if it is taken; empty: that of before, with one
-	Import  bool     // also one that is exported
-	NewID   func() ondisk.ID
-	// AddDevices adds the devices to the devices file. Those that it lists already are always updated.
+	Devices []string // all devices of the cloned group
+	// Name is the group's new name. A number is appended if the name is taken. If Name is empty,
+	// the old name with a number is used.
+	Name   string
+	Import bool // also accept and import an exported group
+	NewID  func() ondisk.ID
+	// AddDevices adds the devices to the devices file. Devices that are already listed are always
+	// updated.
 	AddDevices bool
 }
 
-// ImportClone makes a copy of a volume group, such as a snapshot of its disks, a group of its own. After a failure
-// it can be called again. Of the machine's other disks none is touched.
+// ImportClone turns a clone of a volume group, such as a snapshot of its disks, into an independent
+// group. It can be called again after a failure. It does not modify any other disk of the host.
 func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, err error) {
 	search := *h.Search
 	search.Named = q.Devices
 	clone := *h
-	clone.Search, clone.Backups = &search, nil // those that there are belong to the original
+	clone.Search, clone.Backups = &search, nil // the existing backups belong to the original
 	var listed []string
 	for i, d := range q.Devices {
 		if slices.ContainsFunc(q.Devices[:i], func(o string) bool { return disks.Same(o, d) }) {
@@ -220,7 +226,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	return name, err
 }
 
-// only is the one group on the devices of a request.
+// only returns the name of the single group on the request's devices.
 func (h *Host) only(q CloneRequest) (name string, err error) {
 	found, err := h.Search.Find()
 	if err != nil {
@@ -241,13 +247,14 @@ func (h *Host) only(q CloneRequest) (name string, err error) {
 	return inv.Groups[0].Name, nil
 }
 
-// freeName is a name that no group has, made of the one that was asked for or of that of before.
+// freeName returns an unused group name, derived from the requested name or from the old name.
 func (h *Host) freeName(old string, q CloneRequest) (string, error) {
 	found, err := h.Search.Find()
 	if err != nil {
 		return "", err
 	}
-	found = slices.DeleteFunc(found, func(f disks.Found) bool { // a former try may have come so far
+	// Skip the clone's own devices, because an earlier attempt may already have renamed it.
+	found = slices.DeleteFunc(found, func(f disks.Found) bool {
 		return slices.ContainsFunc(q.Devices, func(d string) bool { return disks.Same(d, f.Path) })
 	})
 	inv := Scan(found, false)

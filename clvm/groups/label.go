@@ -14,11 +14,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// ErrKeeps is a device that holds something else.
+// ErrKeeps is returned for a device that holds other data.
 var ErrKeeps = errors.New("the device is in use")
 
-// Label makes a device a physical volume. wipe receives the open device, and erases or refuses what the device
-// holds. Its writes are part of the plan, like all others.
+// Label initializes a device as a physical volume. wipe receives the open device, and either erases
+// its existing content or returns an error. The writes of wipe are part of the plan, like all
+// others.
 func (h *Host) Label(ctx context.Context, device string, n NewPV, wipe func(*disks.Disk) error) error {
 	return h.global(ctx, "", []string{device}, func(inv *Inventory, t *transaction) error {
 		_, err := t.label(inv, device, n, wipe)
@@ -47,7 +48,8 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 		return nil, fmt.Errorf("%s: %w", device, err)
 	}
 
-	// A device that gets the UUID of a known physical volume is being repaired, and still holds its data.
+	// A device that gets the UUID of a known physical volume is being repaired and still holds its
+	// data.
 	var current *meta.Group
 	for _, g := range inv.Groups {
 		if g.PV(string(n.ID)) != nil {
@@ -67,7 +69,8 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 		return nil, err
 	}
 
-	// The old label goes first and the new one comes last, so the device is never a mixture of the two.
+	// The old label is erased first and the new label is written last, so the device is never a
+	// mixture of the two layouts.
 	if err := eraseLabels(d, !n.KeepHead); err != nil {
 		return nil, err
 	}
@@ -83,8 +86,8 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	return p, p.WriteLabel()
 }
 
-// Remnant returns the group whose metadata is at the usual place of a disk, whether or not the disk has a label.
-// It returns nil if there is none.
+// Remnant returns the group whose metadata is at the default offset of a disk, whether or not the
+// disk has a label. It returns nil if there is none.
 func Remnant(d *disks.Disk) *meta.Group {
 	header := make([]byte, ondisk.Sector)
 	if _, err := d.ReadAt(header, firstArea); err != nil {
@@ -117,7 +120,7 @@ func (h *Host) checkMinSize(size uint64) error {
 	return nil
 }
 
-// free tells why a label must not be overwritten, or nil.
+// free returns an error if the label must not be overwritten.
 func (p *PV) free(force bool) error {
 	switch {
 	case force:
@@ -135,12 +138,12 @@ func (p *PV) free(force bool) error {
 	return nil
 }
 
-// unreadable reports whether the physical volume holds the text of a group that cannot be parsed.
+// unreadable reports whether the physical volume holds group metadata that cannot be parsed.
 func (p *PV) unreadable() bool {
 	return slices.ContainsFunc(p.Copies, func(c *commit.Copy) bool { return c.Text != nil && groupOf(c) == "" })
 }
 
-// Unlabel makes a physical volume a device that holds nothing.
+// Unlabel erases the label of a physical volume.
 func (h *Host) Unlabel(ctx context.Context, device string, force bool) error {
 	return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 		p := inv.PV(device)
@@ -167,8 +170,8 @@ func (h *Host) notFound(device string) error {
 	return fmt.Errorf("no physical volume found on %s", device)
 }
 
-// eraseLabels overwrites every label with zeros. If all is true, it also overwrites the other sectors in which a
-// label could be.
+// eraseLabels overwrites every label with zeros. If all is true, it also overwrites the other
+// sectors that could hold a label.
 func eraseLabels(d *disks.Disk, all bool) error {
 	head := make([]byte, ondisk.LabelSpace)
 	if _, err := d.ReadAt(head, 0); err != nil {
@@ -185,7 +188,7 @@ func eraseLabels(d *disks.Disk, all bool) error {
 	return d.Flush()
 }
 
-// mark notes in the label whether a group has the physical volume.
+// mark records in the label whether the physical volume belongs to a group.
 func (p *PV) mark(inUse bool) error {
 	if p.Label.Version == 0 || p.Label.InUse == inUse {
 		return nil

@@ -12,19 +12,22 @@ import (
 
 // NewPV describes a new physical volume. Sizes are in bytes, and the defaults are lvm2's.
 type NewPV struct {
-	ID       ondisk.ID
-	Areas    int    // Areas is the number of metadata areas: 0, 1 or 2.
-	AreaSize uint64 // AreaSize is the least size of a metadata area. The default is 1020 KiB.
+	ID    ondisk.ID
+	Areas int // Areas is the number of metadata areas: 0, 1 or 2.
+	// AreaSize is the minimum size of a metadata area. The default is 1020 KiB.
+	AreaSize uint64
 	BootSize uint64 // BootSize is the size of the bootloader area.
-	Align    uint64 // Align is the alignment of the first extent. The default depends on the device.
-	Force    bool   // Force allows a device that belongs to a volume group.
+	// Align is the alignment of the first extent. The default depends on the device.
+	Align uint64
+	Force bool // Force allows a device that belongs to a volume group.
 
 	AlignOffset uint64  // AlignOffset shifts the first extent.
 	Size        uint64  // Size limits the physical volume to the start of its device.
 	LabelSector *uint64 // LabelSector is the sector of the label, from 0 to 3. The default is 1.
 	Ignored     bool    // Ignored keeps the metadata areas out of use.
 	KeepHead    bool    // KeepHead preserves the sectors next to the label.
-	// Backup is the group that had a physical volume with this ID. The extents stay where they were.
+	// Backup is a backup of the group that had a physical volume with this ID. The extents keep
+	// their previous position.
 	Backup *meta.Group
 }
 
@@ -58,7 +61,7 @@ func (n NewPV) aligned(s *disks.Search, device string) NewPV {
 	return n
 }
 
-// label returns the layout of a device of the given size. n.Align is set.
+// label returns the layout for a device of the given size. n.Align must be set.
 func (n NewPV) label(size uint64) (ondisk.Label, error) {
 	if n.Size > size {
 		return ondisk.Label{}, fmt.Errorf("the device has %d bytes: its physical volume cannot have %d", size, n.Size)

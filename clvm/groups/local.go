@@ -17,24 +17,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// DefaultSystemDir is where lvm.conf lies.
+// DefaultSystemDir is the directory that contains lvm.conf.
 const DefaultSystemDir = "/etc/lvm"
 
-// Local says how this machine is set up, in LVM2's own files.
+// Local describes this host's setup, which is based on LVM2's own configuration files.
 type Local struct {
-	SystemDir string   // empty: DefaultSystemDir
-	Settings  []string // in the grammar of lvm.conf; they count before the files
-	Devices   []string // the only ones to look at; none: what the files allow
-	// DevicesFile replaces the devices file that lvm.conf names; "" in it switches that off.
+	SystemDir string   // defaults to DefaultSystemDir
+	Settings  []string // in lvm.conf syntax; they override the files
+	Devices   []string // the only devices to scan; if empty, the configuration decides
+	// DevicesFile overrides the devices file named in lvm.conf. A pointer to "" disables the
+	// devices file.
 	DevicesFile *string
-	Locker      locks.Locker // nil: this machine's
+	Locker      locks.Locker // defaults to the local lock files
 	Profile     string       // Profile is the name of a command profile, or empty.
 }
 
-// EnvDevices names a variable with the devices and files to look at, separated by commas.
+// EnvDevices is the environment variable that lists the devices and files to scan, separated by
+// commas.
 const EnvDevices = "BLOCKHOUSE_LVM_DEVICES"
 
-// FromEnv is how a process is set up: LVM_SYSTEM_DIR is LVM2's variable, EnvDevices ours.
+// FromEnv returns the setup given by the environment: LVM2's LVM_SYSTEM_DIR and Blockhouse's
+// EnvDevices.
 func FromEnv(env func(string) string) Local {
 	l := Local{SystemDir: env("LVM_SYSTEM_DIR")}
 	for _, w := range strings.Split(env(EnvDevices), ",") {
@@ -45,7 +48,7 @@ func FromEnv(env func(string) string) Local {
 	return l
 }
 
-// Host reads the files.
+// Host reads the configuration files and returns the host and the merged configuration.
 func (l Local) Host() (*Host, text.Section, error) {
 	dir := l.SystemDir
 	if dir == "" {
@@ -75,7 +78,7 @@ func (l Local) Host() (*Host, text.Section, error) {
 	return h, conf, nil
 }
 
-// devicesFile finds LVM2's devices file. One that lvm.conf names need not be there.
+// devicesFile locates LVM2's devices file. A file that is named only by lvm.conf need not exist.
 func (l Local) devicesFile(s *disks.Search, dir string) error {
 	if !s.Conf.Bool("devices/use_devicesfile", true) && l.DevicesFile == nil {
 		return nil
@@ -98,7 +101,7 @@ func (l Local) devicesFile(s *disks.Search, dir string) error {
 	return nil
 }
 
-// HostName is this machine's, for whoever reads metadata.
+// HostName returns this host's name, which is recorded in the metadata for information.
 func HostName() string {
 	s, err := os.Hostname()
 	if err != nil {
@@ -114,6 +117,6 @@ func (h *Host) identify(conf text.Section) {
 		return
 	}
 	h.SystemID, h.NoSystemID = lvmconf.CleanSystemID(source)
-	// Earlier releases wrote the source into groups without cleaning it.
+	// Earlier releases wrote the source value into groups without sanitizing it.
 	h.ExtraSystemIDs = append(conf.Strings("local/extra_system_ids"), source)
 }

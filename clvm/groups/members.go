@@ -19,8 +19,8 @@ func NewID() ondisk.ID {
 	return ondisk.NewID(b)
 }
 
-// Admit adds devices to the group. A device that is not yet a physical volume is labeled as n describes, after wipe
-// has seen it, and is returned in fresh. The change comes from EditWith or CreateWith.
+// Admit adds devices to the group. A device that is not yet a physical volume is passed to wipe,
+// labeled as n describes, and returned in fresh. c must come from EditWith or CreateWith.
 func (c *Change) Admit(devices []string, n NewPV, wipe func(*disks.Disk) error) (fresh []string, err error) {
 	for i, device := range devices {
 		if slices.ContainsFunc(devices[:i], func(other string) bool { return disks.Same(other, device) }) {
@@ -50,7 +50,8 @@ func (c *Change) Admit(devices []string, n NewPV, wipe func(*disks.Disk) error) 
 	return fresh, nil
 }
 
-// Trial returns an error if the devices could not join g, and otherwise those that would be labeled. It writes nothing.
+// Trial returns an error if the devices could not join g, and otherwise the devices that would be
+// labeled. It writes nothing.
 //
 // Deprecated: Change.Admit validates all devices before anything is written.
 func (h *Host) Trial(inv *Inventory, g *Group, devices []string, n NewPV,
@@ -60,7 +61,7 @@ func (h *Host) Trial(inv *Inventory, g *Group, devices []string, n NewPV,
 	return fresh, errors.Join(err, t.close())
 }
 
-// Join makes a physical volume that no group has one of c's.
+// Join adds an orphan physical volume to the group.
 func (c *Change) Join(p *PV) error {
 	if err := c.Resizeable(); err != nil {
 		return err
@@ -70,7 +71,7 @@ func (c *Change) Join(p *PV) error {
 		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
 	case p.Group != nil:
 		return fmt.Errorf("physical volume %s: %w, by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
-	case p.Outdated == "": // else its group was seen without it
+	case p.Outdated == "": // otherwise its former group is known to have dropped it
 		if err := p.free(false); err != nil {
 			return err
 		}
@@ -98,8 +99,8 @@ func (c *Change) Join(p *PV) error {
 	return nil
 }
 
-// checkSectors returns an error if the sector size of p does not suit the group. A volume that grew onto larger
-// sectors could no longer be read by its filesystem or served as the same LUN.
+// checkSectors returns an error if the sector size of p does not suit the group. A volume that grew
+// onto larger sectors could no longer be read by its filesystem or served as the same LUN.
 func (c *Change) checkSectors(p *PV) error {
 	if c.ExtentSize*meta.SectorSize < uint64(p.Sector()) {
 		return fmt.Errorf("the extent size of volume group %s is smaller than the %d-byte sectors of %s", c.Name, p.Sector(), p.Path)
@@ -112,8 +113,8 @@ func (c *Change) checkSectors(p *PV) error {
 		"next: use another volume group, or set devices/allow_mixed_block_sizes in lvm.conf", c.PVs[0].Path, c.PVs[0].Sector(), p.Path, p.Sector())
 }
 
-// Leave takes a physical volume out of c. Its areas lose their texts when the others no
-// longer name it.
+// Leave removes a physical volume from the group. Its metadata areas are cleared only after the
+// remaining copies no longer list it.
 func (c *Change) Leave(p *PV) error {
 	if err := c.Resizeable(); err != nil {
 		return err
@@ -134,9 +135,8 @@ func (c *Change) Leave(p *PV) error {
 	return nil
 }
 
-// release makes physical volumes ones that no group has. The texts go last: while there
-// is one, there is the group, and a label that says otherwise is made right with its next
-// change.
+// release turns physical volumes into orphans. The metadata is cleared last. The group exists as
+// long as one copy remains, and its next change corrects any label that already says otherwise.
 func release(l ...*PV) error {
 	for _, p := range l {
 		if err := p.mark(false); err != nil {

@@ -12,24 +12,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// MoveRequest says what Move moves.
+// MoveRequest holds the arguments of Move.
 type MoveRequest struct {
-	// Plan reads the group: which extents, of which volume (nil = of all), and where to.
+	// Plan inspects the group and returns the source extents, the volume to move (nil for all
+	// volumes), and the destination.
 	Plan func(*Change) (from []meta.Run, of *meta.LV, to meta.Request, err error)
-	// May is asked about a volume before each step that touches it: lvm2 may have activated it since the last one.
+	// May returns an error if a volume must not be moved. It is called before each step that
+	// touches the volume, because lvm2 may have activated the volume since the previous step.
 	May func(*meta.LV) error
-	// Done hears how many extents have moved, of how many.
+	// Done is called after each step with the number of extents moved so far and the total.
 	Done func(moved, all uint64)
 }
 
-// moveStep is how much is copied under the group's lock at a time: others wait so long.
+// moveStep is the number of bytes copied per step. Each step holds the group's lock, so this limits
+// how long other commands wait.
 const moveStep = 64 << 20
 
-// ErrNothing is a move of extents that no volume has.
+// ErrNothing is returned if none of the source extents is allocated.
 var ErrNothing = errors.New("no data to move")
 
-// Move copies data of volumes that nobody uses to other extents. Each step is a change of its
-// own: whoever ends it in between has whole volumes, and goes on by asking for the same again.
+// Move moves the data of unused volumes to other extents. Each step is committed separately. An
+// interrupted move therefore leaves the volumes intact, and repeating the request resumes it.
 func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error) {
 	held := map[ondisk.ID]locks.Lock{}
 	defer func() {
@@ -38,7 +41,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 		}
 	}()
 	step := *h
-	step.Backups = nil // one for all steps
+	step.Backups = nil // back up once for all steps
 	all, moved := uint64(0), uint64(0)
 	for first := true; first || moved < all; first = false {
 		if err := ctx.Err(); err != nil {
@@ -72,14 +75,15 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				return err
 			}
 			if m == nil {
-				all = moved // somebody else has removed the rest
+				all = moved // another command has removed the remaining extents
 				return nil
 			}
 			if err := q.May(m.LV); err != nil {
 				return err
 			}
-			// A cluster's lock may have been lost since the last step, and nobody says so. Nobody else asks for it
-			// while it is taken anew: that takes the group's.
+			// A cluster lock may have been lost without notice since the last step, so release and
+			// retake it. No other command can take it in between, because that requires the group's
+			// lock.
 			if l := held[m.LV.ID]; l != nil {
 				delete(held, m.LV.ID)
 				if err := l.Unlock(0); err != nil {
@@ -108,7 +112,8 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 	return nil
 }
 
-// rehearse moves all extents in a copy of the group, so that a move which cannot be completed does not begin.
+// rehearse moves all extents in an in-memory copy of the group, so that a move that cannot be
+// completed never starts.
 func rehearse(g *meta.Group, from []meta.Run, of *meta.LV, to meta.Request, may func(*meta.LV) error) error {
 	g = g.Clone()
 	inClone := func(runs []meta.Run) []meta.Run {

@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Resize gives a physical volume the size of its device, or that of size in bytes.
+// Resize resizes a physical volume to size bytes, or to the size of its device if size is 0.
 func (h *Host) Resize(ctx context.Context, device string, size int64) error {
 	found, err := h.Search.Find()
 	if err != nil {
@@ -49,7 +49,8 @@ func (h *Host) Resize(ctx context.Context, device string, size int64) error {
 		if err := c.Group.Group.Resize(m, to, int64(to.Size)); err != nil {
 			return err
 		}
-		// The second metadata area and the extents never overlap, not even after a power cut.
+		// Relabel before the commit when growing, and after it when shrinking. The second metadata
+		// area and the extents then never overlap, even after a power failure.
 		if m.Extents >= had {
 			return p.relabel(to)
 		}
@@ -58,7 +59,8 @@ func (h *Host) Resize(ctx context.Context, device string, size int64) error {
 	})
 }
 
-// resized returns a physical volume and the label that it has with a new size. A size of 0 is that of the device.
+// resized returns a physical volume and the label that it would have with the new size. A size of 0
+// means the size of the device.
 func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.Label, error) {
 	p := inv.PV(device)
 	if p == nil {
@@ -85,14 +87,14 @@ func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.L
 	return p, l, h.checkMinSize(l.Size)
 }
 
-// relabel gives a physical volume another label, and moves its metadata to the areas of that label.
+// relabel gives a physical volume a new label and moves its metadata to the areas of that label.
 func (p *PV) relabel(l ondisk.Label) error {
 	for i, c := range p.Copies {
 		to := l.Metadata[i]
 		if c.Area == to {
 			continue
 		}
-		// If the move overwrites the area, the label must stop naming the area first.
+		// If the move overwrites the old area, first remove that area from the label.
 		if to.Offset < c.Area.Offset+c.Area.Size && c.Area.Offset < to.Offset+to.Size {
 			if i == 0 || p.Copies[0].Err != nil {
 				return fmt.Errorf("%s: the only readable metadata area would overlap its old position", p.Path)
@@ -102,7 +104,8 @@ func (p *PV) relabel(l ondisk.Label) error {
 				return err
 			}
 		}
-		// An area that cannot be read, for example because the device has shrunk, is written again by the next change.
+		// An area that cannot be read, for example because the device has shrunk, is rewritten by
+		// the next change.
 		if err := c.Move(to); err != nil {
 			return err
 		}

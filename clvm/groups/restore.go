@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// Restore puts the metadata of a backup in force. Its physical volumes have to be there. may is
-// asked about the group as it is now, if there is one.
+// Restore commits the metadata of a backup. All physical volumes of the backup must be present. If
+// the group currently exists, may is called with it and can refuse the restore.
 func (h *Host) Restore(ctx context.Context, g *meta.Group, may func(now *Group) error) error {
 	return h.global(ctx, g.Name, nil, func(inv *Inventory, t *transaction) error {
 		if err := g.Check(); err != nil {
@@ -30,7 +30,8 @@ func (h *Host) Restore(ctx context.Context, g *meta.Group, may func(now *Group) 
 		if err != nil {
 			return err
 		}
-		// The backup decides where the data is. The current metadata may be the damage that is being repaired.
+		// The backup determines where the data is, because the current metadata may be the damage
+		// that is being repaired.
 		if err := t.include(nil, g, members...); err != nil {
 			return err
 		}
@@ -53,7 +54,8 @@ func (h *Host) Restore(ctx context.Context, g *meta.Group, may func(now *Group) 
 			copies = append(copies, p.Copies...)
 		}
 		if now != nil {
-			g.Seqno = max(g.Seqno, now.Seqno) // a disk that the backup does not know may have the highest number
+			// A disk that is not in the backup may have the highest sequence number.
+			g.Seqno = max(g.Seqno, now.Seqno)
 		}
 		g.Seqno++
 		err = t.commit(nil, g, members, copies)

@@ -15,16 +15,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// transaction is the only way in which this package writes to disks. An operation records all of its writes in the
-// plan, and run validates them and executes them. An operation that fails before run has changed nothing.
+// transaction is the only way in which this package writes to disks. An operation records all of
+// its writes in the plan, and run validates and executes them. An operation that fails before run
+// has changed nothing.
 type transaction struct {
 	disks.Plan
 	host *Host
-	// opened holds the devices that the transaction has opened in addition to those of the inventory.
+	// opened holds the devices that the transaction has opened in addition to those of the
+	// inventory.
 	opened []*disks.Disk
 	// relabeled lists the labels whose UUID changes, for the devices file.
 	relabeled []relabeling
-	// old and next are the versions of the group before and after the change, for the backups. Either may be nil.
+	// old and next are the versions of the group before and after the change, for the backups.
+	// Either may be nil.
 	old, next *meta.Group
 }
 
@@ -107,8 +110,8 @@ func (h *Host) record(ctx context.Context, changes []relabeling) (err error) {
 	return nil
 }
 
-// include adds physical volumes to the plan, and protects the extents that either version of their group
-// allocates on them. A version may be nil.
+// include adds physical volumes to the plan, and protects the extents that either version of their
+// group allocates on them. Either version may be nil.
 func (t *transaction) include(old, next *meta.Group, pvs ...*PV) error {
 	was, err := allocations(old)
 	if err != nil {
@@ -125,7 +128,7 @@ func (t *transaction) include(old, next *meta.Group, pvs ...*PV) error {
 	return nil
 }
 
-// allocations returns the ranges that the volumes of g have on each physical volume.
+// allocations returns the ranges that the volumes of g occupy on each physical volume.
 func allocations(g *meta.Group) (map[ondisk.ID][]disks.Allocation, error) {
 	out := map[ondisk.ID][]disks.Allocation{}
 	if g == nil {
@@ -162,7 +165,7 @@ func (t *transaction) commit(old, next *meta.Group, pvs []*PV, copies []*commit.
 		return fmt.Errorf("volume group %s is changed, but a later step failed: %w", next.Name, err)
 	})
 	t.old, t.next = old, next
-	for _, p := range pvs { // a power cut may have come between an earlier commit and its label
+	for _, p := range pvs { // a power failure may have kept an earlier commit from updating the label
 		if next.PV(string(p.Label.ID)) != nil {
 			if err := p.mark(true); err != nil {
 				return err
@@ -172,8 +175,8 @@ func (t *transaction) commit(old, next *meta.Group, pvs []*PV, copies []*commit.
 	return nil
 }
 
-// discardFreed plans discards of the extents that old allocates and next does not, if lvm.conf asks for them.
-// next is nil for a group that is removed.
+// discardFreed plans discards of the extents that old allocates and next does not, if lvm.conf
+// enables discards. next is nil for a group that is being removed.
 func (t *transaction) discardFreed(old, next *meta.Group, pvs []*PV) error {
 	if !t.host.Search.Conf.Bool("devices/issue_discards", false) {
 		return nil
