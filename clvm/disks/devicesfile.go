@@ -28,7 +28,8 @@ type entry struct {
 	idType, idName, pvid, part string
 }
 
-// byName reports whether the entry identifies its device only by a name, which can change at any boot.
+// byName reports whether the entry identifies its device only by a name, which can change at any
+// boot.
 func (e entry) byName() bool { return e.idType == "" || e.idType == "devname" }
 
 // readDevicesFile returns nil if the search uses no devices file.
@@ -70,7 +71,8 @@ func (f *devicesFile) match(path string, id identity) int {
 	})
 }
 
-// renamed returns the UUIDs of the physical volumes that are listed by a name which no longer leads to them.
+// renamed returns the UUIDs of the physical volumes that are listed under a device name that no
+// longer leads to them.
 func (f *devicesFile) renamed() (ids []string) {
 	for _, e := range f.entries {
 		if e.byName() && e.pvid != "" && labelID(e.idName) != e.pvid {
@@ -169,8 +171,9 @@ func (s *Search) CanRecord() error {
 	return nil
 }
 
-// Record notes in the devices file that the label of a device has changed from the UUID old to now. Either may
-// be empty. A device that is not listed is added. The caller holds the lock of the devices file.
+// Record updates the devices file after the label of a device has changed from the UUID old to now.
+// Either may be empty. A device that is not listed is added. The caller holds the lock of the
+// devices file.
 func (s *Search) Record(path string, old, now ondisk.ID) error {
 	f, err := s.readDevicesFile()
 	name := s.kernelName(path)
@@ -203,7 +206,8 @@ func (s *Search) Record(path string, old, now ondisk.ID) error {
 	return f.write(s.File)
 }
 
-// write replaces the file. It raises the change counter and drops the hash, which lvm2 computes again.
+// write replaces the file. It increments the change counter and drops the hash, which lvm2
+// recomputes.
 func (f *devicesFile) write(path string) error {
 	var out strings.Builder
 	for _, line := range f.lines {

@@ -1,8 +1,9 @@
-// Package disks finds and opens what physical volumes lie on: block devices, past the
-// page cache, because other hosts write them, and plain files.
+// Package disks finds and opens the block devices and regular files that hold physical volumes.
+// Block devices are opened with O_DIRECT, because other hosts write to them.
 //
-// Every write passes through Disk, which refuses one that would touch the data of a logical volume (Protect) or a
-// component of another device. A Plan validates all writes of a command before it executes the first.
+// Every write passes through Disk, which refuses writes that would touch the data of a logical
+// volume (see Protect) or a component of another device. A Plan validates all writes of a command
+// before it executes the first.
 package disks
 
 import (
@@ -17,13 +18,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/rawdev"
 )
 
-// Disk is an open device or file. Offsets and lengths of its calls are multiples of
-// 512, whatever the device wants.
+// Disk is an open device or file. Offsets and lengths must be multiples of 512, regardless of the
+// device's sector size.
 type Disk struct {
 	Path   string
 	Size   int64
 	f      *os.File
-	sector int64 // of the device, 0 for a file
+	sector int64 // sector size of the device; 0 for a file
 	how    How
 	medium Medium
 	by     *Search
@@ -31,23 +32,23 @@ type Disk struct {
 	guard  *guard
 }
 
-// Medium takes writes in the place of a device: tests lose there what was not flushed.
+// Medium receives writes in place of a device. Tests use it to drop unflushed writes.
 type Medium interface {
 	io.WriterAt
 	Flush() error
 }
 
-// ErrKind is a path that is neither a block device nor a regular file.
+// ErrKind is returned for a path that is neither a block device nor a regular file.
 var ErrKind = errors.New("it is neither a block device nor a file")
 
-// How a disk is opened.
+// How is the mode in which a disk is opened.
 type How uint8
 
-// The ways.
+// The open modes.
 const (
 	Read How = iota
 	Write
-	// Alone is Write for a device that nobody has mounted or otherwise in use.
+	// Alone is like Write, but fails if the device is mounted or otherwise in use.
 	Alone
 )
 
@@ -68,10 +69,10 @@ func Open(path string, how How) (*Disk, error) {
 	if block {
 		flags |= unix.O_DIRECT
 		if how == Alone {
-			flags |= unix.O_EXCL // of block devices only: open(2)
+			flags |= unix.O_EXCL // defined only for block devices; see open(2)
 		}
 	}
-	fd, err := unix.Open(path, flags, 0) // os.OpenFile asks whether one can poll it
+	fd, err := unix.Open(path, flags, 0) // os.OpenFile would probe whether it is pollable
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
@@ -95,8 +96,8 @@ func Open(path string, how How) (*Disk, error) {
 	return d, nil
 }
 
-// Writable opens the disk for writing, too. Those that are only looked at never are: to
-// close one that was open for writing has udev look at it again.
+// Writable reopens the disk for reading and writing. Disks that are only scanned are never opened
+// for writing, because closing such a descriptor makes udev probe the device again.
 func (d *Disk) Writable() error {
 	if d.how != Read {
 		return nil
@@ -118,17 +119,17 @@ func (d *Disk) Writable() error {
 	return old.Close()
 }
 
-// align is what O_DIRECT wants of memory on any device.
+// align is a memory alignment that satisfies O_DIRECT on any device.
 const align = 4096
 
-// aligned gives n bytes at an address that O_DIRECT takes.
+// aligned returns a buffer of n bytes that is aligned for O_DIRECT.
 func aligned(n int64) []byte {
 	b := make([]byte, n+align)
 	skip := -int64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) & (align - 1)
 	return b[skip : skip+n : skip+n]
 }
 
-// direct tells whether the device takes a call as it is: without a copy in between.
+// direct reports whether the I/O can be passed to the device without a bounce buffer.
 func (d *Disk) direct(p []byte, off int64) bool {
 	return d.sector == 0 || len(p) > 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))&(align-1) == 0 &&
 		off%d.sector == 0 && int64(len(p))%d.sector == 0
@@ -139,7 +140,7 @@ func (d *Disk) around(off int64, n int) (from, to int64) {
 	return off / d.sector * d.sector, (off + int64(n) + d.sector - 1) / d.sector * d.sector
 }
 
-// Reach says why the disk cannot be read now. What the page cache has of it is no answer.
+// Reach returns an error if the disk cannot be read now. It bypasses the page cache.
 func (d *Disk) Reach() error {
 	if d.sector == 0 {
 		if err := unix.Fadvise(int(d.f.Fd()), 0, align, unix.FADV_DONTNEED); err != nil {
@@ -186,7 +187,7 @@ func (d *Disk) write(p []byte, off int64) (err error) {
 	}
 	from, to := d.around(off, len(p))
 	b := aligned(to - from)
-	if to-from != int64(len(p)) { // a device with sectors of 4096 bytes
+	if to-from != int64(len(p)) { // read-modify-write for 4096-byte sectors
 		if _, err := d.f.ReadAt(b, from); err != nil {
 			return err
 		}
@@ -196,7 +197,7 @@ func (d *Disk) write(p []byte, off int64) (err error) {
 	return err
 }
 
-// Flush makes everything durable that was written before.
+// Flush makes all previous writes durable.
 func (d *Disk) Flush() error {
 	if d.plan != nil {
 		d.plan.recordFlush(d)
@@ -222,7 +223,7 @@ func (d *Disk) Served() bool {
 	return unix.FcntlFlock(d.f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// Sector is the size of the device's sectors.
+// Sector returns the sector size of the device in bytes.
 func (d *Disk) Sector() int64 { return max(d.sector, 512) }
 
 // Close closes the disk.

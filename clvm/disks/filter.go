@@ -11,15 +11,17 @@ import (
 
 // nameFilter applies devices/scan, devices/global_filter and devices/filter to the names of a device.
 type nameFilter struct {
-	lists   map[string][]pattern // lists holds the patterns of each setting.
-	aliases map[string][]string  // aliases holds the further names of each device.
-	scan    []string             // scan lists the directories of devices/scan, unless it is the default.
-	lenient bool                 // see Search.Lenient
+	lists map[string][]pattern // lists holds the patterns of each setting.
+	// aliases holds the other names of each device.
+	aliases map[string][]string
+	scan    []string // scan lists the directories of devices/scan, unless it is the default.
+	lenient bool     // see Search.Lenient
 }
 
 type pattern struct {
-	accept               bool
-	matches, matchesInGo func(string) bool // matchesInGo reads the pattern in Go's dialect, if that is valid.
+	accept bool
+	// matchesInGo interprets the pattern in Go's regexp syntax, if it is valid there.
+	matches, matchesInGo func(string) bool
 }
 
 var filterKeys = []string{"devices/global_filter", "devices/filter"}
@@ -45,8 +47,9 @@ func (s *Search) nameFilter() (*nameFilter, error) {
 	return f, nil
 }
 
-// rejects returns the setting that excludes a device, or "". The first pattern that matches a name decides for
-// that name. A list rejects a device if it rejects one of the device's names and accepts none.
+// rejects returns the setting that excludes a device, or "". The first pattern that matches a name
+// decides for that name. A list rejects a device if it rejects one of the device's names and
+// accepts none.
 func (f *nameFilter) rejects(path string) string {
 	names := append([]string{path}, f.aliases[path]...)
 	if f.lenient && !slices.ContainsFunc(filterKeys, func(key string) bool { return rejected(f.lists[key], names, true) }) {
@@ -135,9 +138,10 @@ func parsePattern(text string) (pattern, error) {
 	return p, nil
 }
 
-// CompileRegexp compiles a regular expression of lvm2. That dialect has no repetition counts and no named classes,
-// and a backslash only quotes the next character: `\d` matches "d", and `{2}` matches itself. The start and the
-// end of a name are characters, so `.` and `[^x]` match them too.
+// CompileRegexp compiles a regular expression in lvm2's dialect. That dialect has no repetition
+// counts and no named classes, and a backslash only quotes the next character: `\d` matches "d",
+// and `{2}` matches itself. The start and the end of a name count as characters, so `.` and `[^x]`
+// match them too.
 func CompileRegexp(expr string) (matches func(name string) bool, err error) {
 	const start, end = "\x02", "\x03"
 	var out strings.Builder

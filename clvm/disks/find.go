@@ -15,27 +15,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
-// Search says where physical volumes are looked for.
+// Search configures which devices are scanned for physical volumes.
 type Search struct {
-	// Named are the only ones, where there are any: block devices and files.
+	// Named lists block devices and files. If it is not empty, only these are scanned.
 	Named []string
-	// MayLack has Find leave out those of Named that are not there, like disks that are away; else it fails.
+	// MayLack makes Find skip the entries of Named that do not exist, as if they were missing
+	// disks. Otherwise Find fails.
 	MayLack bool
 	// Conf is lvm.conf.
 	Conf text.Section
-	// File is LVM2's devices file; empty: there is none, and every disk is looked at.
+	// File is the path of LVM2's devices file. If it is empty, every disk is scanned.
 	File string
-	// Lenient makes Find keep the disks from which earlier releases served volumes: a path that multipathd has not
-	// claimed, a disk outside devices/scan, and a disk that a filter accepts when it is read as a regular expression of Go.
+	// Lenient makes Find keep the disks from which earlier releases served volumes: a path that
+	// multipathd has not claimed, a disk outside devices/scan, and a disk that a filter accepts
+	// when it is read as a Go regular expression.
 	Lenient bool
-	// Sys and Dev are /sys and /dev; tests have their own.
+	// Sys and Dev replace /sys and /dev in tests.
 	Sys, Dev string
-	// Medium gives what takes the writes to a device; nil: the device does.
+	// Medium returns the Medium that receives the writes to a device. If it is nil, writes go to
+	// the device.
 	Medium func(path string) Medium
 }
 
-// Open opens a device that need not be one of those that Find lists. It refuses to open a device for writing if
-// Admits refuses it.
+// Open opens a device, which need not be in the result of Find. It refuses to open a device for
+// writing if Admits refuses the device.
 func (s *Search) Open(path string, how How) (*Disk, error) {
 	if s != nil && how != Read {
 		if err := s.Admits(path); err != nil {
@@ -55,8 +58,8 @@ func (s *Search) Open(path string, how How) (*Disk, error) {
 // ErrExcluded reports a device that the configuration excludes.
 var ErrExcluded = errors.New("the device is excluded")
 
-// Admits returns an error if a device must not become a physical volume. The devices file is no obstacle,
-// because a new physical volume is added to it.
+// Admits returns an error if a device must not become a physical volume. It ignores the devices
+// file, because a new physical volume is added to that file.
 func (s *Search) Admits(path string) error {
 	if err := s.claimed(path); err != nil {
 		return err
@@ -94,17 +97,18 @@ func (s *Search) Admits(path string) error {
 // Found is a device that may be a physical volume.
 type Found struct {
 	Path string
-	// IDs limits the device to these physical volumes, which the devices file lists under another name. Nil allows any.
+	// IDs restricts the device to these physical volume UUIDs, which the devices file lists under
+	// another name. Nil allows any UUID.
 	IDs []string
 
 	by *Search
 }
 
-// Open opens it.
+// Open opens the device.
 func (f Found) Open(how How) (*Disk, error) { return f.by.Open(f.Path, how) }
 
-// Find lists the devices to look at. What it leaves out is not opened: disks with
-// partitions, paths and parts of others, and what lvm.conf's filters reject.
+// Find returns the devices to scan. It omits, without opening them, partitioned disks, multipath
+// paths, components of other devices, and devices that lvm.conf's filters reject.
 func (s *Search) Find() ([]Found, error) {
 	if len(s.Named) > 0 {
 		return s.findNamed()
@@ -133,7 +137,7 @@ func (s *Search) Find() ([]Found, error) {
 	for _, n := range names {
 		name, path := n.Name(), s.devPath(n.Name())
 		if unix.Access(path, unix.F_OK) != nil {
-			continue // a container has no node for the device
+			continue // a container may have no device node for it
 		}
 		if filter.rejects(path) != "" || s.unusable(name, file != nil) != "" || s.holder(name) != "" || s.inMultipath(name, wwids) {
 			continue
@@ -142,7 +146,8 @@ func (s *Search) Find() ([]Found, error) {
 			out = append(out, Found{path, nil, s})
 			continue
 		}
-		// A device with a stable identifier is never taken for a renamed one, because it may be a clone.
+		// A device with a stable identifier is never treated as a renamed device, because it may be
+		// a clone.
 		if id := s.identify(name); file.match(path, id) >= 0 {
 			out = append(out, Found{path, nil, s})
 		} else if len(renamed) > 0 && !s.mapped(name, "LVM-") &&
@@ -172,14 +177,16 @@ func (s *Search) findNamed() (out []Found, err error) {
 	return out, nil
 }
 
-// Candidate returns a device for a scan in addition to those of Find. The caller has checked it with Admits.
+// Candidate returns a device to scan in addition to those of Find. The caller has checked it with
+// Admits.
 func (s *Search) Candidate(path string) Found { return Found{Path: path, by: s} }
 
 func (s *Search) devPath(name string) string {
 	return filepath.Join(s.dev(), strings.ReplaceAll(name, "!", "/"))
 }
 
-// Sees tells why a device would not be looked at as the physical volume with an ID, or nil.
+// Sees returns an error if a scan would not find the device as the physical volume with the given
+// UUID.
 func (s *Search) Sees(path, id string) error {
 	found, err := s.Find()
 	if err != nil {
@@ -198,10 +205,10 @@ func (s *Search) Sees(path, id string) error {
 	return fmt.Errorf("%w the disks that lvm.conf's filters allow, or is in use: name it with --devices", ErrUnseen)
 }
 
-// ErrUnseen is a device that is not looked at.
+// ErrUnseen is returned for a device that is not scanned.
 var ErrUnseen = errors.New("it is not among")
 
-// Same tells whether two paths lead to one device or file.
+// Same reports whether two paths refer to the same device or file.
 func Same(a, b string) bool {
 	if a == b {
 		return true
@@ -230,8 +237,8 @@ func or(a, b string) string {
 	return a
 }
 
-// unusable returns why a block device cannot be a physical volume, or "". listed is true if the user has listed
-// the device, which allows a logical volume.
+// unusable returns why a block device cannot be a physical volume, or "". listed is true if the
+// user has listed the device, in which case it may be a logical volume.
 func (s *Search) unusable(name string, listed bool) string {
 	dir := s.sysDir(name)
 	if size := sysfs(dir + "/size"); size == "" || size == "0" {
@@ -249,14 +256,14 @@ func (s *Search) unusable(name string, listed bool) string {
 	return ""
 }
 
-// mapped tells whether a device is device-mapper's, and of a kind.
+// mapped reports whether a device is a device-mapper device whose UUID starts with kind.
 func (s *Search) mapped(name, kind string) bool {
 	return strings.HasPrefix(name, "dm-") &&
 		strings.HasPrefix(sysfs(filepath.Join(s.sys(), "class/block", name, "dm/uuid")), kind)
 }
 
-// sysfs reads a short file. Machines have thousands of them: os.ReadFile takes three times the
-// system calls.
+// sysfs reads a short sysfs file. It avoids os.ReadFile, which makes three times as many system
+// calls, because a host has thousands of these files.
 func sysfs(path string) string {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

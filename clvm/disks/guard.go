@@ -21,9 +21,9 @@ var ErrAllocated = errors.New("the range belongs to a logical volume")
 // guard holds the allocations of a disk before and after the current change.
 type guard struct{ before, after []Allocation }
 
-// Protect declares the ranges that logical volumes have on the disk before and after the current change.
-// From then on WriteAt refuses to touch any of them. Zero and CopyFrom may fill a range that the change
-// allocates, and Discard may release one that it frees.
+// Protect declares the ranges that logical volumes occupy on the disk before and after the current
+// change. From then on WriteAt refuses to touch any of them. Zero and CopyFrom may fill a range
+// that the change allocates, and Discard may discard a range that the change frees.
 func (d *Disk) Protect(before, after []Allocation) { d.guard = &guard{before, after} }
 
 // Protected reports whether WriteAt would refuse the range because of Protect.
@@ -105,7 +105,8 @@ func (d *Disk) CopyFrom(source *Disk, from, off, n int64) error {
 	return d.submit(write{kind: writeCopy, off: off, n: n, source: source, from: from})
 }
 
-// Discard tells the device that a range is unused. It does nothing on a device that does not support discards.
+// Discard marks a range of the device as unused. It does nothing on a device that does not support
+// discards.
 func (d *Disk) Discard(off, n int64) error {
 	return d.submit(write{kind: writeDiscard, off: off, n: n})
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// ErrMember reports a device that is part of an md array or of a multipath map. A write to it would bypass the
-// array or the map.
+// ErrMember reports a device that is part of an md array or of a multipath map. A write to it would
+// bypass the array or the map.
 var ErrMember = errors.New("the device is a component of another device")
 
 // claimed returns ErrMember if an assembled array or map holds the device.
@@ -37,7 +37,8 @@ func (s *Search) claimed(path string) error {
 	return nil
 }
 
-// holder returns the md array or multipath map that holds a device, or the disk of which it is a partition.
+// holder returns the md array or multipath map that holds a device or, for a partition, its parent
+// disk.
 func (s *Search) holder(name string) string {
 	dir := s.sysDir(name)
 	holders, _ := os.ReadDir(dir + "/holders")
@@ -53,8 +54,9 @@ func (s *Search) holder(name string) string {
 	return ""
 }
 
-// InArray returns ErrMember if the disk has the superblock of a RAID array, whether or not the array is assembled.
-// A superblock inside a physical volume does not count: it is a remnant, or the data of a logical volume.
+// InArray returns ErrMember if the disk has the superblock of a RAID array, whether or not the
+// array is assembled. A superblock inside a physical volume does not count, because it is a remnant
+// or the data of a logical volume.
 func (d *Disk) InArray() error {
 	if d.by != nil && !d.by.Conf.Bool("devices/md_component_detection", true) {
 		return nil
@@ -66,7 +68,8 @@ func (d *Disk) InArray() error {
 	case label.Size == uint64(d.Size):
 		return nil
 	}
-	larger := label.Size > uint64(d.Size) // the first member of a striped array carries the label of the whole array
+	// The first member of a striped array carries the label of the whole array.
+	larger := label.Size > uint64(d.Size)
 	found, err := disk.RAIDSignatures(d, d.Size)
 	for _, s := range found {
 		switch inVolume := d.Protected(s.Offset, s.Length); {
@@ -92,7 +95,8 @@ func (d *Disk) ReadLabel() (ondisk.Label, error) {
 	return ondisk.DecodeLabel(head)
 }
 
-// multipathWWIDs returns the WWIDs of the disks that multipathd will claim, even if it has not done so yet.
+// multipathWWIDs returns the WWIDs of the disks that multipathd will claim, even if it has not done
+// so yet.
 func (s *Search) multipathWWIDs() []string {
 	if s.Lenient || !s.Conf.Bool("devices/multipath_component_detection", true) {
 		return nil
@@ -131,7 +135,7 @@ func (s *Search) multipathWWIDs() []string {
 
 var sectionStart = regexp.MustCompile(`^(blacklist|blacklist_exceptions|defaults|multipaths|devices|overrides)\{?$`)
 
-// inMultipath reports whether a device, or the disk of which it is a partition, has one of the WWIDs.
+// inMultipath reports whether a device or, for a partition, its parent disk has one of the WWIDs.
 func (s *Search) inMultipath(name string, wwids []string) bool {
 	if len(wwids) == 0 {
 		return false
@@ -166,7 +170,7 @@ func (s *Search) kernelName(path string) string {
 
 func (s *Search) sysDir(name string) string { return filepath.Join(s.sys(), "class/block", name) }
 
-// Topology holds the sizes in bytes to which a device prefers its I/O to be aligned. Each is 0 if it is unknown.
+// Topology holds the preferred I/O alignments of a device, in bytes. Each is 0 if it is unknown.
 type Topology struct {
 	Stripe          uint64 // Stripe is the stripe width of an md array.
 	Minimum         uint64

@@ -7,9 +7,9 @@ import (
 	"sync"
 )
 
-// Plan collects the writes of one command, so that all of them are validated before the first one reaches a disk.
-// While a disk belongs to a plan, its writes and flushes are recorded, and its reads return the recorded bytes.
-// The zero value is an empty plan.
+// Plan collects the writes of one command, so that all of them are validated before the first one
+// reaches a disk. While a disk belongs to a plan, its writes and flushes are recorded, and its
+// reads return the recorded bytes. The zero value is an empty plan.
 type Plan struct {
 	mu      sync.Mutex
 	disks   []*Disk
@@ -17,23 +17,24 @@ type Plan struct {
 	failure func(error) error
 }
 
-// step is a set of writes that may reach their disks in any order, followed by flushes. The next step starts
-// when the flushes have completed.
+// step is a set of writes that may reach their disks in any order, followed by flushes. The next
+// step starts when the flushes have completed.
 type step struct {
 	writes  []write
 	flushes []*Disk
 	failure func(error) error
 }
 
-// Add makes the disk part of the plan. A disk that is open for reading is reopened for writing by Apply, and
-// only if the plan writes to it.
+// Add makes the disk part of the plan. A disk that is open for reading is reopened for writing by
+// Apply, and only if the plan writes to it.
 func (p *Plan) Add(d *Disk) {
 	if d.plan != p {
 		d.plan, p.disks = p, append(p.disks, d)
 	}
 }
 
-// OnFailure sets the function that explains an error of Apply in the writes that are recorded from now on.
+// OnFailure sets the function that wraps the error if Apply fails on a write that is recorded from
+// now on.
 func (p *Plan) OnFailure(explain func(error) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,7 +98,8 @@ func (p *Plan) Check() error {
 	return nil
 }
 
-// Apply checks the plan and then executes it. Afterwards the plan is empty and its disks write directly again.
+// Apply checks the plan and then executes it. Afterward the plan is empty and its disks write
+// directly again.
 func (p *Plan) Apply() error {
 	err := p.Check()
 	steps := p.steps
