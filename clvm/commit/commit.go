@@ -1,16 +1,16 @@
-// Package commit reads the copies of a group's metadata and replaces them, so that
-// after a power cut at any moment the group is the old one or the new one.
+// Package commit reads the metadata copies of a volume group and replaces them atomically. After a
+// power failure at any moment, the group is either the old or the new version.
 //
-// A change goes in three phases, each durable on every physical volume before the
-// next begins: the new text, beside the one in force; a note of it in each header; the
-// headers that put it in force. The first of these is the point of no return: whoever
-// reads then takes the copy with the highest sequence number, and the next change
-// brings the others along. LVM2 does the same, without making it durable in between.
+// A change has three phases, and each phase is durable on every physical volume before the next
+// begins. First, the new text is written next to the committed text. Second, each header records
+// the new text as precommitted. Third, each header commits the new text. The first committed header
+// is the point of no return: a reader uses the copy with the highest sequence number, and the next
+// change updates the other copies. LVM2 uses the same phases, but does not flush between them.
 //
-// Two texts with one sequence number come from two writers that did not know of each
-// other. Nobody can say which one is right, so such a group is not changed.
+// Two different texts with the same sequence number come from two writers that were unaware of each
+// other. It is impossible to determine which text is right, so such a group cannot be changed.
 //
-// The caller holds the group's lock. It imports clvm/ondisk and clvm/meta.
+// The caller holds the group's lock.
 package commit
 
 import (
@@ -24,16 +24,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Disk is a device with metadata areas. Offsets and lengths are multiples of 512, and
-// a write of 512 bytes is done or not done. Flush makes everything durable that was
-// written before.
+// Disk is a device with metadata areas. Offsets and lengths are multiples of 512, and a write of
+// 512 bytes is atomic. Flush makes all previous writes durable.
 type Disk interface {
 	io.ReaderAt
 	io.WriterAt
 	Flush() error
 }
 
-// Copy is what one metadata area holds.
+// Copy is the content of one metadata area.
 type Copy struct {
 	Device string // for messages
 	PV     ondisk.ID
@@ -41,17 +40,18 @@ type Copy struct {
 	Area   ondisk.Area
 
 	Header ondisk.Header
-	Text   *Text // in force; nil = none
-	// Err is why the area cannot be read: ondisk.ErrArea or ErrText, or the disk's.
+	Text   *Text // the committed text, or nil
+	// Err is the reason why the area cannot be read: ondisk.ErrArea, ondisk.ErrText or an I/O
+	// error.
 	Err error
 }
 
-// Errors of a group whose copies do not fit together.
+// Errors returned for a group whose metadata copies are inconsistent.
 var (
 	ErrDiverged = errors.New("two versions of the metadata have the same sequence number")
-	// ErrUnfinished: a change is in force, and not every copy has it.
+	// ErrUnfinished is returned if a change is committed but has not reached every copy.
 	ErrUnfinished = errors.New("the change is made, but not on every copy of the metadata")
-	// ErrNoCopy is a group without a metadata area that could be written.
+	// ErrNoCopy is returned for a group that has no writable metadata area.
 	ErrNoCopy = errors.New("no metadata area can be written")
 )
 
@@ -59,13 +59,14 @@ var (
 type Text struct {
 	Bytes []byte
 
-	mu    sync.Mutex // of the one who reads or parses it
+	mu    sync.Mutex // held while the text is read or parsed
 	group *meta.Group
 	err   error
 	done  bool
 }
 
-// Group parses the text, once. The group is shared: who changes it clones it.
+// Group parses the text once and returns the result. The result is shared, so the caller must clone
+// it before changing it.
 func (t *Text) Group() (*meta.Group, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,15 +77,15 @@ func (t *Text) Group() (*meta.Group, error) {
 	return t.group, t.err
 }
 
-// Known keeps texts that were read, by checksum and size: the copies of a group are
-// equal, and one of them is enough to list it.
+// Known caches the texts that were read, by checksum and size. The copies of a group are identical,
+// so reading one is enough to list the group.
 type Known struct {
 	mu    sync.Mutex
 	texts map[ondisk.Location]*Text
 }
 
-// text gives the text of a location, which read gets if nobody has. Who comes while
-// another reads it waits for that one.
+// text returns the text at a location, and calls read if the text is not cached. Concurrent callers
+// wait for the one that is reading.
 func (k *Known) text(l ondisk.Location, read func() ([]byte, error)) (*Text, error) {
 	t := &Text{}
 	if k != nil {
@@ -113,12 +114,12 @@ func (k *Known) text(l ondisk.Location, read func() ([]byte, error)) (*Text, err
 	return t, nil
 }
 
-// rereads is how often a text is looked for again: a writer may have replaced it
-// between the header and the text.
+// rereads is the maximum number of attempts to read a text. A writer may replace the text after the
+// header was read.
 const rereads = 3
 
-// Read fills in what the area holds. With known, a text that was read before from
-// another copy is not read again.
+// Read reads the area's header and text into c. If known is not nil, a text that was already read
+// from another copy is not read again.
 func (c *Copy) Read(known *Known) {
 	for range rereads {
 		before := c.Header
@@ -163,11 +164,12 @@ func (c *Copy) readText(l ondisk.Location) ([]byte, error) {
 
 func roundUp(n uint64) uint64 { return (n + ondisk.Sector - 1) / ondisk.Sector * ondisk.Sector }
 
-// Writes tells whether the copy takes part in changes.
+// Writes reports whether changes are written to this copy.
 func (c *Copy) Writes() bool { return c.Err == nil && !c.Header.Committed.Ignored }
 
-// Write puts g in force on every copy. The caller has raised its sequence number. An
-// ErrUnfinished means that it is in force; any other error that the old group still is.
+// Write commits g to every copy. The caller has incremented its sequence number. ErrUnfinished
+// means that the new version is committed. Any other error means that the old version is still
+// current.
 func Write(copies []*Copy, g *meta.Group, o meta.Origin) error {
 	s, err := Stage(copies, g, o)
 	if err != nil {
@@ -176,7 +178,7 @@ func Write(copies []*Copy, g *meta.Group, o meta.Origin) error {
 	return s.Commit()
 }
 
-// Staged is a version of a group that is on the disks but not yet in force.
+// Staged is a version of a group that is on the disks but not yet committed.
 type Staged struct {
 	name   string
 	text   []byte
@@ -184,7 +186,7 @@ type Staged struct {
 	next   []ondisk.Location
 }
 
-// Stage performs the first two phases of Write. The old version stays in force.
+// Stage performs the first two phases of Write. The old version remains current.
 func Stage(copies []*Copy, g *meta.Group, o meta.Origin) (*Staged, error) {
 	if err := g.Check(); err != nil {
 		return nil, fmt.Errorf("group %s is not written: %w", g.Name, err)
@@ -217,10 +219,10 @@ func Stage(copies []*Copy, g *meta.Group, o meta.Origin) (*Staged, error) {
 	return s, nil
 }
 
-// NotMade explains an error that occurred before the commit.
+// NotMade wraps an error that occurred before the commit.
 func NotMade(err error) error { return fmt.Errorf("the change is not made: %w", err) }
 
-// Commit puts the staged version in force.
+// Commit commits the staged version.
 func (s *Staged) Commit() error {
 	now := &Text{Bytes: s.text}
 	err := phase(s.copies, func(i int, c *Copy) error {
@@ -238,8 +240,8 @@ func (s *Staged) Commit() error {
 	return nil
 }
 
-// Unfinished explains an error that occurred during the commit. The result is ErrUnfinished even if no write was
-// acknowledged, because a failed write may have reached the disk.
+// Unfinished wraps an error that occurred during the commit. The result is ErrUnfinished even if no
+// write was acknowledged, because a failed write may have reached the disk.
 func (s *Staged) Unfinished(err error) error {
 	return fmt.Errorf("%w: run vgck --updatemetadata %s: %w", ErrUnfinished, s.name, err)
 }
@@ -263,14 +265,14 @@ func phase(copies []*Copy, f func(i int, c *Copy) error) error {
 	return errors.Join(errs...)
 }
 
-// padded is a text with zeroes up to the end of its last sector.
+// padded returns text padded with zeros to a whole number of sectors.
 func padded(text []byte) []byte {
 	b := make([]byte, roundUp(uint64(len(text))))
 	copy(b, text)
 	return b
 }
 
-// writeText writes a padded text. Its pieces begin at whole sectors.
+// writeText writes a padded text. Each of its pieces begins at a sector boundary.
 func (c *Copy) writeText(l ondisk.Location, text []byte) error {
 	for _, p := range c.Area.Parts(l.Offset, l.Size) {
 		if _, err := c.Disk.WriteAt(text[p.From:roundUp(p.To)], p.Offset); err != nil {
@@ -287,8 +289,8 @@ func (c *Copy) writeHeader(h *ondisk.Header) error {
 	return nil
 }
 
-// Clear makes an area without a text, as a new physical volume has it; also one whose
-// header was damaged. An ignored area stays ignored.
+// Clear resets the area to the empty state of a new physical volume, even if its header is damaged.
+// An ignored area stays ignored.
 func (c *Copy) Clear() error {
 	h := ondisk.Header{Area: c.Area, Committed: ondisk.Location{Ignored: c.Header.Committed.Ignored}}
 	if err := c.writeHeader(&h); err != nil {
@@ -301,7 +303,7 @@ func (c *Copy) Clear() error {
 	return nil
 }
 
-// Ignore has the area take no part in changes, or again.
+// Ignore sets whether the area is excluded from changes.
 func (c *Copy) Ignore(yes bool) error {
 	h := c.Header
 	h.Committed.Ignored = yes
@@ -315,8 +317,8 @@ func (c *Copy) Ignore(yes bool) error {
 	return nil
 }
 
-// Move writes the text in force to another place of the disk, as the first of an area there. The
-// old one stays as it is: a label says which of them counts.
+// Move creates a new metadata area at another position on the disk, with the committed text as its
+// first text. The old area is left unchanged. The label determines which of the two is used.
 func (c *Copy) Move(to ondisk.Area) error {
 	n := &Copy{Device: c.Device, PV: c.PV, Disk: c.Disk, Area: to}
 	if err := n.Clear(); err != nil {
@@ -347,18 +349,18 @@ func (c *Copy) Move(to ondisk.Area) error {
 	return nil
 }
 
-// State is what the copies of one group say together.
+// State is the combined state of all metadata copies of one group.
 type State struct {
-	Group *meta.Group // the latest; nil where none can be read
-	// Stale are copies of older versions. The next change brings them along.
+	Group *meta.Group // the latest version; nil if no copy is readable
+	// Stale lists the copies that hold an older version. The next change updates them.
 	Stale []*Copy
-	// Damaged are areas that cannot be read.
+	// Damaged lists the areas that cannot be read.
 	Damaged []*Copy
-	// Err is ErrDiverged, or why the latest text is not one of a group.
+	// Err is ErrDiverged, or the reason why a text cannot be parsed as a group.
 	Err error
 }
 
-// Resolve finds the group that is in force among its copies.
+// Resolve determines the current version of a group from its copies.
 func Resolve(copies []*Copy) State {
 	var s State
 	var latest *Copy
