@@ -1,8 +1,7 @@
-// Package backup keeps the metadata of volume groups in files, in the folders and with the
-// names of LVM2: the latest version of each group, and an archive of what was there before
-// each change. The disks hold the truth; these files are for people who have lost it.
-//
-// It imports clvm/lvmconf, clvm/meta, clvm/text and internal leaves.
+// Package backup saves volume group metadata to files, with the same directories and file names as
+// LVM2. It keeps the latest version of each group, and an archive of the version that preceded each
+// change. The disks are authoritative. The files exist so that an administrator can recover lost
+// metadata.
 package backup
 
 import (
@@ -26,18 +25,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// Files says where the files are, and how many.
+// Files configures where backups are stored and how long they are kept.
 type Files struct {
-	// Dir has a file for each group; empty: there are none.
+	// Dir holds the latest backup of each group. If it is empty, no backups are written.
 	Dir string
-	// Archive has one for each change; empty: there are none.
+	// Archive holds one file per change. If it is empty, nothing is archived.
 	Archive string
-	// Of the archive of a group the latest Keep stay, and all that are younger than Age.
+	// Keep is the minimum number of archive files retained per group. All files younger than Age
+	// are retained too.
 	Keep int
 	Age  time.Duration
 }
 
-// FromConf reads the settings of lvm.conf, whose folder is systemDir.
+// FromConf returns the backup settings of lvm.conf. systemDir is the directory that contains
+// lvm.conf.
 func FromConf(conf text.Section, systemDir string) *Files {
 	f := &Files{Keep: 10, Age: 30 * 24 * time.Hour}
 	folder := func(key string) string {
@@ -59,10 +60,10 @@ func FromConf(conf text.Section, systemDir string) *Files {
 	return f
 }
 
-// Path of a group's latest version.
+// Path returns the path of a group's latest backup.
 func (f *Files) Path(group string) string { return filepath.Join(f.Dir, group) }
 
-// After saves the version that a change has put in force.
+// After saves the version that a change has committed.
 func (f *Files) After(g *meta.Group, o meta.Origin) error {
 	if f.Dir == "" {
 		return nil
@@ -73,9 +74,9 @@ func (f *Files) After(g *meta.Group, o meta.Origin) error {
 	return durable.SyncDir(f.Dir)
 }
 
-// put writes a file beside others, and gives it its name when it is whole. Until then it has one that no group
-// can have, the same each time: what a process has left that was killed, the next one replaces. The caller has
-// the group's lock.
+// put writes a temporary file in dir and renames it to path when it is complete. The temporary name
+// is not a valid group name. It is the same on every call, so the next call replaces a file left by
+// a killed process. The caller holds the group's lock.
 func put(dir, group, path string, b []byte, sync bool) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -97,7 +98,7 @@ func put(dir, group, path string, b []byte, sync bool) error {
 	return nil
 }
 
-// Forget removes the latest version of a group whose name is no longer in use.
+// Forget removes the latest backup of a group whose name is no longer in use.
 func (f *Files) Forget(group string) error {
 	if f.Dir == "" {
 		return nil
@@ -108,7 +109,7 @@ func (f *Files) Forget(group string) error {
 	return nil
 }
 
-// archived are names in the archive: GROUP_NUMBER-RANDOM.vg.
+// archived matches the names of archive files: GROUP_NUMBER-RANDOM.vg.
 var archived = regexp.MustCompile(`^(.+)_(\d+)-\d+\.vg$`)
 
 type old struct {
@@ -116,7 +117,7 @@ type old struct {
 	path   string
 }
 
-// archive lists the files of a group, the oldest first.
+// archive returns the archive files of a group, oldest first.
 func (f *Files) archive(group string) (out []old, err error) {
 	l, err := os.ReadDir(f.Archive)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -135,7 +136,7 @@ func (f *Files) archive(group string) (out []old, err error) {
 	return out, nil
 }
 
-// Before saves the version that a change is about to replace, and removes what is too old.
+// Before archives the version that a change is about to replace, and removes expired archive files.
 func (f *Files) Before(g *meta.Group, o meta.Origin) error {
 	if f.Archive == "" {
 		return nil
@@ -149,7 +150,8 @@ func (f *Files) Before(g *meta.Group, o meta.Origin) error {
 		next = l[len(l)-1].number + 1
 	}
 	name := filepath.Join(f.Archive, fmt.Sprintf("%s_%05d-%d.vg", g.Name, next, rand.Uint32()))
-	// Not flushed: after a power cut the disks have that version or the next one.
+	// The file is not flushed, because after a power failure the disks hold either this version or
+	// the next one.
 	if err := put(f.Archive, g.Name, name, g.Backup(o), false); err != nil {
 		return err
 	}
@@ -170,13 +172,14 @@ func (f *Files) prune(l []old, now time.Time) error {
 	return errors.Join(errs...)
 }
 
-// Saved is a file, and what it says of itself.
+// Saved describes a backup file, with the description and time recorded in it.
 type Saved struct {
 	Path, Description string
 	Time              time.Time
 }
 
-// List finds the files of a group: its archive, the oldest first, and its latest version.
+// List returns the files of a group: its archive files, oldest first, followed by its latest
+// backup.
 func (f *Files) List(group string) ([]Saved, error) {
 	var paths []string
 	if f.Archive != "" {
@@ -205,7 +208,7 @@ func (f *Files) List(group string) ([]Saved, error) {
 	return out, nil
 }
 
-// MaxFile is the size limit of a backup in bytes. That is room for about 100,000 volumes.
+// MaxFile is the size limit of a backup in bytes. It is enough for about 100,000 volumes.
 const MaxFile = 64 << 20
 
 func parse(path string) (text.Section, error) {
@@ -229,7 +232,7 @@ func Read(path string) (*meta.Group, error) {
 	return g, nil
 }
 
-// Describe reads what a file says of itself.
+// Describe returns the description and creation time recorded in a backup file.
 func Describe(path string) (Saved, error) {
 	conf, err := parse(path)
 	if err != nil {
