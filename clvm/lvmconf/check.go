@@ -22,15 +22,17 @@ const (
 // rule describes settings that affect the result of a command.
 type rule struct {
 	scope Scope
-	keys  string    // keys are separated by spaces.
-	kind  text.Kind // kind is the type of the value. None stands for a switch.
-	only  []string  // only lists the supported values. All values are supported if it is empty.
+	keys  string // keys are separated by spaces.
+	// kind is the type of the value. None stands for a boolean.
+	kind text.Kind
+	// only lists the supported values. All values are supported if it is empty.
+	only []string
 }
 
 var on, off = []string{"1"}, []string{"0"}
 
-// rules lists every setting that affects a command of Blockhouse. The other settings of lvm.conf concern
-// activation, udev, daemons, logging, or types of volumes that only lvm2 creates.
+// rules lists every setting that affects a Blockhouse command. The other settings of lvm.conf
+// concern activation, udev, daemons, logging, or volume types that only lvm2 creates.
 var rules = []rule{
 	{Changes | Reports, "devices/filter devices/global_filter devices/scan local/extra_system_ids", text.List, nil},
 	{Changes | Reports, "devices/use_devicesfile devices/scan_lvs devices/md_component_detection " +
@@ -67,7 +69,8 @@ var rules = []rule{
 	{Reports, "global/lvdisplay_shows_full_device_path", text.None, off},
 }
 
-// Check returns an error that names each setting in scope whose value has the wrong type or is not supported.
+// Check returns an error that names each setting in scope whose value has the wrong type or is not
+// supported.
 func Check(conf text.Section, scope Scope) error {
 	var errs []error
 	for _, r := range rules {

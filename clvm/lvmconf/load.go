@@ -1,5 +1,5 @@
-// Package lvmconf reads lvm2's configuration, derives the host's system ID from it, and finds the settings
-// that Blockhouse cannot honor.
+// Package lvmconf reads lvm2's configuration, derives the host's system ID from it, and finds the
+// settings that Blockhouse cannot honor.
 package lvmconf
 
 import (
@@ -25,8 +25,8 @@ type Source struct {
 	Overrides []string // Overrides are the values of --config.
 }
 
-// Load reads a configuration. A later part overrides an earlier one, in this order: lvm.conf, lvmlocal.conf,
-// the files of the host's tags, the command profile and the overrides.
+// Load reads a configuration. A later part overrides an earlier one, in this order: lvm.conf,
+// lvmlocal.conf, the files of the host's tags, the command profile and the overrides.
 func Load(s Source) (conf text.Section, err error) {
 	merge := func(name string) error {
 		more, err := read(filepath.Join(s.Dir, name))
@@ -64,7 +64,8 @@ func Load(s Source) (conf text.Section, err error) {
 	return append(conf, overrides...), nil
 }
 
-// Parse parses the content of a file in lvm2's grammar, in any common encoding. The name appears in errors.
+// Parse parses the content of a file in lvm2's syntax, in any common encoding. name appears in
+// errors.
 func Parse(name string, content []byte) (text.Section, error) {
 	decoded, err := textfile.Decode(content)
 	if err != nil {
@@ -116,8 +117,8 @@ func keys(s text.Section, prefix string) (out []string) {
 	return out
 }
 
-// joinFilters appends a further file to conf. If both set devices/filter, lvm2 tries the patterns of the further
-// file first and then the earlier ones.
+// joinFilters appends the settings of another file to conf. If both set devices/filter, lvm2 tries
+// the patterns of the later file first and then the earlier ones.
 func joinFilters(conf, more text.Section) text.Section {
 	const key = "devices/filter"
 	first, then := more.Strings(key), conf.Strings(key)

@@ -16,7 +16,8 @@ import (
 // ErrSystemID reports text from which lvm2 derives no system ID.
 var ErrSystemID = errors.New("invalid system ID")
 
-// CleanSystemID returns the system ID that lvm2 derives from s. It drops the characters that an ID cannot contain.
+// CleanSystemID returns the system ID that lvm2 derives from s. It drops the characters that an ID
+// cannot contain.
 func CleanSystemID(s string) (string, error) {
 	const punctuation, longest = "._-+", 127
 	id := strings.TrimLeft(strings.Map(func(c rune) rune {
@@ -31,8 +32,9 @@ func CleanSystemID(s string) (string, error) {
 	return id[:min(len(id), longest)], nil
 }
 
-// SystemIDSource returns the text from which global/system_id_source takes this host's system ID. CleanSystemID
-// converts it. The text is empty, without an error, if the source is "none".
+// SystemIDSource returns the text from which global/system_id_source takes this host's system ID.
+// CleanSystemID converts that text. If the source is "none", the text is empty and there is no
+// error.
 func SystemIDSource(conf text.Section, hostname string) (id string, err error) {
 	machineID := filepath.Join(conf.Str("global/etc", "/etc"), "machine-id")
 	source := conf.Str("global/system_id_source", "none")
