@@ -6,37 +6,37 @@ import (
 	"slices"
 )
 
-// Policies of allocation.
+// The allocation policies.
 const (
 	Normal     = "normal"
 	Contiguous = "contiguous" // one run of extents for each stripe
-	Cling      = "cling"      // on the physical volumes that the volume has
+	Cling      = "cling"      // on the physical volumes that the volume already uses
 	Anywhere   = "anywhere"   // stripes may share a physical volume
-	Inherit    = "inherit"    // the group's
+	Inherit    = "inherit"    // use the group's policy
 )
 
-// Policies are all of them.
+// Policies lists all allocation policies.
 var Policies = []string{Contiguous, Cling, Normal, Anywhere, Inherit}
 
-// Run is a run of extents of a physical volume.
+// Run is a contiguous range of extents on a physical volume.
 type Run struct {
 	PV             *PV
 	Start, Extents uint64
 }
 
-// Request says what to allocate.
+// Request describes an allocation.
 type Request struct {
 	Extents    uint64
-	Stripes    int    // 0 = 1
-	StripeSize uint64 // sectors; of several stripes
-	Policy     string // empty = Inherit
-	// On limits it to these extents; none: to those of all physical volumes.
+	Stripes    int    // 0 means 1
+	StripeSize uint64 // sectors; used only with several stripes
+	Policy     string // empty means Inherit
+	// On restricts the allocation to these extents. If it is empty, all physical volumes are used.
 	On []Run
-	// Most takes what there is where not all can be had.
+	// Most accepts a partial allocation if not all requested extents are available.
 	Most bool
 }
 
-// Free lists the extents that no volume has, by physical volume and start.
+// Free returns the unallocated extents, sorted by physical volume and start.
 func (g *Group) Free() ([]Run, error) {
 	uses, err := g.Uses()
 	if err != nil {
@@ -59,7 +59,7 @@ func (g *Group) Free() ([]Run, error) {
 	return out, nil
 }
 
-// pool is the free extents that a request may take.
+// pool holds the free extents that a request may use.
 type pool []Run
 
 func (g *Group) pool(r *Request) (pool, error) {
@@ -91,7 +91,7 @@ func (g *Group) pool(r *Request) (pool, error) {
 	return out, nil
 }
 
-// Allocatable returns the number of extents within the runs that a volume can get.
+// Allocatable returns the number of extents within runs that are available for allocation.
 func (g *Group) Allocatable(runs []Run) (n uint64, err error) {
 	free, err := g.pool(&Request{On: runs})
 	for _, f := range free {
@@ -100,7 +100,7 @@ func (g *Group) Allocatable(runs []Run) (n uint64, err error) {
 	return n, err
 }
 
-// once joins runs of one physical volume that overlap.
+// once merges overlapping runs. All runs must be on the same physical volume.
 func (p pool) once() (out pool) {
 	slices.SortFunc(p, func(a, b Run) int { return cmp.Compare(a.Start, b.Start) })
 	for _, r := range p {
@@ -125,8 +125,8 @@ func (p *pool) take(i int, n uint64) Stripe {
 	return s
 }
 
-// Allocate finds extents for a volume, behind those that it has. It changes nothing
-// of the group; the segments are the volume's new ones, all of them.
+// Allocate finds extents to append to a volume. It does not modify the group. It returns the
+// volume's complete new list of segments, including the existing ones.
 func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 	n := uint64(max(r.Stripes, 1))
 	if r.Extents == 0 || r.Extents%n != 0 {
@@ -166,8 +166,8 @@ func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 	return a.out, g.checkStripes(v.Name, a.out)
 }
 
-// policy returns the allocation policy in effect. A policy of lvm2 that depends on tags counts as Cling, which
-// is stricter.
+// policy returns the allocation policy in effect. An lvm2 policy that depends on tags is treated as
+// Cling, which is stricter.
 func (g *Group) policy(v *LV, r Request) string {
 	for _, p := range []string{r.Policy, v.Policy, g.Policy} {
 		switch p {
@@ -192,7 +192,8 @@ func noSpace(have uint64, r Request, policy string) error {
 	return fmt.Errorf("%w: %d are free, but not where the policy %s wants them", ErrNoSpace, have, policy)
 }
 
-// allocation is one in progress: each extents are missing on each of n stripes.
+// allocation is an allocation in progress. Each of the n stripes still needs the number of extents
+// in the field each.
 type allocation struct {
 	free   pool
 	policy string
@@ -203,7 +204,7 @@ type allocation struct {
 	out    []Segment
 }
 
-// behind goes on where the last segment ends, as far as the extents there are free.
+// behind extends the last segment in place, as far as the extents that follow it are free.
 func (a *allocation) behind() {
 	if len(a.out) == 0 {
 		return
@@ -230,7 +231,7 @@ func (a *allocation) behind() {
 				r.Start == last.Stripes[i].Extent+each
 		})
 		if k < 0 {
-			return // two stripes of one physical volume, behind each other
+			return // two adjacent stripes on one physical volume
 		}
 		a.free.take(k, take)
 	}
@@ -238,7 +239,8 @@ func (a *allocation) behind() {
 	a.each -= take
 }
 
-// split halves the largest free run, so that two stripes can lie in it. It reports whether there was one to halve.
+// split halves the largest free run so that it can hold two stripes. It reports whether a run could
+// be split.
 func (a *allocation) split() bool {
 	if len(a.free) == 0 {
 		return false
@@ -254,14 +256,15 @@ func (a *allocation) split() bool {
 	return true
 }
 
-// round adds one segment.
+// round adds one segment. It reports whether that was possible.
 func (a *allocation) round() bool {
 	var pick []int
 	order := make([]int, len(a.free))
 	for i := range order {
 		order[i] = i
 	}
-	// What holds everything comes first, in the order of the group; then the largest.
+	// Prefer the runs that can hold all remaining extents, in their existing order, and then the
+	// largest runs.
 	slices.SortStableFunc(order, func(x, y int) int {
 		return cmp.Compare(min(a.free[y].Extents, a.each), min(a.free[x].Extents, a.each))
 	})

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// status words of each kind. LVM2 refuses a group with others.
+// These are the valid status words of each object type. LVM2 refuses a group that has any other
+// word.
 var (
 	groupStatus = []string{Exported, Resizeable, "PVMOVE", Read, Write, Clustered, "SHARED"}
 	pvStatus    = []string{Allocatable, Exported, Missing}
@@ -17,10 +18,10 @@ var (
 		"PARTIAL", "CACHE_VOL", "LV_NOSCAN"}
 )
 
-// nonPower is what other extent sizes than powers of 2 are a multiple of: 128 KiB.
+// nonPower is 128 KiB in sectors. An extent size that is not a power of 2 must be a multiple of it.
 const nonPower = 256
 
-// CheckExtentSize tells whether LVM2 takes an extent size, in sectors.
+// CheckExtentSize returns an error unless LVM2 accepts the extent size n, given in sectors.
 func CheckExtentSize(n uint64) error {
 	if n == 0 || bits.OnesCount64(n) != 1 && n%nonPower != 0 || n > 1<<31 {
 		return fmt.Errorf("%w: an extent size of %d sectors: it is a power of 2, or a multiple of 128 KiB",
@@ -29,10 +30,10 @@ func CheckExtentSize(n uint64) error {
 	return nil
 }
 
-// maxName is the length of the longest name.
+// maxName is the maximum length of a name.
 const maxName = 127
 
-// CheckName tells whether a group, a volume or a tag may have a name.
+// CheckName returns an error unless s is a valid name for a group, a volume or a tag.
 func CheckName(s string) error {
 	bad := strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-")
 	switch {
@@ -53,8 +54,8 @@ var (
 		"_wcorig", "_vdata", "_imeta", "_iorig", "_pmspare", "_vorigin"}
 )
 
-// CheckVolumeName is CheckName for a volume that people make: LVM2 keeps some names
-// for the parts of others.
+// CheckVolumeName is like CheckName, for a volume that a user creates. It also rejects the names
+// that LVM2 reserves for internal volumes.
 func CheckVolumeName(s string) error {
 	if err := CheckName(s); err != nil {
 		return err
@@ -72,7 +73,8 @@ func CheckVolumeName(s string) error {
 	return nil
 }
 
-// CheckPathLength returns an error if a volume's name is too long for device-mapper in a group of that name.
+// CheckPathLength returns an error if the group name and the volume name together are too long for
+// device-mapper.
 func CheckPathLength(group, volume string) error {
 	if most := maxName - 3; len(group)+len(volume) > most {
 		return fmt.Errorf("the names of volume group %s and of its volume %s have more than %d characters together", group, volume, most)
@@ -80,7 +82,7 @@ func CheckPathLength(group, volume string) error {
 	return nil
 }
 
-// checker collects what is wrong.
+// checker collects validation errors.
 type checker struct{ errs []error }
 
 func (c *checker) add(format string, a ...any) {
@@ -95,8 +97,8 @@ func (c *checker) words(what string, have, known []string) {
 	}
 }
 
-// Check tells everything that is wrong with the group, or nil. A group that fails is
-// never written, and one that was read so is not changed.
+// Check returns all inconsistencies of the group as one error, or nil. A group that fails the check
+// is never written, and a group that was read in that state cannot be changed.
 func (g *Group) Check() error {
 	c := &checker{}
 	if err := CheckName(g.Name); err != nil {
@@ -134,7 +136,8 @@ func (g *Group) checkPVs(c *checker) {
 			c.add("physical volume %s has no UUID", p.Key)
 		}
 		c.words("physical volume "+p.Key, p.Status, pvStatus)
-		// LVM2's pvresize counts only the sectors for extents, and not those before them.
+		// LVM2's pvresize counts only the sectors available for extents, not the sectors before
+		// them.
 		if p.DevSize != 0 && g.ExtentSize != 0 && p.Extents > p.DevSize/g.ExtentSize {
 			c.add("physical volume %s has %d extents, and its device has %d sectors", p.Key, p.Extents, p.DevSize)
 		}
@@ -197,8 +200,8 @@ func (g *Group) checkSegments(c *checker, v *LV, pvs, lvs map[string]bool) {
 	}
 }
 
-// checkOverlaps looks for extents that two volumes have. Segments of an unknown type
-// are left out: others can still be wrong.
+// checkOverlaps detects extents that are allocated to two volumes. The check is skipped if a
+// segment has an unknown type, so such a group may still have overlaps.
 func (g *Group) checkOverlaps(c *checker) {
 	uses, err := g.Uses()
 	if err != nil {
@@ -215,7 +218,7 @@ func (g *Group) checkOverlaps(c *checker) {
 	}
 }
 
-// Resizeable tells why the group can get and lose no physical volumes, or nil.
+// Resizeable returns an error if physical volumes cannot be added to or removed from the group.
 func (g *Group) Resizeable() error {
 	if !g.Is(Resizeable) {
 		return fmt.Errorf("volume group %s is not resizeable: vgchange --resizeable y %s", g.Name, g.Name)
@@ -223,7 +226,7 @@ func (g *Group) Resizeable() error {
 	return nil
 }
 
-// Writable tells why the group cannot be changed, or nil.
+// Writable returns an error if the group cannot be changed.
 func (g *Group) Writable() error {
 	if err := g.Check(); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
-// reader takes values of a section, and keeps the first that has the wrong kind.
+// reader extracts values from a section and records the first type error.
 type reader struct {
 	where string
 	err   error
@@ -45,7 +45,7 @@ func (r *reader) num(n *text.Node, to *uint64) {
 }
 
 func (r *reader) list(n *text.Node, to *[]string) {
-	if n.Value.Kind == text.String { // LVM2 takes one word for a list of one
+	if n.Value.Kind == text.String { // LVM2 accepts a single string as a list of one
 		*to = []string{n.Value.Str}
 		return
 	}
@@ -61,7 +61,7 @@ func (r *reader) list(n *text.Node, to *[]string) {
 	}
 }
 
-// known fails if what is read has no id.
+// known records an error if the object being read has no UUID.
 func (r *reader) known(id ondisk.ID) {
 	if id == "" && r.err == nil {
 		r.err = fmt.Errorf("%w: %s has no id", ErrMetadata, r.where)
@@ -76,7 +76,8 @@ func (r *reader) section(n *text.Node) bool {
 	return true
 }
 
-// Parse reads the text of a group. The group may still contradict itself: Check tells.
+// Parse parses the metadata text of a group. The result may still be inconsistent, which Check
+// detects.
 func Parse(s string) (*Group, error) {
 	tree, err := text.Parse(s)
 	if err != nil {
@@ -85,7 +86,7 @@ func Parse(s string) (*Group, error) {
 	return Decode(tree)
 }
 
-// Decode reads the tree of a group's text.
+// Decode converts the parse tree of a metadata text to a group.
 func Decode(tree text.Section) (*Group, error) {
 	var found *text.Node
 	for i := range tree {
@@ -169,7 +170,7 @@ func decodeGroup(node *text.Node) (*Group, error) {
 	return g, nil
 }
 
-// nextID is our own setting, which LVM2 does not look at and does not keep.
+// nextID is a Blockhouse extension. LVM2 ignores this setting and does not preserve it.
 const nextID = "next_id"
 
 func decodePV(r *reader, node *text.Node) *PV {
@@ -308,8 +309,8 @@ func decodeSegment(r *reader, node *text.Node) Segment {
 var segmentFlags = []string{"RESHAPE", "RESHAPE_DATA_OFFSET", "RESHAPE_DELTA_DISKS_PLUS", "RESHAPE_DELTA_DISKS_MINUS",
 	"REMOVE_AFTER_RESHAPE", "METADATA_FORMAT", "CROP_METADATA", "CACHE_USES_CACHEVOL"}
 
-// splitType separates the type of a segment from its flags. A type with an unknown flag stays whole, and so is
-// an unknown type.
+// splitType separates the type of a segment from its flags. A type with an unknown flag is not
+// split, and therefore counts as an unknown type.
 func splitType(s string) (kind, flags string) {
 	words := strings.Split(s, "+")
 	if slices.ContainsFunc(words[1:], func(w string) bool { return !slices.Contains(segmentFlags, w) }) {

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
-// New makes a group without physical volumes. extentSize is in sectors.
+// New returns a group without physical volumes. extentSize is in sectors.
 func New(name string, id ondisk.ID, extentSize uint64) (*Group, error) {
 	if err := errors.Join(CheckName(name), CheckExtentSize(extentSize)); err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func (g *Group) SetName(name string) error {
 	return nil
 }
 
-// Add makes a labelled device a part of the group. size is the device's in bytes.
+// Add adds a labeled device to the group. size is the size of the device in bytes.
 func (g *Group) Add(l ondisk.Label, device string, size int64) (*PV, error) {
 	if g.PV(string(l.ID)) != nil {
 		return nil, fmt.Errorf("physical volume %s: %w in group %s", l.ID, ErrExists, g.Name)
@@ -63,8 +63,8 @@ func (g *Group) Add(l ondisk.Label, device string, size int64) (*PV, error) {
 	return p, nil
 }
 
-// Room is how many sectors a device of a size has for extents: a second metadata area
-// lies behind them.
+// Room returns the number of sectors available for extents on a device of the given size. It
+// excludes a second metadata area, which follows the extents.
 func Room(l ondisk.Label, sectors uint64) uint64 {
 	start := l.Data[0].Offset
 	end := sectors * SectorSize
@@ -82,7 +82,7 @@ func Room(l ondisk.Label, sectors uint64) uint64 {
 	return (end - start) / SectorSize
 }
 
-// Resize gives a physical volume the extents that its device has room for now.
+// Resize sets a physical volume's extent count to fit the new size of its device, in bytes.
 func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 	sectors := uint64(size) / SectorSize
 	n := Room(l, sectors) / g.ExtentSize
@@ -102,7 +102,7 @@ func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 	return nil
 }
 
-// Remove takes a physical volume that no volume uses out of the group.
+// Remove removes an unused physical volume from the group.
 func (g *Group) Remove(p *PV) error {
 	uses, err := g.Uses()
 	if err != nil {
@@ -119,8 +119,8 @@ func (g *Group) Remove(p *PV) error {
 	return nil
 }
 
-// Export marks a group as one that is on its way to another machine, or, without yes, as one
-// that has arrived.
+// Export marks the group as exported for a move to another host. If yes is false, it marks the
+// group as imported again.
 func (g *Group) Export(yes bool) {
 	exported := func(s string) bool { return s == Exported }
 	g.Status = slices.DeleteFunc(g.Status, exported)
@@ -134,7 +134,7 @@ func (g *Group) Export(yes bool) {
 	}
 }
 
-// Create adds a volume. v has its name, ID and tags; the rest is the group's.
+// Create adds a volume. The caller sets the name, ID and tags of v, and Create fills in the rest.
 func (g *Group) Create(v *LV, r Request) error {
 	if err := CheckVolumeName(v.Name); err != nil {
 		return err
@@ -165,8 +165,8 @@ func (g *Group) Create(v *LV, r Request) error {
 // mutable returns an error if only lvm2 can resize, move, rename or remove the volume.
 func (g *Group) mutable(v *LV) error { return g.standalone(v) }
 
-// standalone returns an error unless v is an ordinary volume that lies directly on physical volumes and that no
-// other volume refers to, except by the settings named in except.
+// standalone returns an error unless v is an ordinary volume that is stored directly on physical
+// volumes and that no other volume refers to, except through the settings named in except.
 func (g *Group) standalone(v *LV, except ...string) error {
 	if by, setting := g.reference(v, except); by != "" {
 		return fmt.Errorf("volume %s: %w by volume %s, as its %s", v.Name, ErrInUse, by, setting)
@@ -185,8 +185,9 @@ func (g *Group) standalone(v *LV, except ...string) error {
 	return nil
 }
 
-// Mappable returns an error unless the volume's extents hold exactly its data, so that it can be read and written
-// without device-mapper. That is not so for a snapshot, its origin or a part of another volume.
+// Mappable returns an error unless the volume's extents hold exactly its data, so that it can be
+// read and written without device-mapper. That is not the case for a snapshot, its origin or a
+// component of another volume.
 func (g *Group) Mappable(v *LV) error {
 	var except []string
 	if !v.Is(Write) && !slices.ContainsFunc(g.LVs, func(link *LV) bool { return link.mergesInto(v) }) {
@@ -198,7 +199,8 @@ func (g *Group) Mappable(v *LV) error {
 	return g.checkStripes(v.Name, v.Segments)
 }
 
-// mergesInto reports whether v is the link of a snapshot that is being merged into origin.
+// mergesInto reports whether v is the internal link volume of a snapshot that is being merged into
+// origin.
 func (v *LV) mergesInto(origin *LV) bool {
 	return slices.ContainsFunc(v.Segments, func(s Segment) bool {
 		of, _ := s.Setting("origin")
@@ -218,7 +220,8 @@ func (g *Group) checkStripes(volume string, segments []Segment) error {
 	return nil
 }
 
-// SameIn reports whether another version of the group has the volume v at the same place and under the same conditions.
+// SameIn reports whether another version of the group has the volume v at the same location and
+// under the same conditions.
 func (g *Group) SameIn(other *Group, v *LV) bool {
 	w := other.LV(v.Name)
 	if w == nil || w.ID != v.ID || w.Is(Write) != v.Is(Write) || other.Mappable(w) != nil || g.Mappable(v) != nil ||
@@ -244,7 +247,8 @@ func (g *Group) VisibleVolumes() (n int) {
 	return n
 }
 
-// Extend makes a volume larger. A request without stripes has those of the last segment.
+// Extend grows a volume. If the request sets no stripe count, the striping of the last segment is
+// used.
 func (g *Group) Extend(v *LV, r Request) error {
 	if err := g.mutable(v); err != nil {
 		return err
@@ -259,7 +263,7 @@ func (g *Group) Extend(v *LV, r Request) error {
 	return err
 }
 
-// Reduce makes a volume smaller: it keeps its first n extents.
+// Reduce shrinks a volume to its first n extents.
 func (g *Group) Reduce(v *LV, n uint64) error {
 	if err := g.mutable(v); err != nil {
 		return err
@@ -292,7 +296,7 @@ func (g *Group) Delete(v *LV) error {
 	return nil
 }
 
-// ReadOnly has nobody write to the volume.
+// ReadOnly marks the volume as read-only.
 func (v *LV) ReadOnly() {
 	writes := func(s string) bool { return s == Write || s == WriteLocked }
 	v.Status, v.Flags = slices.DeleteFunc(v.Status, writes), slices.DeleteFunc(v.Flags, writes)
@@ -317,7 +321,7 @@ func SetFlag(flags *[]string, word string, on bool) {
 	}
 }
 
-// SetMissing marks the physical volume as one that was away during a change, or clears the mark.
+// SetMissing marks the physical volume as having been missing during a change, or clears the mark.
 func (v *PV) SetMissing(missing bool) {
 	SetFlag(&v.Status, Missing, false)
 	SetFlag(&v.Flags, Missing, missing)
@@ -327,14 +331,14 @@ func (v *PV) SetMissing(missing bool) {
 func (v *LV) SetReadAhead(sectors int64) {
 	v.rest = slices.DeleteFunc(slices.Clone(v.rest), func(n text.Node) bool { return n.Name == "read_ahead" })
 	switch {
-	case sectors == 0: // the metadata writes none as -1, and leaves auto out
+	case sectors == 0: // the metadata stores "none" as -1 and omits "auto"
 		v.rest = append(v.rest, text.Node{Name: "read_ahead", Value: text.Number(-1)})
 	case sectors > 0:
 		v.rest = append(v.rest, text.Node{Name: "read_ahead", Value: text.Number(sectors)})
 	}
 }
 
-// Rename gives a volume another name.
+// Rename renames a volume.
 func (g *Group) Rename(v *LV, name string) error {
 	if err := errors.Join(g.mutable(v), CheckVolumeName(name), CheckPathLength(g.Name, name)); err != nil {
 		return err

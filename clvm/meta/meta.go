@@ -1,12 +1,11 @@
-// Package meta is a volume group as its metadata describes it: physical volumes,
-// logical volumes and which extents each has. It reads the tree of a text and makes
-// one, checks a group more strictly than LVM2's vgck, and finds free extents.
+// Package meta models a volume group as its metadata describes it: the physical volumes, the
+// logical volumes and their extents. It converts between a group and the parse tree of its text,
+// checks a group more strictly than LVM2's vgck, and allocates extents.
 //
-// What it does not know stays in the group and is written again. A group with a kind
-// of segment that it does not know can be read and not changed: nobody could say
-// which extents are free.
+// Unknown settings are preserved and written back. A group with an unknown segment type can be read
+// but not changed, because its free extents cannot be determined.
 //
-// It does no I/O. It imports clvm/ondisk and clvm/text.
+// The package performs no I/O.
 package meta
 
 import (
@@ -18,7 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
-// SectorSize is the unit of sizes in metadata, in bytes, whatever the device has.
+// SectorSize is the unit of sizes in the metadata, in bytes. It is independent of the device's
+// sector size.
 const SectorSize = 512
 
 // Errors that callers branch on.
@@ -37,13 +37,14 @@ var (
 type Group struct {
 	Name   string
 	ID     ondisk.ID
-	Seqno  uint64 // rises with each change
+	Seqno  uint64 // incremented by each change
 	Format string
 
 	Status, Flags, Tags []string
-	// SystemID is the one host that may use the group; empty: any.
+	// SystemID identifies the only host that may use the group. If it is empty, any host may.
 	SystemID string
-	// LockType is that of a shared group: dlm or sanlock; LockArgs is its lock manager's.
+	// LockType is the lock manager of a shared group: dlm or sanlock. LockArgs holds the arguments
+	// for that lock manager.
 	LockType, LockArgs string
 
 	ExtentSize     uint64 // sectors
@@ -60,14 +61,18 @@ type Group struct {
 
 // PV is a physical volume of a group.
 type PV struct {
-	Key                    string // its name in segments: pv0
-	ID                     ondisk.ID
-	Next                   ondisk.ID // that its label is to have, or has already; empty: none
-	Device                 string    // where it was found when the text was written: a hint
+	Key string // name used in segments, such as pv0
+	ID  ondisk.ID
+	// Next is the pending new UUID, which the label may already carry. It is empty if there is
+	// none.
+	Next ondisk.ID
+	// Device is the path at which the device was found when the metadata was written. It is only a
+	// hint.
+	Device                 string
 	DeviceIDType, DeviceID string
 	Status, Flags, Tags    []string
 	DevSize                uint64 // sectors
-	Start                  uint64 // of the first extent, in sectors
+	Start                  uint64 // offset of the first extent, in sectors
 	Extents                uint64
 	BootStart, BootSize    uint64 // sectors
 
@@ -88,30 +93,31 @@ type LV struct {
 	rest text.Section
 }
 
-// Segment is a run of a volume's extents that lies on its devices in one way.
+// Segment is a range of a volume's extents with a single type and layout.
 type Segment struct {
-	Start, Extents uint64 // in the volume
+	Start, Extents uint64 // logical extents within the volume
 	Type           string
 	Tags           []string
-	StripeSize     uint64 // sectors; of one with several stripes
+	StripeSize     uint64 // sectors; used only with several stripes
 	Stripes        []Stripe
 
 	// typeFlags follow the type in the metadata, as in "cache-pool+METADATA_FORMAT".
 	typeFlags string
-	// rest is everything else, and of other types than striped all that they have.
+	// rest holds all other settings. For types other than striped, that includes all type-specific
+	// settings.
 	rest text.Section
 }
 
-// Stripe is where the data of a stripe begins: an extent of a physical volume.
+// Stripe is the start of a stripe's data: an extent of a physical volume.
 type Stripe struct {
-	On     string // PV.Key, or the name of a volume that others are made of
+	On     string // PV.Key, or the name of an underlying logical volume
 	Extent uint64
 }
 
 // Striped is the type of linear and striped segments.
 const Striped = "striped"
 
-// Words of Status and Flags.
+// These words appear in Status and Flags.
 const (
 	Read        = "READ"
 	Write       = "WRITE"
@@ -120,26 +126,26 @@ const (
 	Exported    = "EXPORTED"
 	Allocatable = "ALLOCATABLE"
 	Missing     = "MISSING"
-	WriteLocked = "WRITE_LOCKED" // of shared groups, in the place of WRITE
-	Clustered   = "CLUSTERED"    // of clvmd
+	WriteLocked = "WRITE_LOCKED" // replaces WRITE in shared groups
+	Clustered   = "CLUSTERED"    // used by clvmd
 	// NoAutoActivate keeps "vgchange -aay", which runs at boot, from activating a volume or a group.
 	NoAutoActivate = "NOAUTOACTIVATE"
 	// ActivationSkip keeps lvm2 from activating a volume without --ignoreactivationskip.
 	ActivationSkip = "ACTIVATION_SKIP"
 )
 
-// Shared tells that several hosts use the group and a lock manager orders them.
+// Shared reports whether the group is shared between hosts under a lock manager.
 func (g *Group) Shared() bool {
 	return g.LockType != "" && g.LockType != "none" || slices.Contains(g.Status, Clustered)
 }
 
-// Is tells whether the group has a status or flag.
+// Is reports whether the group has the given status or flag.
 func (g *Group) Is(word string) bool { return has(g.Status, g.Flags, word) }
 
-// Is tells whether the volume has a status or flag.
+// Is reports whether the physical volume has the given status or flag.
 func (v *PV) Is(word string) bool { return has(v.Status, v.Flags, word) }
 
-// Is tells whether the volume has a status or flag.
+// Is reports whether the logical volume has the given status or flag.
 func (v *LV) Is(word string) bool { return has(v.Status, v.Flags, word) }
 
 func has(status, flags []string, word string) bool {
@@ -147,7 +153,7 @@ func has(status, flags []string, word string) bool {
 		word == Write && slices.Contains(flags, WriteLocked)
 }
 
-// PV gives the physical volume of a key, an ID or a device, or nil.
+// PV returns the physical volume with the given key or UUID, or nil.
 func (g *Group) PV(key string) *PV {
 	for _, p := range g.PVs {
 		if p.Key == key || string(p.ID) == key {
@@ -157,7 +163,7 @@ func (g *Group) PV(key string) *PV {
 	return nil
 }
 
-// LV gives the volume of a name, or nil.
+// LV returns the logical volume with the given name, or nil.
 func (g *Group) LV(name string) *LV {
 	for _, v := range g.LVs {
 		if v.Name == name {
@@ -167,7 +173,7 @@ func (g *Group) LV(name string) *LV {
 	return nil
 }
 
-// Extents of the volume.
+// Extents returns the number of extents in the volume.
 func (v *LV) Extents() (n uint64) {
 	for i := range v.Segments {
 		n += v.Segments[i].Extents
@@ -175,12 +181,12 @@ func (v *LV) Extents() (n uint64) {
 	return n
 }
 
-// Plain tells that the volume is linear or striped throughout.
+// Plain reports whether all segments of the volume are linear or striped.
 func (v *LV) Plain() bool {
 	return !slices.ContainsFunc(v.Segments, func(s Segment) bool { return s.Type != Striped })
 }
 
-// Extents is how many extents all physical volumes have.
+// Extents returns the total number of extents of all physical volumes.
 func (g *Group) Extents() (n uint64) {
 	for _, p := range g.PVs {
 		n += p.Extents
@@ -188,7 +194,7 @@ func (g *Group) Extents() (n uint64) {
 	return n
 }
 
-// Clone is a copy that can be changed.
+// Clone returns a copy of the group that can be changed independently.
 func (g *Group) Clone() *Group {
 	c := *g
 	c.Status, c.Flags, c.Tags = slices.Clone(g.Status), slices.Clone(g.Flags), slices.Clone(g.Tags)
@@ -210,8 +216,8 @@ func (g *Group) Clone() *Group {
 	return &c
 }
 
-// areaKeys are the lists in which each type names what it lies on, and whether each
-// area is as long as the segment. Types whose lists name volumes only have none.
+// areaKeys maps each known segment type to the name of the setting that lists its underlying areas.
+// The name is empty for types that refer only to other logical volumes, or to nothing.
 var areaKeys = map[string]string{
 	Striped: "stripes", "mirror": "mirrors", "raid0": "raid0_lvs", "raid0_meta": "raid0_lvs", "raid1": "raids",
 	"raid4": "raids",
@@ -224,14 +230,14 @@ var areaKeys = map[string]string{
 	"vdo-pool": "", "vdo": "", "error": "", "zero": "",
 }
 
-// Use is a run of extents of a physical volume that a volume has.
+// Use is a run of extents on a physical volume that is allocated to a logical volume.
 type Use struct {
 	PV             *PV
 	Start, Extents uint64
 	LV             *LV
 }
 
-// Uses lists the extents that are taken, by physical volume and start.
+// Uses returns the allocated extents, sorted by physical volume and start.
 func (g *Group) Uses() ([]Use, error) {
 	keys := map[string]int{}
 	for i, p := range g.PVs {
@@ -267,7 +273,7 @@ func (g *Group) Uses() ([]Use, error) {
 	return out, nil
 }
 
-// each is how many extents the segment has on each of its areas.
+// each returns the number of extents that the segment occupies on each of its areas.
 func (s *Segment) each() uint64 {
 	if s.Type == Striped && len(s.Stripes) > 0 {
 		return s.Extents / uint64(len(s.Stripes))
@@ -275,7 +281,7 @@ func (s *Segment) each() uint64 {
 	return s.Extents
 }
 
-// areas are Stripes, or what other types have of the kind.
+// areas returns Stripes, or the equivalent list for other segment types.
 func (s *Segment) areas() []Stripe {
 	key := areaKeys[s.Type]
 	if s.Type == Striped || key == "" {
@@ -289,7 +295,7 @@ func (s *Segment) areas() []Stripe {
 	return l
 }
 
-// stripes reads a list of names, each with or without a number behind it.
+// stripes parses a list of names, each optionally followed by an extent number.
 func stripes(v text.Value) (out []Stripe, ok bool) {
 	for i := 0; i < len(v.List); i++ {
 		if v.List[i].Kind != text.String {
@@ -305,16 +311,17 @@ func stripes(v text.Value) (out []Stripe, ok bool) {
 	return out, true
 }
 
-// UsedBy names a volume that is made of v, or "".
+// UsedBy returns the name of a volume that is built on v, or "".
 func (g *Group) UsedBy(v *LV) string {
 	user, _ := g.reference(v, nil)
 	return user
 }
 
-// reference returns another volume that refers to v, and the setting that holds the reference. It skips the
-// settings named in except.
+// reference returns another volume that refers to v, and the setting that holds the reference. It
+// skips the settings named in except.
 func (g *Group) reference(v *LV, except []string) (user, setting string) {
-	isPV := slices.ContainsFunc(g.PVs, func(p *PV) bool { return p.Key == v.Name }) // a stripe then means the PV
+	// if so, a stripe with this name refers to the PV
+	isPV := slices.ContainsFunc(g.PVs, func(p *PV) bool { return p.Key == v.Name })
 	for _, other := range g.LVs {
 		if other == v {
 			continue
@@ -346,7 +353,7 @@ func names(n text.Node, name string) bool {
 	return in(n.Value) || slices.ContainsFunc(n.Nodes, func(n text.Node) bool { return names(n, name) })
 }
 
-// Setting is a value of a segment that has no field of its own, as a number or a text.
+// Setting returns a setting of the segment that has no struct field of its own.
 func (s *Segment) Setting(name string) (text.Value, bool) {
 	if n := s.rest.Find(name); n != nil {
 		return n.Value, true
@@ -354,15 +361,15 @@ func (s *Segment) Setting(name string) (text.Value, bool) {
 	return text.Value{}, false
 }
 
-// ReadAhead is the volume's setting in sectors, -1 for auto.
+// ReadAhead returns the volume's read-ahead in sectors, or -1 for auto.
 func (v *LV) ReadAhead() int64 {
 	if n := v.rest.Find("read_ahead"); n != nil && n.Value.Kind == text.Int && n.Value.Int != 0 {
-		return max(n.Value.Int, 0) // the metadata writes none as -1
+		return max(n.Value.Int, 0) // the metadata stores "none" as -1
 	}
 	return -1
 }
 
-// Number gives major or minor, -1 where none was set.
+// Number returns the device number setting "major" or "minor", or -1 if it is not set.
 func (v *LV) Number(name string) int64 {
 	if n := v.rest.Find(name); n != nil && n.Value.Kind == text.Int {
 		return n.Value.Int

@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// Moved is a run of a volume's extents, where it was and where it is.
+// Moved describes a run of a volume's extents, with its old and new location.
 type Moved struct {
 	LV       *LV
 	From, To Run
 }
 
-// Move gives a run of extents another place: the first that a volume has in from. It is nil
-// where there is none. of limits it to one volume, most is its greatest length, and r says
-// where to. The data are the caller's: he copies them before he writes the group.
+// Move relocates the first allocated run of extents within from. It returns nil if there is none.
+// If of is not nil, only that volume is moved. most limits the length of the run, and r selects the
+// destination. Move changes only the metadata, so the caller must copy the data before it writes
+// the group.
 func (g *Group) Move(of *LV, from []Run, most uint64, r Request) (*Moved, error) {
 	u, err := g.first(of, from)
 	if u == nil || err != nil {
@@ -51,7 +52,8 @@ func (g *Group) Move(of *LV, from []Run, most uint64, r Request) (*Moved, error)
 		return cmp.Compare(min(a.Extents, u.Extents), min(b.Extents, u.Extents))
 	})
 	if on, next := u.LV.before(k, i, skip); on != "" {
-		// Behind what comes before it, if it has room there: then both are one segment.
+		// If there is enough free space, place the run directly after the preceding extents, so
+		// that the two merge into one segment.
 		if j := slices.IndexFunc(free, func(f Run) bool {
 			return f.PV.Key == on && f.Start == next &&
 				f.Extents >= min(to.Extents, u.Extents)
@@ -68,7 +70,8 @@ func (r Run) overlaps(o Run) bool {
 	return r.PV == o.PV && r.Start < o.Start+o.Extents && o.Start < r.Start+r.Extents
 }
 
-// first finds what a volume has in some runs.
+// first returns the first allocated run within from. If of is not nil, only that volume is
+// considered.
 func (g *Group) first(of *LV, from []Run) (*Use, error) {
 	uses, err := g.Uses()
 	if err != nil {
@@ -87,7 +90,7 @@ func (g *Group) first(of *LV, from []Run) (*Use, error) {
 	return nil, nil //nolint:nilnil // nothing is left to move
 }
 
-// Within counts the extents that volumes have in some runs.
+// Within counts the allocated extents within runs. If of is not nil, only that volume is counted.
 func (g *Group) Within(of *LV, runs []Run) (n uint64, err error) {
 	uses, err := g.Uses()
 	for _, u := range uses {
@@ -100,7 +103,7 @@ func (g *Group) Within(of *LV, runs []Run) (n uint64, err error) {
 	return n, err
 }
 
-// at finds the segment and the stripe that have an extent of a physical volume.
+// at returns the indexes of the segment and the stripe that contain an extent of a physical volume.
 func (v *LV) at(key string, extent uint64) (segment, stripe int) {
 	for k := range v.Segments {
 		s := &v.Segments[k]
@@ -113,7 +116,8 @@ func (v *LV) at(key string, extent uint64) (segment, stripe int) {
 	panic("meta: nobody has the extent")
 }
 
-// before gives the extent behind the one that comes before an extent of a stripe.
+// before returns the physical location that would directly continue the data preceding extent skip
+// of stripe i in segment k. on is empty if there is no such location.
 func (v *LV) before(k, i int, skip uint64) (on string, next uint64) {
 	s := &v.Segments[k]
 	switch {
@@ -126,7 +130,8 @@ func (v *LV) before(k, i int, skip uint64) (on string, next uint64) {
 	return "", 0
 }
 
-// replace gives n extents of a stripe, behind the first skip of them, another place.
+// replace relocates n extents of stripe i in segment k, starting after the stripe's first skip
+// extents.
 func (v *LV) replace(k, i int, skip, n uint64, to Stripe) {
 	s := v.Segments[k]
 	part := func(from, n uint64) Segment {
@@ -145,7 +150,7 @@ func (v *LV) replace(k, i int, skip, n uint64, to Stripe) {
 	v.join()
 }
 
-// join makes one segment of those that lie behind each other.
+// join merges segments that are physically contiguous.
 func (v *LV) join() {
 	out := v.Segments[:1]
 	for _, s := range v.Segments[1:] {
