@@ -1,23 +1,23 @@
-// Package ondisk is the binary part of LVM2's format: the label of a physical
-// volume, the header of a metadata area, and where in the area's ring the next
-// text goes. The texts themselves are read by clvm/text.
+// Package ondisk implements the binary part of LVM2's format: the label of a physical volume, the
+// header of a metadata area, and the placement of the next text in the area's ring buffer. Package
+// clvm/text parses the texts themselves.
 //
-// All numbers are little-endian. The label lies in one of the first four sectors,
-// by default in the second:
+// All numbers are little-endian. The label is in one of the first four sectors, by default the
+// second:
 //
 //	 0  "LABELONE" | u64 this sector | u32 crc of bytes 20..511 | u32 offset of the volume's header = 32 | "LVM2 001"
 //	32  uuid, 32 characters without dashes | u64 size of the device
-//	72  {u64 offset, u64 size}…  data areas; offset 0 ends the list, size 0 reaches to the end of the device
-//	    {u64 offset, u64 size}…  metadata areas, as well
+//	72  {u64 offset, u64 size}… data areas; offset 0 ends the list, size 0 extends to the end of the device
+//	    {u64 offset, u64 size}… metadata areas, in the same form
 //	    u32 version = 2 | u32 flags: 1 = belongs to a group | {u64 offset, u64 size}… bootloader areas
 //
-// A metadata area begins with its header, one sector:
+// A metadata area begins with a header of one sector:
 //
 //	 0  u32 crc of bytes 4..511 | 16 bytes magic | u32 version = 1 | u64 start | u64 size
-//	40  {u64 offset in the area, u64 size, u32 crc, u32 flags: 1 = ignored}: the text in force
-//	64  the same: the text that a commit is about to put in force
+//	40  {u64 offset in the area, u64 size, u32 crc, u32 flags: 1 = ignored}: the committed text
+//	64  the same fields: the precommitted text
 //
-// It does no I/O and imports nothing of the project.
+// The package performs no I/O.
 package ondisk
 
 import (
@@ -32,15 +32,15 @@ import (
 // Sizes in bytes.
 const (
 	Sector = 512
-	// LabelSpace is where a label may lie, from the start of the device.
+	// LabelSpace is the size of the region at the start of the device that may hold the label.
 	LabelSpace = 4 * Sector
-	// FirstText is where the ring of a metadata area begins.
+	// FirstText is the offset of the ring buffer within a metadata area.
 	FirstText = Sector
 )
 
 var le = binary.LittleEndian
 
-// Errors of decoding.
+// Errors returned by decoding.
 var (
 	ErrNoLabel = errors.New("no LVM2 label")
 	ErrLabel   = errors.New("the LVM2 label is damaged")
@@ -49,19 +49,20 @@ var (
 	ErrFull    = errors.New("the metadata area is full")
 )
 
-// CRC is the checksum of labels, headers and texts: that of Ethernet with another
-// start and without the final inversion.
+// CRC returns the checksum used for labels, headers and texts. It is the IEEE (Ethernet) CRC-32
+// with a different initial value and without the final inversion.
 func CRC(b []byte) uint32 { return ^crc32.Update(^uint32(0xf597a6cf), crc32.IEEETable, b) }
 
-// ID names a volume, a group or a physical volume: 32 letters and digits.
+// ID is the UUID of a logical volume, a group or a physical volume. It consists of 32 letters and
+// digits.
 type ID string
 
-// idGroups are the lengths between dashes.
+// idGroups lists the lengths of the dash-separated parts of a formatted ID.
 var idGroups = []int{6, 4, 4, 4, 4, 4, 6}
 
 const idLetters = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-// NewID makes an ID of 32 random bytes.
+// NewID derives an ID from 32 random bytes.
 func NewID(random [32]byte) ID {
 	out := make([]byte, len(random))
 	for i, c := range random {
@@ -70,7 +71,7 @@ func NewID(random [32]byte) ID {
 	return ID(out)
 }
 
-// ParseID reads an ID with its dashes or without.
+// ParseID parses an ID with or without dashes.
 func ParseID(s string) (ID, error) {
 	plain := strings.ReplaceAll(s, "-", "")
 	if len(plain) != 32 || strings.Trim(plain, idLetters+"!#") != "" {
@@ -79,7 +80,7 @@ func ParseID(s string) (ID, error) {
 	return ID(plain), nil
 }
 
-// String is the ID as people read it, with dashes.
+// String returns the ID in its usual form, with dashes.
 func (id ID) String() string {
 	if len(id) != 32 {
 		return string(id)
@@ -96,14 +97,14 @@ func (id ID) String() string {
 // Area is a range of a device, in bytes.
 type Area struct{ Offset, Size uint64 }
 
-// Label is what a device says about itself as a physical volume.
+// Label is the on-disk label that identifies a device as a physical volume.
 type Label struct {
-	Sector   uint64 // where the label lies
+	Sector   uint64 // sector that holds the label
 	ID       ID
-	Size     uint64 // of the device when it was labelled
+	Size     uint64 // device size when it was labeled
 	Data     []Area
 	Metadata []Area
-	// Version of the extension is 0 where there is none.
+	// Version is the version of the header extension, or 0 if there is none.
 	Version uint32
 	InUse   bool // belongs to a group
 	Boot    []Area
@@ -174,8 +175,8 @@ func decodeAreas(b []byte) (l []Area, rest []byte, ok bool) {
 	return nil, nil, false
 }
 
-// Encode gives the sector of the label. It panics when the areas do not fit, which
-// takes more than twenty.
+// Encode returns the label's sector. It panics if the areas do not fit, which requires more than
+// twenty areas.
 func (l *Label) Encode() []byte {
 	s := make([]byte, 0, Sector)
 	s = append(s, "LABELONE"...)
@@ -212,7 +213,8 @@ func appendAreas(s []byte, l []Area) []byte {
 	return append(s, make([]byte, 16)...)
 }
 
-// Location is where a text lies in its area. The zero value is none.
+// Location is the position of a text in its metadata area. The zero value means that there is no
+// text.
 type Location struct {
 	Offset, Size uint64
 	CRC          uint32
@@ -221,13 +223,13 @@ type Location struct {
 
 // Header is the header of a metadata area.
 type Header struct {
-	Area                    // in bytes of the device
+	Area                    // position on the device, in bytes
 	Committed, Precommitted Location
 }
 
 var magic = []byte(" LVM2 x[5A%r0N*>")
 
-// DecodeHeader reads the header of the area that a label names.
+// DecodeHeader decodes the header of the metadata area a, which comes from the label.
 func DecodeHeader(s []byte, a Area) (Header, error) {
 	switch {
 	case len(s) < Sector:
@@ -257,7 +259,7 @@ func decodeLocation(b []byte) Location {
 	return Location{le.Uint64(b), le.Uint64(b[8:]), le.Uint32(b[16:]), le.Uint32(b[20:])&1 != 0}
 }
 
-// Encode gives the sector of the header.
+// Encode returns the header's sector.
 func (h *Header) Encode() []byte {
 	s := make([]byte, 4, Sector)
 	s = append(s, magic...)
@@ -279,14 +281,14 @@ func (h *Header) Encode() []byte {
 	return s
 }
 
-// Part is a piece of a text: its bytes [From, To) lie at Offset of the device.
+// Part is a piece of a text. The bytes [From, To) of the text are stored at Offset on the device.
 type Part struct {
 	Offset   int64
 	From, To uint64
 }
 
-// Parts says where the n bytes of a text lie that begins at offset of the area: in
-// one piece, or in two around the end of the ring.
+// Parts returns where a text of n bytes that begins at offset in the area is stored. The result has
+// two parts if the text wraps around the end of the ring buffer, and one otherwise.
 func (a Area) Parts(offset, n uint64) []Part {
 	if room := a.Size - offset; n > room {
 		return []Part{{int64(a.Offset + offset), 0, room}, {int64(a.Offset + FirstText), room, n}}
@@ -294,8 +296,8 @@ func (a Area) Parts(offset, n uint64) []Part {
 	return []Part{{int64(a.Offset + offset), 0, n}}
 }
 
-// Next says where a text of n bytes goes, and what the header then says of it. It
-// never touches the text in force: that one has to survive until the new one is.
+// Next returns the location for a new text, as the header will record it. The location never
+// overlaps the committed text, which must stay intact until the new text is committed.
 func (h *Header) Next(text []byte) (Location, error) {
 	n := uint64(len(text))
 	if h.Size < 2*Sector || n > h.MaxText() {
@@ -309,7 +311,7 @@ func (h *Header) Next(text []byte) (Location, error) {
 	l := Location{Offset: FirstText, Size: n, CRC: CRC(text)}
 	if old := h.Committed; old.Offset != 0 {
 		end := old.Offset + old.Size
-		// Older releases of LVM2 have written texts of more than half of the area.
+		// Older releases of LVM2 wrote texts that fill more than half of the area.
 		if left := h.Size - FirstText - (roundUp(end) - old.Offset/Sector*Sector); roundUp(n) > left {
 			return Location{}, fmt.Errorf("%w: the text needs %d bytes, and the one in force leaves %d", ErrFull, n,
 				left)
@@ -324,7 +326,7 @@ func (h *Header) Next(text []byte) (Location, error) {
 	return l, nil
 }
 
-// MaxText is the size of the largest text: two have to fit.
+// MaxText returns the maximum size of a text. Two texts must fit in the area.
 func (a Area) MaxText() uint64 {
 	if a.Size < 4*Sector {
 		return 0
