@@ -2,8 +2,8 @@ package text
 
 import "strings"
 
-// Bool converts a value as lvm2 does: a number is true unless it is 0, and the words are y, yes, on and true
-// and their opposites. ok is false for any other value.
+// Bool converts a value as lvm2 does. A number is true unless it is 0. The accepted words are y,
+// yes, on and true, and their opposites. ok is false for any other value.
 func (v Value) Bool() (value, ok bool) {
 	if v.Kind == Int {
 		return v.Int != 0, true
@@ -17,7 +17,7 @@ func (v Value) Bool() (value, ok bool) {
 	return false, false
 }
 
-// Bool returns the switch at path, or fallback if it is not set or is not a switch.
+// Bool returns the boolean at path, or fallback if it is not set or is not a boolean.
 func (s Section) Bool(path string, fallback bool) bool {
 	v, _ := s.Get(path)
 	if b, ok := v.Bool(); ok {

@@ -1,12 +1,11 @@
-// Package text reads and writes the text of LVM2: its metadata, its backups and
-// its configuration have one grammar.
+// Package text parses and prints LVM2's text format. Metadata, backups and configuration files
+// share one syntax:
 //
-//	name = VALUE                 a number, a word, "text", 'text' or [VALUE, …]
-//	name { … }                   a section
-//	# …                          a comment, to the end of the line
+//	name = VALUE     a number, a word, "text", 'text' or [VALUE, …]
+//	name { … }       a section
+//	# …              a comment, to the end of the line
 //
-// What a parser of ours does not know stays in the tree, in its place, and is
-// written again. It imports nothing of the project.
+// Settings that Blockhouse does not know stay in their place in the tree and are written back.
 package text
 
 import (
@@ -15,19 +14,19 @@ import (
 	"strings"
 )
 
-// Kind of a value.
+// Kind is the type of a value.
 type Kind uint8
 
-// The kinds.
+// The value types.
 const (
 	None Kind = iota // a section
 	Int
-	Float // Str is how it was written
+	Float // Str holds the original text
 	String
 	List
 )
 
-// Value is what stands behind an equals sign.
+// Value is the right-hand side of an assignment.
 type Value struct {
 	Kind Kind
 	Int  int64
@@ -35,23 +34,23 @@ type Value struct {
 	List []Value
 }
 
-// Node is a setting, or, where its value is None, a section.
+// Node is a setting, or a section if the kind of its value is None.
 type Node struct {
 	Name  string
 	Value Value
 	Nodes Section
 }
 
-// Section is what stands between braces, or a whole file.
+// Section is the content between braces, or of a whole file.
 type Section []Node
 
-// Number makes a value.
+// Number returns an integer value.
 func Number[N ~int | ~int64 | ~uint32 | ~uint64](n N) Value { return Value{Kind: Int, Int: int64(n)} }
 
-// Text makes a value.
+// Text returns a string value.
 func Text(s string) Value { return Value{Kind: String, Str: s} }
 
-// Texts makes a value.
+// Texts returns a list of strings.
 func Texts(l []string) Value {
 	v := Value{Kind: List}
 	for _, s := range l {
@@ -60,7 +59,7 @@ func Texts(l []string) Value {
 	return v
 }
 
-// Error is where a text cannot be read.
+// Error is a syntax error with its line number.
 type Error struct {
 	Line int
 	Why  string
@@ -68,7 +67,7 @@ type Error struct {
 
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Why) }
 
-// Find gives the node of a name, or nil.
+// Find returns the first node with the given name, or nil.
 func (s Section) Find(name string) *Node {
 	for i := range s {
 		if s[i].Name == name {
@@ -78,8 +77,8 @@ func (s Section) Find(name string) *Node {
 	return nil
 }
 
-// Get follows a path such as devices/filter, whether it was written with sections or
-// with slashes. The last one that was written counts.
+// Get looks up a path such as devices/filter, whether it was written with sections or with slashes.
+// The last occurrence wins.
 func (s Section) Get(path string) (Value, bool) {
 	first, rest, deep := strings.Cut(path, "/")
 	for i := len(s) - 1; i >= 0; i-- {
@@ -95,7 +94,7 @@ func (s Section) Get(path string) (Value, bool) {
 	return Value{}, false
 }
 
-// Parse reads a text. The error is an *Error.
+// Parse parses a text. Any error is an *Error.
 func Parse(s string) (Section, error) {
 	p := parser{s: s, line: 1}
 	out, err := p.section(0)
@@ -105,7 +104,7 @@ func Parse(s string) (Section, error) {
 	return out, nil
 }
 
-// maxDepth bounds sections and lists in each other: the parser recurses.
+// maxDepth limits the nesting of sections and lists, because the parser is recursive.
 const maxDepth = 32
 
 type parser struct {
@@ -118,7 +117,7 @@ func (p *parser) fail(format string, a ...any) error {
 	return &Error{p.line, fmt.Sprintf(format, a...)}
 }
 
-// next skips blanks and comments and gives the byte that follows, 0 at the end.
+// next skips white space and comments and returns the next byte, or 0 at the end.
 func (p *parser) next() byte {
 	for ; p.at < len(p.s); p.at++ {
 		switch c := p.s[p.at]; {
@@ -132,7 +131,7 @@ func (p *parser) next() byte {
 				return 0
 			}
 			p.at += n - 1
-		case c == 0: // the end of a text on disk
+		case c == 0: // a zero byte terminates an on-disk text
 			p.at = len(p.s)
 			return 0
 		default:
@@ -180,7 +179,7 @@ func (p *parser) section(depth int) (Section, error) {
 	}
 }
 
-// enders end a bare name.
+// enders are the bytes that end an unquoted name.
 const enders = " \t\r\n\x00={}[],#\"'"
 
 var endsName = func() (t [256]bool) {
@@ -246,8 +245,7 @@ func (p *parser) list(depth int) (Value, error) {
 	}
 }
 
-// quoted reads a string. Only between double quotes a backslash protects the byte
-// that follows.
+// quoted reads a quoted string. A backslash escapes the next byte only between double quotes.
 func (p *parser) quoted(quote byte) (Value, error) {
 	p.at++
 	from, line := p.at, p.line
@@ -298,8 +296,8 @@ func (p *parser) number() (Value, error) {
 	return Value{Kind: Float, Str: s}, nil
 }
 
-// Print writes a section as metadata on disk has it, or, with indent, as a file for
-// people: one tab a level.
+// Print formats a section as on-disk metadata. If indent is true, it indents each level by one tab
+// for human readers.
 func Print(s Section, indent bool) []byte {
 	w := printer{indent: indent, b: make([]byte, 0, 4096)}
 	w.section(s, 0)
