@@ -9,15 +9,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// IsClusterConf tells a cluster.conf of cman from a file of ours: it is XML.
+// IsClusterConf reports whether b is XML, which distinguishes cman's cluster.conf from clusterd's
+// own TOML file.
 func IsClusterConf(b []byte) bool {
 	text, err := textfile.Decode(b)
 	return err == nil && strings.HasPrefix(strings.TrimSpace(text), "<")
 }
 
-// fromClusterConf takes what a node must know before it is a member: who it is, and
-// how long its lease is. Everything else has its default, or belongs to the cluster
-// and is imported there.
+// fromClusterConf extracts the settings that a node needs before it is a member: its name and its
+// lease duration. Every other setting either keeps its default, or is cluster-wide and is imported
+// into the cluster state separately.
 func fromClusterConf(file string, b []byte) (Config, error) {
 	cc, _, err := clusterconf.Parse(file, b, clusterconf.Options{})
 	if err == nil {
@@ -41,8 +42,8 @@ func fromClusterConf(file string, b []byte) (Config, error) {
 	return c, nil
 }
 
-// nodeOf finds a host among the clusternodes as cman did: by its name, or by what
-// stands before the first dot of either.
+// nodeOf finds a host among the clusternode entries as cman did: by its full name, or by the part
+// before the first dot of either name.
 func nodeOf(cc *clusterconf.Config, host string) (string, error) {
 	var whole, short []string
 	var names []string

@@ -1,12 +1,9 @@
-// Package config is clusterd's configuration file: one commented struct, its
-// defaults and its validation. Unknown keys are errors and every error names the
-// line. After a node is a member, what the cluster must agree on (targets,
-// volumes, ACLs, members) is in the FSM and not here; this file says only what a
-// node is and where it listens.
+// Package config defines clusterd's configuration file: one commented struct, its defaults and its
+// validation. Unknown keys are errors, and every error names its line. The file describes only the
+// node itself and where it listens. Everything that the cluster must agree on (targets, volumes,
+// ACLs, members) is stored in the replicated state machine once the node is a member.
 //
-// Given a cluster.conf of cman instead, it takes the node's name and lease from there.
-//
-// It imports nothing of ours but config/clusterconf and leaves of internal.
+// If the file is a cman cluster.conf instead, the node's name and lease duration are taken from it.
 package config
 
 import (
@@ -26,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// Config is the whole file. The comment of a field becomes its comment in
+// Config is the whole file. The comment tag of a field becomes its comment in the output of
 // `clusterd --print-default-config`.
 type Config struct {
 	Name    string `toml:"name" comment:"The node's name: 1 to 63 of a-z 0-9 . _ -. Must be unique in the cluster and never change. Empty: the host's name."`
@@ -59,7 +56,7 @@ type Listen struct {
 	Arbiter   string   `toml:"arbiter" comment:"Of clusterd --arbiter only, which decides between the two voters of other machines (TLS, by token)."`
 }
 
-// Roles says what a node does.
+// Roles selects what a node does.
 type Roles struct {
 	Storage bool `toml:"storage" comment:"Keeps copies of volumes and serves them."`
 	Host    bool `toml:"host" comment:"Uses LUNs: initiator, locks, filesystems, services."`
@@ -67,15 +64,15 @@ type Roles struct {
 	Witness bool `toml:"witness" comment:"A vote and nothing else; excludes storage and host."`
 }
 
-// Storage is where copies lie.
+// Storage configures the local replicas of volumes.
 type Storage struct {
 	Dir   string `toml:"dir" comment:"Folder of the volumes' files. Empty: data_dir/volumes."`
 	Cache string `toml:"cache" comment:"direct (O_DIRECT, default), sync (direct, and durable before status) or buffered (page cache)."`
-	// KeepDeleted is obeyed by the leader alone.
+	// KeepDeleted is applied only by the leader.
 	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be taken back, unless its room is needed. 0s: not at all. The same on every node."`
 }
 
-// ISCSI holds the defaults of sessions.
+// ISCSI holds the defaults for iSCSI sessions.
 type ISCSI struct {
 	InitiatorName string   `toml:"initiator_name" comment:"This node's own initiator name. Empty: made from its name and the cluster's."`
 	IQNPrefix     string   `toml:"iqn_prefix" comment:"Prefix of targets created by a short name."`
@@ -83,13 +80,14 @@ type ISCSI struct {
 	NopTimeout    Duration `toml:"nop_timeout" comment:"A connection that does not answer a ping for so long is reset and its unread bytes are discarded. More than 1s counts as 1s."`
 }
 
-// longestPing bounds both values: a write that is stuck on one path has to be gone before an
-// initiator gives the path up, after 3 s at the earliest, and writes the same blocks on
-// another one (SAFETY §4).
+// longestPing is the upper limit for both the ping interval and the ping timeout. A write that is
+// stuck on one path must be discarded before the initiator abandons that path, after 3 s at the
+// earliest, and writes the same blocks on another path (SAFETY §4).
 const longestPing = time.Second
 
-// Pings is how often a connection is pinged and how long its answer may take. Files of the
-// first release may ask for more than is safe; note says then what is done instead.
+// Pings returns how often a connection is pinged and how long the response may take. Configuration
+// files from the first release may set unsafely long values. These are capped, and note then
+// explains the cap.
 func (i *ISCSI) Pings() (interval, timeout time.Duration, note string) {
 	interval, timeout = min(i.NopInterval.D(), longestPing), min(i.NopTimeout.D(), longestPing)
 	var more []string
@@ -106,33 +104,33 @@ func (i *ISCSI) Pings() (interval, timeout time.Duration, note string) {
 	return interval, timeout, note
 }
 
-// Fence says what the node may assume and run when it fences another.
+// Fence configures what the node may assume and run when it fences another node.
 type Fence struct {
 	AgentDirs     []string `toml:"agent_dirs" comment:"Folders of fence agents (programs called fence_*), in order. $PATH is not used."`
 	AssumeNoPause bool     `toml:"assume_no_pause" comment:"No node is a virtual machine, or can stop without noticing. Then a target whose lease is over by long counts as silent; otherwise only its own word, a fence agent or an operator counts."`
 	HoldOut       Duration `toml:"hold_out" comment:"How long a node that was evicted more than twice within 10 minutes is kept out; each further eviction doubles it, up to 10m. 0s: it may always come back at once. The same on every node."`
 }
 
-// Lease overrides the profile's times. Zero values mean the profile's.
+// Lease overrides the profile's timeouts. A zero value selects the profile's value.
 type Lease struct {
 	TTL     Duration `toml:"ttl" comment:"Node lease. 0: by profile."`
 	TOrphan Duration `toml:"t_orphan" comment:"How long a target goes on without a node lease, where its other copies allow it. More than a control restart or an election takes."`
 	Renew   Duration `toml:"renew" comment:"Interval of renewals. 0: by profile (a tenth of the lease)."`
 }
 
-// Log says what is logged.
+// Log configures logging.
 type Log struct {
 	Level  string `toml:"level" comment:"debug, info, warn or error."`
 	Format string `toml:"format" comment:"console or json."`
 }
 
-// Priority raises the control process.
+// Priority raises the scheduling priority of the control process.
 type Priority struct {
 	Nice int  `toml:"nice" comment:"-20 to 0; tried, and a refusal is logged once."`
 	RR   bool `toml:"rr" comment:"SCHED_RR priority 10 where the system allows it."`
 }
 
-// Duration is a time in Go's notation ("250ms", "2s").
+// Duration is a duration in Go's notation, such as "250ms" or "2s".
 type Duration time.Duration
 
 // UnmarshalText parses a duration.
@@ -145,24 +143,25 @@ func (d *Duration) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// MarshalText prints a duration.
+// MarshalText formats a duration.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
 
-// D is the duration as the standard library's type.
+// D returns d as a time.Duration.
 func (d Duration) D() time.Duration { return time.Duration(d) }
 
-// Times are the intervals that follow from the profile and its overrides.
+// Times holds the intervals that result from the profile and its overrides.
 type Times struct {
 	TTL       time.Duration // node lease
 	Renew     time.Duration // interval of renewals
-	TOrphan   time.Duration // storage without a node lease
+	TOrphan   time.Duration // how long storage continues without a node lease
 	Heartbeat time.Duration // Raft heartbeat and election timeout
 }
 
-// Heartbeat is the heartbeat and election timeout of Raft in a profile, which is also
-// how long a leader stays one without hearing a majority; 0 for an unknown profile.
-// Shorter than 350 ms a hiccup of one follower deposes it, and the next election delays
-// an eviction more than the timeout saved; it must end well within a node lease.
+// Heartbeat returns the Raft heartbeat and election timeout of a profile, or 0 for an unknown
+// profile. This is also how long a leader stays leader without contact with a majority. Below 350
+// ms, a brief stall of one follower deposes the leader, and the resulting election delays an
+// eviction by more than the shorter timeout saves. The timeout must also be well below the node
+// lease.
 func Heartbeat(profile string) time.Duration {
 	switch profile {
 	case "", "normal":
@@ -175,7 +174,7 @@ func Heartbeat(profile string) time.Duration {
 	return 0
 }
 
-// Times gives the effective intervals.
+// Times returns the effective intervals.
 func (c *Config) Times() Times {
 	t := Times{TTL: 2 * time.Second, Heartbeat: Heartbeat(c.Profile)}
 	switch c.Profile {
@@ -195,7 +194,7 @@ func (c *Config) Times() Times {
 	return t
 }
 
-// Default is the configuration of an empty file.
+// Default returns the configuration that an empty file produces.
 func Default() Config {
 	return Config{
 		DataDir: "/var/lib/blockhouse",
@@ -216,16 +215,17 @@ func Default() Config {
 	}
 }
 
-// Socket is the path of the local API.
+// Socket returns the path of the local API socket.
 func (c *Config) Socket() string { return filepath.Join(c.RunDir, "clusterd.sock") }
 
-// Default ports of what workers of different nodes say to each other.
+// These are the default ports for connections between the workers of different nodes.
 const (
 	replicaPort = "7424"
 	locksPort   = "7425"
 )
 
-// ReplicaAddr is where the storage worker listens for those of other nodes.
+// ReplicaAddr returns the address on which the storage worker listens for the storage workers of
+// other nodes.
 func (c *Config) ReplicaAddr() string {
 	if c.Listen.Replica != "" {
 		return c.Listen.Replica
@@ -233,7 +233,8 @@ func (c *Config) ReplicaAddr() string {
 	return ReplicaOf(c.Listen.Raft)
 }
 
-// LocksAddr is where the locks worker listens for those of other nodes.
+// LocksAddr returns the address on which the locks worker listens for the locks workers of other
+// nodes.
 func (c *Config) LocksAddr() string {
 	if c.Listen.Locks != "" {
 		return c.Listen.Locks
@@ -241,11 +242,10 @@ func (c *Config) LocksAddr() string {
 	return LocksOf(c.Listen.Raft)
 }
 
-// ReplicaOf is the default address between copies of the node whose Raft address is
-// raft.
+// ReplicaOf returns the default replication address of the node with the given Raft address.
 func ReplicaOf(raft string) string { return beside(raft, replicaPort) }
 
-// LocksOf is that of its locks worker.
+// LocksOf returns the default address of the locks worker of the node with the given Raft address.
 func LocksOf(raft string) string { return beside(raft, locksPort) }
 
 func beside(raft, port string) string {
@@ -256,7 +256,7 @@ func beside(raft, port string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// VolumeDir is where the files of volumes lie.
+// VolumeDir returns the directory that holds the volumes' files.
 func (c *Config) VolumeDir() string {
 	if c.Storage.Dir != "" {
 		return c.Storage.Dir
@@ -264,7 +264,7 @@ func (c *Config) VolumeDir() string {
 	return filepath.Join(c.DataDir, "volumes")
 }
 
-// RoleNames lists the roles that are on, sorted as in status.
+// RoleNames returns the enabled roles, in the order in which status shows them.
 func (c *Config) RoleNames() []string {
 	var r []string
 	for _, e := range []struct {
@@ -278,7 +278,7 @@ func (c *Config) RoleNames() []string {
 	return r
 }
 
-// Error is one fault of a file.
+// Error is one problem in a configuration file.
 type Error struct {
 	File string
 	Line int // 0: unknown
@@ -297,7 +297,7 @@ func (e *Error) Error() string {
 	return printable.Shorten(s + ": " + e.Msg)
 }
 
-// Load reads, checks and completes a file. The error joins every fault that was
+// Load reads and validates a file and fills in the defaults. The error joins every problem that was
 // found, each with its line.
 func Load(path string) (Config, error) {
 	b, err := textfile.ReadFile(path, textfile.MaxConfig)
@@ -307,7 +307,7 @@ func Load(path string) (Config, error) {
 	return Parse(path, b)
 }
 
-// Parse is Load for bytes; file names them in errors.
+// Parse is like Load, but takes the file's content. file is the name used in errors.
 func Parse(file string, b []byte) (Config, error) {
 	if IsClusterConf(b) {
 		return fromClusterConf(file, b)
@@ -369,10 +369,11 @@ func Parse(file string, b []byte) (Config, error) {
 	return c, nil
 }
 
-// nameRE is members.ValidName: a name stands in certificates and lock tables.
+// nameRE is the same rule as members.ValidName. A node name appears in certificates and lock
+// tables.
 var nameRE = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
-// Validate says what is wrong with a configuration that was not read from a file.
+// Validate checks a configuration that was not read from a file.
 func (c *Config) Validate() error {
 	var errs []error
 	for _, e := range c.check() {
@@ -397,7 +398,7 @@ func (c *Config) check() (errs []*Error) {
 	if c.Storage.Dir != "" && !filepath.IsAbs(c.Storage.Dir) {
 		bad("storage.dir", "%q is no absolute path", c.Storage.Dir)
 	}
-	// sun_path holds 108 bytes with its NUL.
+	// sun_path holds 108 bytes, including the terminating NUL.
 	if n := len(filepath.Join(c.RunDir, "clusterd-storage.sock")); n > 107 {
 		bad("run_dir", "too long by %d bytes for the name of a socket (107)", n-107)
 	}
@@ -440,7 +441,7 @@ func (c *Config) check() (errs []*Error) {
 	return errs
 }
 
-// checkListen judges addresses: those that the node listens at, and the one that others are told.
+// checkListen validates the listen addresses and the advertised address.
 func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 	addr := func(key, v string) {
 		h, p, err := net.SplitHostPort(v)
@@ -501,7 +502,7 @@ func (c *Config) checkTimes(bad func(key, format string, a ...any)) {
 	}
 }
 
-// typeRE matches the parser's errors about types, which are text only.
+// typeRE matches the parser's type errors, which are available only as text.
 var typeRE = regexp.MustCompile(`^toml: line (\d+) \(last key "([^"]*)"\): (.*)$`)
 
 var (
@@ -509,8 +510,8 @@ var (
 	keyRE   = regexp.MustCompile(`^\s*([A-Za-z0-9_.-]+)\s*=`)
 )
 
-// keyLines finds on which line each key stands. The parser gives positions only
-// for syntax errors; tables and bare keys are all that our file uses.
+// keyLines returns the line number of each key, because the parser reports positions only for
+// syntax errors. It handles only tables and bare keys, which is all that this file format uses.
 func keyLines(text string) map[string]int {
 	m := map[string]int{}
 	table := ""

@@ -13,8 +13,8 @@ const (
 	maxErrors    = 20        // unknown keys that are reported one by one
 )
 
-// checkLimits refuses a text on which the TOML parser would spend a very long time, because its
-// cost grows with the square of the depth and length of keys. It leaves syntax errors to the parser.
+// checkLimits refuses a text on which the TOML parser would spend a very long time. The parser's
+// cost grows with the square of the depth and length of keys. Syntax errors are left to the parser.
 func checkLimits(file, text string) error {
 	if len(text) > maxTOML {
 		return &Error{File: file, Msg: fmt.Sprintf("the text has %d bytes, and the limit for TOML is %d KiB", len(text), maxTOML>>10)}

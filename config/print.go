@@ -10,7 +10,7 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// Print writes c as a commented file that Parse reads back to c.
+// Print writes c as a commented file that Parse reads back as c.
 func Print(w io.Writer, c Config) error {
 	var b bytes.Buffer
 	b.WriteString("# clusterd's configuration (TOML). Every value shown is what an empty file means.\n")
@@ -65,7 +65,7 @@ func comment(b *bytes.Buffer, text string) {
 	b.WriteString(line + "\n")
 }
 
-// known lists every key of the file.
+// known returns all valid keys of the file.
 func known() []string {
 	var keys []string
 	t := reflect.TypeFor[Config]()
@@ -82,7 +82,7 @@ func known() []string {
 	return keys
 }
 
-// nearest gives the known key that a typing error probably meant.
+// nearest returns the known key that a mistyped key most likely means, or "".
 func nearest(key string) string {
 	best, dist := "", 3
 	for _, k := range known() {
@@ -102,7 +102,7 @@ func nearest(key string) string {
 	return ""
 }
 
-// distance is Levenshtein's.
+// distance returns the Levenshtein distance between a and b.
 func distance(a, b string) int {
 	prev := make([]int, len(b)+1)
 	for j := range prev {

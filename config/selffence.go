@@ -6,30 +6,32 @@ import (
 	"time"
 )
 
-// Watchdog resets the machine when its node lease is over and does not come back.
+// Watchdog configures the watchdog, which resets the node if its lease expires and is not regained.
 type Watchdog struct {
 	Device  string   `toml:"device" comment:"The machine's watchdog, such as /dev/watchdog. The machine is reset when it has lost its node lease for lease.t_orphan (or for the timeout, if that is longer), and when control hangs or dies for the timeout. Empty: off."`
 	Timeout Duration `toml:"timeout" comment:"Whole seconds, and longer than the node lease: whoever still holds a lease must not be reset. With sbd: at most the watchdog timeout of its devices."`
 }
 
-// SBD is fencing by a message through a shared disk, in the format of ClusterLabs' sbd.
+// SBD configures fencing by a message on a shared disk, in the format of ClusterLabs' sbd.
 type SBD struct {
 	Devices []string `toml:"devices" comment:"1 to 3 shared disks, made with clusteradm sbd create; best names are those in /dev/disk/by-id. This node watches its mailbox on them and ends when it is told to. Needs a watchdog."`
 }
 
-// QDisk is the quorum disk: evidence for the leader, never a vote.
+// QDisk configures the quorum disk. It provides evidence to the leader and never has a vote.
 type QDisk struct {
 	Device     string      `toml:"device" comment:"A shared disk on which every node writes that it lives, made with clusteradm qdisk create. The leader sees by it whether a lost node is dead or only cut off. Empty: off."`
 	MinScore   int         `toml:"min_score" comment:"A node whose heuristics score less says so and gives the leadership away. 0: half of all scores, rounded up."`
 	Heuristics []Heuristic `toml:"heuristic" comment:"Tests of this node's health, each a table of its own: [[qdisk.heuristic]] program = \"ping -c1 -w1 192.0.2.1\", score = 1, interval = \"2s\", tko = 3."`
 }
 
-// Heuristic is a program that exits with 0 while the node is fit.
+// Heuristic is a command that exits with status 0 while the node is healthy.
 type Heuristic struct {
-	Program  string   `toml:"program"`  // run by /bin/sh -c
-	Score    int      `toml:"score"`    // what its success is worth; 0: 1
-	Interval Duration `toml:"interval"` // from one run to the next, and the limit of each; 0: 2 s
-	TKO      int      `toml:"tko"`      // failures in a row that take the score away; 0: 1
+	Program string `toml:"program"` // run by /bin/sh -c
+	Score   int    `toml:"score"`   // score for a success; 0 means 1
+	// Interval is the time between runs, and also the timeout of each run. 0 means 2 s.
+	Interval Duration `toml:"interval"`
+	// TKO is the number of consecutive failures after which the score is lost. 0 means 1.
+	TKO int `toml:"tko"`
 }
 
 func (c *Config) checkSelfFence(bad func(key, format string, a ...any)) {

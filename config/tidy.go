@@ -7,7 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-// tidy takes values as people paste them: an address in brackets, a line of open-iscsi's file.
+// tidy normalizes commonly pasted values: an address in brackets, and a whole line from
+// open-iscsi's initiator name file.
 func (c *Config) tidy() {
 	a := strings.TrimSpace(c.Listen.Advertise)
 	if ip := strings.TrimSuffix(strings.TrimPrefix(a, "["), "]"); net.ParseIP(ip) != nil {
@@ -17,8 +18,8 @@ func (c *Config) tidy() {
 	c.ISCSI.InitiatorName = openiscsi.NameOf(c.ISCSI.InitiatorName)
 }
 
-// nameFault tells why a text cannot be the name of an iSCSI initiator, "" if it can. Names are
-// compared as they come: one that no host has would be cut off in vain by a fence.
+// nameFault returns why s is not a valid iSCSI initiator name, or "" if it is valid. Names are
+// compared literally, so fencing a name that no host uses would have no effect.
 func nameFault(s string) string {
 	switch {
 	case s == "":
@@ -31,7 +32,7 @@ func nameFault(s string) string {
 	return ""
 }
 
-// hostFault tells why a text is no address that others can be told, "" if it is one.
+// hostFault returns why s cannot be advertised as this node's address, or "" if it can.
 func hostFault(s string) string {
 	switch {
 	case s == "" || net.ParseIP(s) != nil || nameRE.MatchString(strings.ToLower(s)):
