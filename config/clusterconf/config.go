@@ -10,19 +10,20 @@ import (
 	"time"
 )
 
-// Config is a cluster.conf. Attributes of which nothing is decided here are kept
-// in Attrs fields, so that Export loses nothing.
+// Config is a parsed cluster.conf. Attributes that this package does not interpret are kept in the
+// Attrs fields, so that Export loses nothing.
 type Config struct {
 	Name    string
 	Version int
 	Cman    Cman
 	Totem   Totem
-	Quorumd *Quorumd // nil: none
+	Quorumd *Quorumd // nil if absent
 	Fence   FenceDaemon
 	Nodes   []Node
 	Devices []FenceDevice
-	RM      *RM // nil: none
-	// Others are dlm, gfs_controld, group, logging, fence_xvmd, clvmd.
+	RM      *RM // nil if absent
+	// Others holds the remaining elements, such as dlm, gfs_controld, group, logging, fence_xvmd
+	// and clvmd.
 	Others []*Element
 
 	file string
@@ -35,14 +36,14 @@ type Cman struct {
 	TwoNode       bool
 	ExpectedVotes int // 0: the sum of the nodes' votes
 	Multicast     string
-	Attrs         Attrs // all
+	Attrs         Attrs // all attributes
 }
 
 // Totem is <totem>.
 type Totem struct {
 	Line  int
 	Token time.Duration // 0: not set
-	Attrs Attrs         // all
+	Attrs Attrs         // all attributes
 }
 
 // Quorumd is <quorumd>.
@@ -51,7 +52,7 @@ type Quorumd struct {
 	Interval   time.Duration
 	TKO        int
 	Votes      int // 0: not set
-	MinScore   int // 0: more than half
+	MinScore   int // 0: more than half of the total score
 	Device     string
 	Label      string
 	MasterWins bool
@@ -59,7 +60,7 @@ type Quorumd struct {
 	Attrs      Attrs
 }
 
-// Heuristic is <heuristic>: a program that says whether this node is well.
+// Heuristic is <heuristic>, a command that tests whether this node is healthy.
 type Heuristic struct {
 	Line     int
 	Program  string
@@ -83,14 +84,15 @@ type Node struct {
 	Line     int
 	Name     string
 	ID       int
-	Votes    int // 1 where it is not set
+	Votes    int // defaults to 1
 	Weight   string
 	AltNames []string
 	Methods  []Method
 	Unfence  []Use
 }
 
-// Method is <method>: any of a node's is enough, all devices of it must succeed.
+// Method is <method>. One successful method is enough to fence a node, and a method succeeds only
+// if all of its devices do.
 type Method struct {
 	Line int
 	Name string
@@ -116,9 +118,9 @@ type FenceDevice struct {
 type RM struct {
 	Line      int
 	Domains   []Domain
-	Resources []*Element // shared ones, referred to by ref=
+	Resources []*Element // shared resources, referenced by ref=
 	Services  []Service
-	Events    []int // lines of event scripts
+	Events    []int // line numbers of event scripts
 	Attrs     Attrs
 }
 
@@ -130,7 +132,7 @@ type Domain struct {
 	Nodes                           []DomainNode
 }
 
-// DomainNode is a node in a failover domain; a lower priority is better.
+// DomainNode is a node in a failover domain. A lower priority value is preferred.
 type DomainNode struct {
 	Name     string
 	Priority int // 0: not set
@@ -144,21 +146,21 @@ type Service struct {
 	Tree   *Element
 }
 
-// Warning is something that was passed over.
+// Warning describes a problem that lenient parsing tolerated.
 type Warning struct {
 	Line int
 	Text string
 }
 
-// Options of Parse.
+// Options configures Parse.
 type Options struct {
-	// Lenient turns unknown elements and attributes into warnings. They are left
-	// out of the result. Nodes without a nodeid get the next free one.
+	// Lenient turns unknown elements and attributes into warnings and omits them from the result.
+	// It also assigns the next free ID to nodes without a nodeid.
 	Lenient bool
 }
 
-// Parse reads a file. file is for messages. The error joins one *Error for each
-// thing that is wrong, in the order of the lines.
+// Parse parses a cluster.conf. file is the name used in messages. The error joins one *Error per
+// problem, in line order.
 func Parse(file string, b []byte, o Options) (*Config, []Warning, error) {
 	root, err := parseTree(file, b)
 	if err != nil {
@@ -182,7 +184,7 @@ func Parse(file string, b []byte, o Options) (*Config, []Warning, error) {
 	return c, warn, nil
 }
 
-// numberNodes gives nodes without a nodeid the next free one, in the order of the file.
+// numberNodes assigns the next free ID to each node without a nodeid, in file order.
 func numberNodes(root *Element) []Warning {
 	var nodes []*Element
 	for _, l := range root.all("clusternodes") {
@@ -234,7 +236,8 @@ func (p *parser) err() error {
 	return errors.Join(out...)
 }
 
-// number reads an attribute of an element as a whole number from low on.
+// number parses an attribute as an integer of at least low. It returns def if the attribute is
+// missing or invalid.
 func (p *parser) number(e *Element, name string, low, def int) int {
 	s, ok := e.Attrs.Get(name)
 	if !ok {
@@ -278,7 +281,7 @@ func (p *parser) config(root *Element) *Config {
 			c.Quorumd = p.quorumd(e)
 		case "fence_daemon":
 			f := FenceDaemon{Line: e.Line, CleanStart: p.flag(e, "clean_start"), SkipUndefined: p.flag(e, "skip_undefined"), OverridePath: e.attr("override_path")}
-			// -1 is fenced's "for ever".
+			// For fenced, -1 means "wait indefinitely".
 			f.PostJoinDelay, f.postJoinSet = time.Duration(p.number(e, "post_join_delay", -1, 0))*time.Second, has(e, "post_join_delay")
 			f.PostFailDelay, f.postFailSet = time.Duration(p.number(e, "post_fail_delay", 0, 0))*time.Second, has(e, "post_fail_delay")
 			f.OverrideTime, f.overrideT = time.Duration(p.number(e, "override_time", 0, 0))*time.Second, has(e, "override_time")
@@ -368,10 +371,10 @@ func (p *parser) rm(e *Element) *RM {
 	return r
 }
 
-// Export writes the configuration as a cluster.conf that Parse reads back.
+// Export returns the configuration as a cluster.conf that Parse can read back.
 func (c *Config) Export() []byte { return Write(c.root) }
 
-// Write writes a tree that was made by hand.
+// Write encodes an element tree, such as one built by the caller, as a cluster.conf.
 func Write(root *Element) []byte {
 	var b strings.Builder
 	b.WriteString("<?xml version=\"1.0\"?>\n")
@@ -379,13 +382,13 @@ func Write(root *Element) []byte {
 	return []byte(b.String())
 }
 
-// File is the name that Parse was given.
+// File returns the file name that was passed to Parse.
 func (c *Config) File() string { return c.file }
 
-// Line is where <cluster> begins.
+// Line returns the line on which <cluster> begins.
 func (c *Config) Line() int { return c.root.Line }
 
-// Node gives a node by name.
+// Node returns the node with the given name.
 func (c *Config) Node(name string) (Node, bool) {
 	for _, n := range c.Nodes {
 		if n.Name == name {
@@ -395,7 +398,7 @@ func (c *Config) Node(name string) (Node, bool) {
 	return Node{}, false
 }
 
-// Device gives a fence device by name.
+// Device returns the fence device with the given name.
 func (c *Config) Device(name string) (FenceDevice, bool) {
 	for _, d := range c.Devices {
 		if d.Name == name {
@@ -410,7 +413,8 @@ var (
 	agentName   = regexp.MustCompile(`^(fence_[A-Za-z0-9_.-]+|/.*/fence_[A-Za-z0-9_.-]+)$`)
 )
 
-// Validate checks what belongs together. The error joins one *Error each.
+// Validate checks that the settings are consistent with each other. The error joins one *Error per
+// problem.
 func (c *Config) Validate() error {
 	p := &parser{file: c.file}
 	if !clusterName.MatchString(c.Name) {
@@ -536,7 +540,7 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 	}
 }
 
-// primary is the attribute by which ref= finds a resource.
+// primary returns the value of the attribute by which ref= refers to a resource.
 func primary(e *Element) string {
 	if e.Name == "ip" {
 		return e.attr("address")

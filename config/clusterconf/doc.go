@@ -1,14 +1,12 @@
-// Package clusterconf reads cluster.conf, the XML file of cman, fenced and
-// rgmanager (cluster.conf(5)), and writes it. It is how an
-// old cluster comes here: nothing reads the file while a cluster runs, the truth
-// is the replicated state.
+// Package clusterconf reads and writes cluster.conf, the XML file of cman, fenced and rgmanager
+// (see cluster.conf(5)). It is used to migrate an existing cluster. A running cluster never reads
+// the file, because the replicated state is authoritative.
 //
-// Reading is strict: an element or attribute that cluster.conf does not have is an
-// error with its line, because a misspelt option is an option that does not work;
-// Lenient makes it a warning. Elements whose attributes belong to programs (fence
-// devices and their uses, resources) take any attribute. Validate checks what the
-// schema cannot (references, numbers that belong together), and Notes says for
-// each option that means something else here, or nothing, what becomes of it.
+// Parsing is strict. An element or attribute that cluster.conf does not define is an error with its
+// line number, because a misspelled option would silently have no effect. Options.Lenient turns
+// these errors into warnings. Elements whose attributes are passed to agents (fence devices, their
+// uses, and resources) accept any attribute.
 //
-// Leaf: everyone may import it; it imports nothing of ours.
+// Validate checks what the schema cannot: references, and numbers that depend on each other. Notes
+// explains how each option is treated that has a different meaning in Blockhouse, or none.
 package clusterconf

@@ -8,34 +8,34 @@ import (
 	"time"
 )
 
-// Weight of a note.
+// Weight classifies how an option is treated on import.
 type Weight string
 
 // The weights.
 const (
-	Kept    Weight = "kept"    // it does the same here
-	Changed Weight = "changed" // it does something else, which the note says
-	Ignored Weight = "ignored" // it does nothing here
-	Refused Weight = "refused" // the import cannot go on like this
+	Kept    Weight = "kept"    // the option has the same effect
+	Changed Weight = "changed" // the option has a different effect, which the note describes
+	Ignored Weight = "ignored" // the option has no effect
+	Refused Weight = "refused" // the option prevents the import
 )
 
-// Note says what becomes of an option.
+// Note explains how an option is treated on import.
 type Note struct {
 	Line   int
 	Weight Weight
-	What   string // "two_node=1"
+	What   string // the option, such as "two_node=1"
 	Text   string
 }
 
-// String is a line for people.
+// String returns the note as one human-readable line.
 func (n Note) String() string {
 	return fmt.Sprintf("line %d: %s: %s: %s", n.Line, n.Weight, n.What, n.Text)
 }
 
-// DefaultLease is this cluster's node lease in its normal profile.
+// DefaultLease is the node lease duration of the normal profile.
 const DefaultLease = 2 * time.Second
 
-// cmanToken is what cman used without <totem token=…>.
+// cmanToken is cman's default token timeout, which applies without <totem token=…>.
 const cmanToken = 10 * time.Second
 
 // MinLease and MaxLease bound a node lease.
@@ -44,8 +44,8 @@ const (
 	MaxLease = time.Minute
 )
 
-// Lease is the node lease of an imported cluster: the token's timeout, kept as far as
-// it is possible, because the old cluster's other times were chosen to fit it.
+// Lease returns the node lease duration of an imported cluster. It is the token timeout, clamped to
+// the allowed range, because the old cluster's other timeouts were chosen to match it.
 func (c *Config) Lease() time.Duration {
 	if c.Totem.Token > 0 {
 		return min(max(c.Totem.Token, MinLease), MaxLease)
@@ -53,12 +53,12 @@ func (c *Config) Lease() time.Duration {
 	return cmanToken
 }
 
-// arbiters are agents that can decide a race of two nodes at one place, in one
-// step. Power switches are not: both nodes may lose.
+// arbiters lists the fence agents that can break a tie between two nodes atomically, on a single
+// device. Power switches cannot, because both nodes may be switched off.
 var arbiters = []string{"fence_scsi", "fence_mpath", "fence_sbd"}
 
-// Arbiter gives the first device that both nodes of a two-node cluster use and
-// that can arbitrate.
+// Arbiter returns the first fence device that both nodes of a two-node cluster use and that can
+// arbitrate.
 func (c *Config) Arbiter() (FenceDevice, bool) {
 	for _, d := range c.Devices {
 		if !slices.Contains(arbiters, path.Base(d.Agent)) {
@@ -79,19 +79,19 @@ func (c *Config) Arbiter() (FenceDevice, bool) {
 	return FenceDevice{}, false
 }
 
-// Manual tells whether a device is fence_manual: an operator's word.
+// Manual reports whether the device uses fence_manual, that is, manual confirmation by an operator.
 func (d FenceDevice) Manual() bool { return path.Base(d.Agent) == "fence_manual" }
 
-// Cluster is what is known of the cluster that a file is for.
+// Cluster describes the cluster into which a file is imported.
 type Cluster struct {
-	// Initiators tells which nodes have an iSCSI initiator name, so that a target can
-	// cut them off; nil: not known.
+	// Initiators records which nodes have an iSCSI initiator name, which target-level fencing
+	// requires. It is nil if that is unknown.
 	Initiators map[string]bool
-	Voters     int // that it has; 0: not known
+	Voters     int // current number of voters; 0 if unknown
 }
 
-// Notes says what becomes of everything in the file that is not the same here, by
-// line. What becomes of <rm> is in service/rm.
+// Notes returns a note for each setting in the file that works differently in Blockhouse, sorted by
+// line. Package service/rm covers the <rm> element.
 func (c *Config) Notes(in Cluster) []Note {
 	var out []Note
 	add := func(line int, w Weight, what, text string, v ...any) {
@@ -178,8 +178,8 @@ func (c *Config) quorumNotes(add adder, voters int) {
 	}
 }
 
-// leaseText: the lease is in each node's own configuration, because it must be known
-// before the cluster can be asked.
+// leaseText is the note about the token timeout. The lease is set in each node's own configuration,
+// because a node needs it before it can contact the cluster.
 const leaseText = "becomes the node lease of %v%s. clusterd --config takes it from this file; in its own it is lease.ttl"
 
 func (c *Config) totemNotes(add adder) {

@@ -5,34 +5,37 @@ import (
 	"strings"
 )
 
-// Resource is a resource of a service as rgmanager sees it: what ref= names was looked up, and what it
-// inherits stands among its attributes.
+// Resource is a resource of a service as rgmanager interprets it. Its ref= is resolved, and its
+// attributes include the inherited ones.
 type Resource struct {
-	Line     int
-	Type     string
-	Name     string // the address of an ip, and else the name
-	Attrs    Attrs
-	Policy   Attrs // __independent_subtree and its kin, which stand where the resource is used
+	Line  int
+	Type  string
+	Name  string // the address for an ip resource, otherwise the name
+	Attrs Attrs
+	// Policy holds __independent_subtree and similar attributes, which are set where the resource
+	// is used.
+	Policy   Attrs
 	Children []*Resource
 	// Actions are the <action> elements of the resource, which set timeouts and intervals.
 	Actions []*Element
 }
 
-// Get is an attribute; "" if there is none.
+// Get returns the value of an attribute, or "" if it is not set.
 func (r *Resource) Get(name string) string { v, _ := r.Attrs.Get(name); return v }
 
-// ID is "fs:data".
+// ID returns the type and the name, such as "fs:data".
 func (r *Resource) ID() string { return r.Type + ":" + r.Name }
 
-// heirs are attributes that a resource takes from the nearest one above it that has them under the second
-// name, in the order in which they are looked for.
+// heirs lists the inherited attributes of each resource type, in lookup order. In each pair, the
+// first name is the resource's attribute, and the second is the attribute of the nearest ancestor
+// that provides the value.
 var heirs = map[string][][2]string{
 	"nfsclient": {{"path", "path"}, {"path", "mountpoint"}, {"fsid", "fsid"}},
 	"nfsexport": {{"device", "device"}, {"path", "mountpoint"}, {"fsid", "fsid"}},
 	"nfsserver": {{"path", "mountpoint"}},
 }
 
-// Tree is a service with all its resources. Trees is faster for many services.
+// Tree returns a service with all of its resources. Trees is faster for many services.
 func (c *Config) Tree(s Service) *Resource { return c.definitions().resource(s.Tree, nil) }
 
 // Trees returns the Tree of each service in RM.Services.
@@ -44,10 +47,10 @@ func (c *Config) Trees() (out []*Resource) {
 	return out
 }
 
-// definitions are what the resources of a service refer to.
+// definitions holds the defaults and the shared resources that a service's resources refer to.
 type definitions struct {
 	defaults map[string]Attrs       // by type
-	shared   map[[2]string]*Element // of <resources>, by type and name
+	shared   map[[2]string]*Element // from <resources>, by type and name
 }
 
 func (c *Config) definitions() definitions {
@@ -60,7 +63,7 @@ func (c *Config) definitions() definitions {
 		}
 	}
 	if c.RM != nil {
-		for _, e := range slices.Backward(c.RM.Resources) { // the first of two with one name counts
+		for _, e := range slices.Backward(c.RM.Resources) { // the first of two with the same name wins
 			out.shared[[2]string{e.Name, primary(e)}] = e
 		}
 	}
@@ -102,21 +105,21 @@ func (d definitions) resource(e *Element, above []*Resource) *Resource {
 
 	above = append(slices.Clone(above), r)
 	for _, x := range e.Children {
-		if x.Name != "action" { // it belongs to the resource, and is none
+		if x.Name != "action" { // an action belongs to the resource and is not a child resource
 			r.Children = append(r.Children, d.resource(x, above))
 		}
 	}
 	return r
 }
 
-// level is when a type of resource starts and stops below another one.
+// level is the start and stop order of a resource type among the children of a resource.
 type level struct {
 	kind        string
 	start, stop int
 }
 
-// levels are those of rgmanager's agents. What is not here starts last, in the order of the file, and
-// stops first.
+// levels holds the ordering defined by rgmanager's agents, by parent type. Types that are not
+// listed start last, in file order, and stop first.
 var levels = map[string][]level{
 	"service": {{"lvm", 1, 9}, {"fs", 2, 8}, {"clusterfs", 3, 7}, {"netfs", 4, 6}, {"nfsexport", 5, 5}, {"nfsclient", 6, 4},
 		{"ip", 7, 2}, {"smb", 8, 3}, {"script", 9, 1}},
@@ -127,7 +130,8 @@ var levels = map[string][]level{
 
 const maxLevel = 9
 
-// Levels are the types that start and stop in an order of their own below one: "fs" 2, 8.
+// Levels returns the child types that have a defined order below the given type, with their start
+// and stop levels. For example, below a service, "fs" has the levels 2 and 8.
 func Levels(kind string) (types []string, start, stop []int) {
 	for _, l := range levels[kind] {
 		types, start, stop = append(types, l.kind), append(start, l.start), append(stop, l.stop)
@@ -135,12 +139,12 @@ func Levels(kind string) (types []string, start, stop []int) {
 	return types, start, stop
 }
 
-// ResourceTypes are those that rgmanager knows, sorted.
+// ResourceTypes returns the resource types that rgmanager knows, sorted.
 func ResourceTypes() []string {
 	return slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(resources), func(s string) bool { return s == "action" || s == "ocf" })))
 }
 
-// Below are the resources right below one, in the order in which they start, or stop.
+// Below returns the direct children of r in start order, or in stop order if stop is true.
 func (r *Resource) Below(stop bool) []*Resource {
 	if !stop {
 		return r.order(func(l level) int { return l.start })
@@ -150,7 +154,7 @@ func (r *Resource) Below(stop bool) []*Resource {
 	return out
 }
 
-// Starts lists a resource and all below it in the order in which rgmanager starts them.
+// Starts returns r and all of its descendants in the order in which rgmanager starts them.
 func (r *Resource) Starts() []*Resource {
 	out := []*Resource{r}
 	for _, c := range r.Below(false) {
@@ -159,7 +163,8 @@ func (r *Resource) Starts() []*Resource {
 	return out
 }
 
-// Stops is the order in which it stops them, which is not always the opposite.
+// Stops returns r and all of its descendants in the order in which rgmanager stops them. This is
+// not always the reverse of Starts.
 func (r *Resource) Stops() []*Resource {
 	var out []*Resource
 	for _, c := range r.Below(true) {
@@ -168,7 +173,7 @@ func (r *Resource) Stops() []*Resource {
 	return append(out, r)
 }
 
-// order has what is at a level first, and then the rest as it stands in the file.
+// order returns the children that have a level, sorted by it, followed by the others in file order.
 func (r *Resource) order(at func(level) int) []*Resource {
 	rank := func(c *Resource) int {
 		for i, l := range levels[r.Type] {
@@ -183,8 +188,8 @@ func (r *Resource) order(at func(level) int) []*Resource {
 	return out
 }
 
-// DomainOf is the failover domain of a service; nil: it has none, or one that is not there, which
-// rgmanager takes for none.
+// DomainOf returns the failover domain of a service. It returns nil if the service has no domain or
+// names an undefined one, which rgmanager treats the same way.
 func (c *Config) DomainOf(s Service) *Domain {
 	if i := slices.IndexFunc(c.RM.Domains, func(d Domain) bool { return strings.EqualFold(d.Name, s.Domain) }); i >= 0 {
 		return &c.RM.Domains[i]

@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// kind is what an element may have.
+// kind is the schema of an element: the attributes and children that it may have.
 type kind struct {
-	need     []string // attributes
+	need     []string // required attributes
 	may      []string
-	open     bool // any attribute: they belong to a program
+	open     bool // accepts any attribute, because they are passed to an agent
 	children map[string]*kind
-	once     []string // children that may stand once
-	res      bool     // any resource may stand in it
+	once     []string // children that may occur only once
+	res      bool     // may contain any resource
 }
 
 func leaf(need, may string) *kind {
@@ -28,10 +28,11 @@ func node(need, may string, children map[string]*kind) *kind {
 }
 
 var (
-	// to_file is an example of cluster.conf(5), the last four are corosync.conf(5)'s.
+	// to_file appears in an example in cluster.conf(5). The last four attributes are from
+	// corosync.conf(5).
 	logAttrs = "to_syslog to_logfile to_file syslog_facility syslog_priority logfile_priority logfile debug " +
 		"to_stderr timestamp fileline function_name"
-	// totemAttrs are those of corosync.conf(5), which cman(5) takes here.
+	// totemAttrs lists the attributes from corosync.conf(5) that cman(5) accepts in <totem>.
 	totemAttrs = "consensus join token fail_recv_const token_retransmits_before_loss_const rrp_mode secauth keyfile " +
 		"version vsftype threads netmtu nodeid clear_node_high_bit transport token_retransmit hold send_join merge downcheck " +
 		"seqno_unchanged_const heartbeat_failures_allowed max_network_delay window_size max_messages miss_count_const " +
@@ -42,13 +43,14 @@ var (
 	device     = &kind{need: []string{"name"}, open: true}
 )
 
-// resources are the types that rgmanager knows. What stands in them is their
-// agent's matter.
+// resources lists the resource types that rgmanager knows. Their attributes are left to their
+// agents.
 var resources = strings.Fields("ip fs clusterfs netfs nfsexport nfsclient nfsserver script lvm lvm_by_lv lvm_by_vg mysql apache named openldap postgres-8 " +
 	"tomcat-5 tomcat-6 samba smb oracledb orainstance oralistener SAPInstance SAPDatabase ASEHAagent drbd bind-mount checkquorum db2 ocf vm service action")
 
-// serviceAttrs are those of a service; the others are its agent's. rgmanager does not have after,
-// with, apart_from, check_interval and no_probe, which an export uses.
+// serviceAttrs lists the attributes of a service. Those of other resources are left to their
+// agents. The attributes after, with, apart_from, check_interval and no_probe are not rgmanager's;
+// an exported configuration uses them.
 var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts restart_expire_time priority nfslock nfs_client_cache " +
 	"after with apart_from check_interval no_probe " + subtree)
 
@@ -86,7 +88,7 @@ var schema = &kind{
 				"vm":      {open: true, res: true},
 			}},
 		"clvmd": leaf("", "interface"),
-		// Sections of corosync.conf(5) that cman(5) passes on.
+		// These sections are from corosync.conf(5), and cman(5) passes them through.
 		"aisexec": leaf("", "user group"),
 		"uidgid":  leaf("", "uid gid"),
 		"event":   leaf("", "delivery_queue_size delivery_queue_resume"),
@@ -96,9 +98,9 @@ var schema = &kind{
 var resourceKind = &kind{open: true, res: true}
 var innerService = &kind{may: serviceAttrs, res: true}
 
-// check compares an element with the schema. unknown is told about elements and
-// attributes that cluster.conf does not have, bad about what is missing or twice.
-// Unknown elements are taken out of the tree.
+// check validates an element against the schema. It calls unknown for elements and attributes that
+// cluster.conf does not define, and removes them from the tree. It calls bad for missing and
+// duplicate ones.
 func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 	for _, n := range k.need {
 		if v, ok := e.Attrs.Get(n); !ok || v == "" {
@@ -143,7 +145,7 @@ func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 	})
 }
 
-// suggest finds a known name at an edit distance of one or two.
+// suggest returns a hint that proposes a known name within an edit distance of two, or "".
 func suggest(name string, known []string) string {
 	best, at := "", 3
 	for _, k := range known {

@@ -14,32 +14,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// MaxFile and the other limits are a hundred times what anybody wrote.
+// MaxFile and the other limits are a hundred times larger than real files need.
 const (
 	MaxFile  = 4 << 20 // bytes
 	maxDepth = 64
 	maxErrs  = 50
 )
 
-// Error is something wrong with a file, at a line.
+// Error is a problem at a line of a file.
 type Error struct {
 	File string
 	Line int
 	Why  string
 }
 
-// Error is "FILE:LINE: why".
+// Error returns "FILE:LINE: reason".
 func (e *Error) Error() string {
 	return fmt.Sprintf("%s:%d: %s", e.File, e.Line, printable.Shorten(e.Why))
 }
 
-// Attr is an attribute as it stands in the file.
+// Attr is an attribute as written in the file.
 type Attr struct{ Name, Value string }
 
-// Attrs are attributes in the order of the file.
+// Attrs is a list of attributes in file order.
 type Attrs []Attr
 
-// Get gives an attribute's value.
+// Get returns the value of an attribute.
 func (a Attrs) Get(name string) (string, bool) {
 	for _, x := range a {
 		if x.Name == name {
@@ -49,7 +49,7 @@ func (a Attrs) Get(name string) (string, bool) {
 	return "", false
 }
 
-// Map gives all attributes but the named ones.
+// Map returns all attributes except the named ones.
 func (a Attrs) Map(but ...string) map[string]string {
 	m := map[string]string{}
 	for _, x := range a {
@@ -60,13 +60,13 @@ func (a Attrs) Map(but ...string) map[string]string {
 	return m
 }
 
-// Element is an element with its line.
+// Element is an XML element with its line number.
 type Element struct {
 	Name     string
 	Line     int
 	Attrs    Attrs
 	Children []*Element
-	Text     string // only of events (rgmanager's scripts)
+	Text     string // set only for events (rgmanager's scripts)
 }
 
 func (e *Element) attr(name string) string { v, _ := e.Attrs.Get(name); return v }
@@ -81,7 +81,7 @@ func (e *Element) all(name string) []*Element {
 	return out
 }
 
-// Decode gives the text of a file in UTF-8, whatever it was saved in.
+// Decode converts the content of a file from its original encoding to UTF-8.
 func Decode(file string, b []byte) (string, error) {
 	if len(b) > MaxFile {
 		return "", &Error{file, 1, fmt.Sprintf("the file has %d bytes, the limit is %d", len(b), MaxFile)}
@@ -96,21 +96,22 @@ func Decode(file string, b []byte) (string, error) {
 		return "", &Error{file, line, err.Error()}
 	}
 
-	// What is not UTF-8 is what the first line declares.
+	// If the text is not valid UTF-8, use the encoding from the XML declaration.
 	if !utf8.ValidString(text) && byteWide.MatchString(text) {
 		var out strings.Builder
 		for _, c := range []byte(text) {
-			out.WriteRune(rune(c)) // ISO-8859-1 is the beginning of Unicode
+			out.WriteRune(rune(c)) // ISO-8859-1 equals the first 256 Unicode code points
 		}
 		text = out.String()
 	}
 	return text, nil
 }
 
-// byteWide matches a document that declares a character set of one byte each.
+// byteWide matches a document that declares a single-byte character set.
 var byteWide = regexp.MustCompile(`(?i)^\s*<\?xml[^>]*encoding\s*=\s*["'](iso-8859-1|iso-8859-15|latin-?1|windows-1252|cp1252)["']`)
 
-// newDecoder reads a text of Decode: what it declares has been seen to.
+// newDecoder returns an XML decoder for the result of Decode, which has already converted the
+// declared encoding.
 func newDecoder(text string) *xml.Decoder {
 	d := xml.NewDecoder(strings.NewReader(text))
 	d.CharsetReader = func(charset string, r io.Reader) (io.Reader, error) {
@@ -134,8 +135,7 @@ func parseTree(file string, b []byte) (*Element, error) {
 	var root *Element
 	var stack []*Element
 	for {
-		// The position before the token is its first line, also of a tag that goes
-		// over several.
+		// The position before the token is its first line, even for a tag that spans several lines.
 		line, _ := d.InputPos()
 		t, err := d.Token()
 		if errors.Is(err, io.EOF) {
@@ -201,8 +201,8 @@ func local(n xml.Name) string {
 	return n.Local
 }
 
-// encode writes an element and all below it. Attribute values are escaped so that
-// reading gives them back, white space too.
+// encode writes an element and its descendants. Attribute values are escaped so that parsing
+// restores them exactly, including white space.
 func (e *Element) encode(b *strings.Builder, depth int) {
 	ind := strings.Repeat("  ", depth)
 	b.WriteString(ind + "<" + e.Name)
@@ -227,8 +227,8 @@ func (e *Element) encode(b *strings.Builder, depth int) {
 	}
 }
 
-// NotXML tells whether a file is not even well-formed, as opposed to one that is
-// XML and no cluster.conf.
+// NotXML reports whether b is not well-formed XML. It returns false for valid XML that is not a
+// cluster.conf.
 func NotXML(b []byte) bool {
 	text, err := Decode("", b)
 	if err != nil {
