@@ -1,9 +1,7 @@
-// Package lvm holds the commands of volume groups under the names that LVM2 gives them:
-// vgs, lvcreate and their kin. They take LVM2's options, print what scripts expect, and
-// end with its exit codes. They work on the disks by themselves, without device-mapper. Where
-// clusterd runs it gives locks, and says which volumes it needs.
-//
-// cli imports it; it imports api, clvm, gfs/disk for what a disk holds, and internal leaves.
+// Package lvm implements the volume group commands under their LVM2 names, such as vgs and
+// lvcreate. They accept LVM2's options, print the output that scripts expect, and use LVM2's exit
+// codes. They operate directly on the disks, without device-mapper. If clusterd is running, the
+// commands take cluster locks from it and query it for the logical volumes that the cluster uses.
 package lvm
 
 import (
@@ -34,29 +32,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// Exit codes of LVM2.
+// These are LVM2's exit codes.
 const (
 	exitOK     = 0
 	exitUsage  = 3
 	exitFailed = 5
 )
 
-// App is where a command reads and writes.
+// App holds the standard streams and the environment of a command.
 type App struct {
 	In       io.Reader
 	Out, Err io.Writer
-	Env      func(string) string // nil = os.Getenv
-	Now      func() time.Time    // nil = time.Now
-	// Locker takes the locks of groups; nil = this machine's, and for shared groups those of its clusterd.
+	Env      func(string) string // defaults to os.Getenv
+	Now      func() time.Time    // defaults to time.Now
+	// Locker takes the locks of groups. If it is nil, the local lock files are used, together with
+	// clusterd's locks for shared groups.
 	Locker locks.Locker
 
-	look func() (map[string]string, bool) // at device-mapper; nil = groups.Mapped
+	look func() (map[string]string, bool) // queries device-mapper; defaults to groups.Mapped
 }
 
-// Face is a command.
+// Face is an LVM2 compatibility command.
 type Face struct {
-	Name string // LVM2's
-	// Noun and Verb are its name under clusteradm: "vg create".
+	Name string // the command's name in LVM2
+	// Noun and Verb form the command's name under clusteradm, such as "vg create".
 	Noun, Verb string
 	Short      string
 	args       string
@@ -64,46 +63,48 @@ type Face struct {
 	run        func(*run) error
 }
 
-// run is one call of a command.
+// run is one invocation of a command.
 type run struct {
 	*App
 	ctx   context.Context
 	face  *Face
-	words []string // as typed
+	words []string // the command line as typed
 	opts  map[string][]string
-	order [][2]string // the same as they were given: name and value
+	order [][2]string // name and value of each option, in command-line order
 	args  []string
 	conf  text.Section
 	host  *groups.Host
 	// cluster takes the locks of shared groups; nil if the App has a Locker of its own.
 	cluster *lockd.Locker
-	// backups are where they are also with --autobackup n.
+	// backups holds the backup locations, even with --autobackup n.
 	backups *backup.Files
 	failed  bool
-	input   *bufio.Reader // input buffers the answers to questions.
+	input   *bufio.Reader // buffers the answers to prompts
 	times   *strftime.Strftime
 	// shownIn is the unit of sizes in the display commands.
 	shownIn units
-	removes bool   // the command takes volumes away, with their data
-	instead string // what to do where the cluster has a volume; empty: look at it
+	removes bool // the command destroys volumes and their data
+	// instead is the hint to print if the cluster uses a volume. If it is empty, the hint suggests
+	// inspecting the volume.
+	instead string
 
-	asked  bool     // whether the next one is known
-	stored []stored // volumes of the cluster
-	node   string   // what the cluster calls this host; empty: nobody has asked
+	asked  bool     // whether stored has been fetched
+	stored []stored // the cluster's volumes
+	node   string   // this host's node name; empty until queried
 
-	looked bool              // whether the next two are known
-	mapper bool              // there is a device-mapper
-	active map[string]string // its volumes of LVM2
+	looked bool              // whether mapper and active are set
+	mapper bool              // whether device-mapper is available
+	active map[string]string // the LVM2 volumes that are active in device-mapper
 }
 
-// usageError is a command line that cannot be read.
+// usageError is an invalid command line.
 type usageError struct{ text string }
 
 func (e *usageError) Error() string { return e.text }
 
 func usagef(format string, a ...any) error { return &usageError{fmt.Sprintf(format, a...)} }
 
-// errSaid ends a command that has said everything.
+// errSaid fails a command that has already printed its error messages.
 var errSaid = errors.New("failed")
 
 // Run runs a command and returns its exit status.
@@ -120,7 +121,7 @@ func (a *App) Run(ctx context.Context, name string, args []string) int {
 	return 2
 }
 
-// multiplex is the program lvm, whose first argument names the command.
+// multiplex implements the lvm command, whose first argument names the command to run.
 func (a *App) multiplex(ctx context.Context, args []string) int {
 	switch {
 	case len(args) > 0 && (args[0] == "version" || args[0] == "--version"):
@@ -185,7 +186,7 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 	return exitOK
 }
 
-// printf writes a line as LVM2 does: two blanks before it.
+// printf prints a line with LVM2's indentation, two spaces by default.
 func (r *run) printf(format string, a ...any) {
 	fmt.Fprintln(r.Out, r.indent()+printable.Text(fmt.Sprintf(format, a...)))
 }
@@ -209,11 +210,11 @@ func (r *run) warn(format string, a ...any) {
 	}
 }
 
-// complain prints an error: a sentence on each line.
+// complain prints an error, with each line capitalized as a sentence.
 func (r *run) complain(err error) {
 	for l := range strings.SplitSeq(err.Error(), "\n") {
 		first := strings.IndexFunc(l, func(c rune) bool { return !unicode.IsLower(c) })
-		if first > 0 && strings.ContainsRune(" ,:", rune(l[first])) && // a word, and not a path or a name
+		if first > 0 && strings.ContainsRune(" ,:", rune(l[first])) && // a word, not a path or a name
 			!slices.Contains(r.args, l[:first]) && !strings.HasPrefix(l, "next: ") {
 			l = strings.ToUpper(l[:1]) + l[1:]
 		}
@@ -222,7 +223,8 @@ func (r *run) complain(err error) {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		r.errorf("next: run it as root")
 	}
-	// Where clusterd has left no socket it is ErrShared; that of another lock type is nothing that clusterd mends.
+	// If clusterd has left no socket, the error is ErrShared. Starting clusterd helps only if the
+	// lock type is dlm.
 	down := errors.Is(err, lockd.ErrNoServer) ||
 		errors.Is(err, groups.ErrShared) && strings.Contains(err.Error(), "lock type dlm")
 	if down && !strings.Contains(err.Error(), "\nnext: ") {
@@ -230,7 +232,7 @@ func (r *run) complain(err error) {
 	}
 }
 
-// setUp reads lvm.conf and finds out where physical volumes are looked for.
+// setUp reads lvm.conf and determines which devices are scanned for physical volumes.
 func (r *run) setUp() (err error) {
 	l := groups.FromEnv(r.Env)
 	l.Settings, l.Locker = r.opts["config"], r.Locker
@@ -261,7 +263,8 @@ func (r *run) setUp() (err error) {
 	return nil
 }
 
-// applySettings refuses the settings of lvm.conf that the command cannot honor, and applies those that need no disk.
+// applySettings refuses the settings of lvm.conf that the command cannot honor, and applies those
+// that need no disk access.
 func (r *run) applySettings() (err error) {
 	if r.host.Test = r.host.Test || r.has("test"); r.host.Test {
 		r.errorf("TEST MODE: Metadata will NOT be updated and volumes will not be (de)activated.")
@@ -304,7 +307,7 @@ func (r *run) origin() meta.Origin {
 		Description: "Write from " + r.face.Name + " " + strings.Join(r.words, " ") + "."}
 }
 
-// scan looks at all devices, and writes nothing.
+// scan reads the labels and metadata of all devices. It writes nothing.
 func (r *run) scan(verify bool) (*groups.Inventory, error) {
 	found, err := r.host.Search.Find()
 	if err != nil {
@@ -317,7 +320,8 @@ func (r *run) scan(verify bool) (*groups.Inventory, error) {
 	return inv, nil
 }
 
-// confirm asks before something is lost. Without a terminal and without --yes the answer is no.
+// confirm prompts before a destructive step, unless --yes or --force is given. If there is no
+// input, the answer is no.
 func (r *run) confirm(format string, a ...any) bool {
 	return r.has("yes") || r.has("force") || r.ask(format, a...)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// block prints lines "Name   value" in a column of some width.
+// block prints a title followed by name-value lines, with the names padded to width.
 func (r *run) block(title string, width int, lines [][2]string) {
 	r.printf("--- %s ---", title)
 	for _, l := range lines {
@@ -169,7 +169,7 @@ func (r *run) displayVolume(x *row) {
 	}
 }
 
-// members prints the volumes and the physical volumes of a group, as vgdisplay --verbose does.
+// members prints the logical and physical volumes of a group, as vgdisplay --verbose does.
 func (r *row) members() {
 	p := &report{run: r.run, kind: "lv", of: ofLV, u: r.u}
 	for _, x := range p.rows(&groups.Inventory{Groups: []*groups.Group{r.g}}, func(*row) bool { return true }) {
@@ -185,7 +185,7 @@ func (r *row) members() {
 	}
 }
 
-// bit is n where yes is true: LVM2 prints status words as numbers.
+// bit returns n if yes is true, and 0 otherwise. LVM2 prints status flags as numbers.
 func bit(yes bool, n int) int {
 	if yes {
 		return n
@@ -193,7 +193,7 @@ func bit(yes bool, n int) int {
 	return 0
 }
 
-// extents prints what lies on a physical volume.
+// extents prints how the extents of a physical volume are allocated.
 func (r *row) extents() {
 	r.printf("--- Physical Segments ---")
 	p := &report{run: r.run, of: ofPVSeg}
@@ -212,7 +212,7 @@ func (r *row) extents() {
 	r.printf(" ")
 }
 
-// segments prints where a volume lies.
+// segments prints the segments of a logical volume and their locations.
 func (r *row) segments() {
 	r.printf("--- Segments ---")
 	for i := range r.lv.Segments {

@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// places parses the arguments that limit an allocation: @TAG, or PV with any number of :FIRST-LAST or :FIRST+COUNT.
+// places parses the arguments that restrict an allocation: @TAG, or PV with any number of
+// :FIRST-LAST or :FIRST+COUNT.
 func places(c *groups.Change, args []string) (out []meta.Run, err error) {
 	for _, arg := range args {
 		if tag, ok := strings.CutPrefix(arg, "@"); ok {
@@ -41,8 +42,8 @@ func places(c *groups.Change, args []string) (out []meta.Run, err error) {
 	return out, nil
 }
 
-// splitPlace separates a physical volume, whose path may contain colons, from its ranges. The whole of it is one
-// empty range.
+// splitPlace separates a physical volume, whose path may contain colons, from its ranges. A single
+// empty range stands for the whole physical volume.
 func splitPlace(inv *groups.Inventory, arg string) (*groups.PV, []string) {
 	if p := inv.PV(arg); p != nil {
 		return p, []string{""}
@@ -84,7 +85,8 @@ func parseRange(m *meta.PV, text string) (meta.Run, error) {
 	return meta.Run{PV: m, Start: from, Extents: end - from}, nil
 }
 
-// freeIn returns the number of allocatable free extents within the runs, and that of all free extents of the group.
+// freeIn returns the number of allocatable free extents within the runs, and the number of free
+// extents in the whole group.
 func freeIn(g *meta.Group, runs []meta.Run) (within, all uint64, err error) {
 	free, err := g.Free()
 	for _, f := range free {
@@ -129,8 +131,9 @@ func (r *run) amount() (a amount, err error) {
 	return a, nil
 }
 
-// extents converts the amount for a volume that has now extents. Like lvm2, it rounds a percentage down for a new
-// volume and for a reduction by that amount, and otherwise up.
+// extents converts the amount to a number of extents, for a volume whose current extent count is
+// now. Like lvm2, it rounds a percentage down for a new volume and for a relative reduction, and
+// otherwise up.
 func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint64, error) {
 	within, free, err := freeIn(g, on)
 	if err != nil {
@@ -166,7 +169,8 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 	return n, nil
 }
 
-// request parses the options of an allocation: the policy, -i and -I. The stripes are 0 where they are not given.
+// request parses the options of an allocation: the policy, -i and -I. The stripe count and stripe
+// size are 0 if they are not given.
 func (r *run) request() (q meta.Request, err error) {
 	stripes, err := r.number("stripes", 1)
 	if err != nil || stripes < 1 || stripes > 128 {
@@ -192,8 +196,8 @@ func (r *run) request() (q meta.Request, err error) {
 	return q, r.exclusive("alloc", "contiguous")
 }
 
-// completeRequest sets the stripe size, which is at most one extent, and refuses settings that would place the
-// extents elsewhere.
+// completeRequest sets the stripe size, which is at most one extent. It refuses settings under
+// which lvm2 would place the extents differently.
 func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 	if len(r.conf.Strings("allocation/cling_tag_list")) > 0 && slices.ContainsFunc(g.PVs, func(m *meta.PV) bool { return len(m.Tags) > 0 }) {
 		return fmt.Errorf("lvm.conf: allocation/cling_tag_list is not supported\n" +
@@ -216,8 +220,8 @@ func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 	return nil
 }
 
-// roundToStripes rounds a number of extents to a multiple. It rounds up, unless the number is a percentage
-// and the free extents do not suffice.
+// roundToStripes rounds a number of extents to a multiple. It rounds up, unless the amount is a
+// percentage and there are not enough free extents.
 func (r *run) roundToStripes(g *meta.Group, a amount, n, multiple uint64) (uint64, error) {
 	if multiple <= 1 || n%multiple == 0 {
 		return n, nil

@@ -1,6 +1,7 @@
 package lvm
 
-// faces are the commands; init fills them in, because they run what looks them up.
+// faces lists the commands. It is filled in by init to avoid an initialization cycle, because the
+// commands call code that refers to this list.
 var faces []Face
 
 // Options that several commands share.
@@ -82,16 +83,16 @@ func init() {
 // changes reports whether the command can change a disk.
 func (f *Face) changes() bool { return !among("list show scan report backup check", f.Verb) }
 
-// Faces lists the commands.
+// Faces returns all commands.
 func Faces() []Face { return append([]Face(nil), faces...) }
 
 // Flag is an option of a command.
 type Flag struct {
 	Name  string
-	Value bool // it takes one
+	Value bool // whether the option takes a value
 }
 
-// Flags lists the long options.
+// Flags returns the command's long options.
 func (f Face) Flags() (out []Flag) {
 	for _, o := range table(f.options + " " + common) {
 		out = append(out, Flag{o.name, o.value})

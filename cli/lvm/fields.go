@@ -13,25 +13,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// row is a line of a report, and what its cells may look at.
+// row is one line of a report. It holds the objects from which the cells are computed.
 type row struct {
 	*run
 	u    units
 	g    *groups.Group
 	pv   *groups.PV
-	m    *meta.PV // of g; also one whose device is missing
+	m    *meta.PV // the entry in g; set even if the device is missing
 	lv   *meta.LV
 	seg  *meta.Segment
-	part meta.Use // of pvseg
+	part meta.Use // the extent range of a pvseg row
 	use  *usage
 }
 
-// usage is how many extents of each physical volume are taken.
+// usage holds the number of allocated extents on each physical volume.
 type usage struct {
 	taken map[*meta.PV]uint64
 	all   uint64
 	roles map[string]*role
-	// unknown is true if a segment of an unknown type hides which extents are free.
+	// unknown is true if the free extents cannot be determined because of an unknown segment type.
 	unknown bool
 }
 
@@ -52,13 +52,14 @@ func usageOf(g *groups.Group) *usage {
 	return u
 }
 
-// cell is a value; what is a number is sorted and compared as one.
+// cell is a value in a report. Numeric values are sorted and compared as numbers.
 type cell struct {
 	text   string
 	number float64
 }
 
-// level is what a field speaks of. A report has a row for each thing of the deepest one.
+// level is the type of object that a field describes. A report has one row per object of the most
+// detailed level among its fields.
 type level uint8
 
 const (
@@ -72,7 +73,7 @@ const (
 type field struct {
 	name, head string
 	of         level
-	right      bool // numbers and sizes
+	right      bool // true for numbers and sizes
 	get        func(*row) cell
 }
 
@@ -82,7 +83,7 @@ func num(f func(*row) uint64) func(*row) cell {
 	return func(r *row) cell { n := f(r); return cell{strconv.FormatUint(n, 10), float64(n)} }
 }
 
-// size takes bytes.
+// size returns a getter that formats a number of bytes.
 func size(f func(*row) uint64) func(*row) cell {
 	return func(r *row) cell { n := f(r); return cell{r.u.size(n), float64(n)} }
 }
@@ -108,7 +109,7 @@ func sorted(l []string) string {
 	return strings.Join(l, ",")
 }
 
-// vg returns the row's group, which is empty for a physical volume without one.
+// vg returns the row's group, or an empty group for an orphan physical volume.
 func (r *row) vg() *meta.Group {
 	if r.g == nil {
 		return &meta.Group{}
@@ -123,7 +124,7 @@ func (r *row) extent() uint64 {
 	return r.g.ExtentSize * meta.SectorSize
 }
 
-// fields are the columns of reports, in the order of "-o all".
+// fields lists the columns of reports, in the order of "-o all".
 var fields = slices.Concat(volumeFields, diskFields, groupFields, segmentFields, extentFields)
 
 func rangeOf(d string, from, n uint64) string { return fmt.Sprintf("%s:%d-%d", d, from, from+n-1) }
@@ -137,7 +138,8 @@ func orWord(s, missing string) string {
 
 func signed(n int64) cell { return cell{strconv.FormatInt(n, 10), float64(n)} }
 
-// textOf, countOf, sizeOf and groupWord make fields of the group. What has none has empty ones.
+// textOf, countOf, sizeOf and groupWord build getters for fields of the group. A row without a
+// group gets an empty or zero value.
 func textOf(f func(*groups.Group) string) func(*row) cell {
 	return str(func(r *row) string {
 		if r.g == nil {
@@ -174,10 +176,10 @@ func ifCounted(get func(*row) cell) func(*row) cell {
 	}
 }
 
-// unknownDevice is the name of a missing device.
+// unknownDevice is displayed as the name of a missing device.
 const unknownDevice = "[unknown]"
 
-// device is the path of a physical volume.
+// device returns the path of the physical volume.
 func (r *row) device() string {
 	if r.pv == nil {
 		return unknownDevice
@@ -193,7 +195,7 @@ func (r *row) number(part func(uint64) uint32) int64 {
 	return int64(part(st.Rdev))
 }
 
-// id is that of the physical volume.
+// id returns the UUID of the physical volume.
 func (r *row) id() string {
 	if r.pv != nil {
 		return r.pv.Label.ID.String()
@@ -208,7 +210,7 @@ func (r *row) pvFree() uint64 {
 	return (r.m.Extents - r.use.taken[r.m]) * r.extent()
 }
 
-// stripes is how many devices the data of the segment take turns on.
+// stripes returns the number of devices across which the segment's data is spread.
 func (r *row) stripes() uint64 {
 	if r.seg.Type == freeSegment || r.seg.Type == "thin" {
 		return 0
@@ -216,10 +218,10 @@ func (r *row) stripes() uint64 {
 	return uint64(max(1, len(r.seg.Stripes), len(r.role().on)))
 }
 
-// freeSegment is the type of extents that no volume has.
+// freeSegment is the segment type of unallocated extents.
 const freeSegment = "free"
 
-// label is that of the physical volume; empty where its device is missing.
+// label returns the label of the physical volume, or an empty label if its device is missing.
 func (r *row) label() (l ondisk.Label) {
 	if r.pv != nil {
 		l = r.pv.Label
@@ -234,7 +236,7 @@ func (r *row) boot() (a ondisk.Area) {
 	return a
 }
 
-// member is what the group says of the physical volume.
+// member returns the physical volume's entry in the group's metadata.
 func (r *row) member() (m meta.PV) {
 	if r.m != nil {
 		m = *r.m
@@ -252,7 +254,7 @@ func (r *row) mdaCopies() cell {
 	return signed(r.g.MetadataCopies)
 }
 
-// own is a number that only some types of segments have.
+// own returns a numeric setting that only some segment types have, or an empty cell.
 func (r *row) own(key string) cell {
 	v, ok := r.seg.Setting(key)
 	if !ok {
@@ -261,7 +263,7 @@ func (r *row) own(key string) cell {
 	return signed(v.Int)
 }
 
-// amount is a number of the segment that has no field of its own.
+// amount returns a numeric setting of the segment that has no struct field, or 0.
 func (r *row) amount(key string) uint64 {
 	v, _ := r.seg.Setting(key)
 	return uint64(max(0, v.Int))
@@ -281,7 +283,7 @@ func mdas(l []*groups.PV, used bool) (n uint64) {
 	return n
 }
 
-// mdaSize is the size of the smallest metadata area.
+// mdaSize returns the size of the smallest metadata area.
 func mdaSize(l []*groups.PV) (least uint64) {
 	for _, p := range l {
 		if p == nil {
@@ -296,8 +298,8 @@ func mdaSize(l []*groups.PV) (least uint64) {
 	return least
 }
 
-// mdaFree is how much longer the text may get where there is the least room: half of an
-// area is for the next one.
+// mdaFree returns how many bytes the metadata text can still grow in the fullest metadata area.
+// Half of each area is reserved for the next version.
 func mdaFree(l []*groups.PV) uint64 {
 	least, any := uint64(0), false
 	for _, p := range l {
@@ -329,7 +331,7 @@ func segType(v *meta.LV) string {
 	return typeOf(&v.Segments[0])
 }
 
-// setting is a name that the first segment has under one of the keys.
+// setting returns the string that the first segment has under one of the keys.
 func (r *row) setting(keys ...string) string {
 	if len(r.lv.Segments) > 0 {
 		for _, k := range keys {
@@ -341,7 +343,7 @@ func (r *row) setting(keys ...string) string {
 	return ""
 }
 
-// places writes where the segment lies.
+// places formats the locations of the segment's data.
 func (r *row) places(separator string, one func(device string, from, n uint64) string) string {
 	var out []string
 	for _, name := range r.role().on {
@@ -405,7 +407,7 @@ func (r *row) pvAttr() string {
 	return string(b)
 }
 
-// lvAttr is the ten characters that people know from lvs.
+// lvAttr returns the ten-character lv_attr field of lvs.
 func (r *row) lvAttr() string {
 	b := []byte("----------")
 	t, x := segType(r.lv), r.role()
@@ -424,7 +426,7 @@ func (r *row) lvAttr() string {
 		b[7] = 'z'
 	}
 	if x.target == 'r' && r.state(r.vg(), r.lv) == 'X' {
-		b[8] = 'X' // its health
+		b[8] = 'X' // health
 	}
 	b[1] = 'r'
 	if r.lv.Is(meta.Write) {
@@ -455,7 +457,7 @@ func (r *row) lost(key string) bool {
 	return slices.ContainsFunc(r.g.Missing, func(m *meta.PV) bool { return m.Key == key })
 }
 
-// mapperName is device-mapper's name of a volume: hyphens are doubled in it.
+// mapperName returns a volume's device-mapper name, in which hyphens are doubled.
 func mapperName(vg, lv string) string {
 	return strings.ReplaceAll(vg, "-", "--") + "-" + strings.ReplaceAll(lv, "-", "--")
 }

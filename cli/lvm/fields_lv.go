@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// volumeFields are those of logical volumes.
+// volumeFields lists the fields of logical volumes.
 var volumeFields = []field{
 	{"lv_uuid", "LV UUID", ofLV, false, str(func(r *row) string { return r.lv.ID.String() })},
 	{"lv_name", "LV", ofLV, false, str(func(r *row) string {
@@ -27,7 +27,7 @@ var volumeFields = []field{
 	{"lv_dm_path", "DMPath", ofLV, false,
 		str(func(r *row) string { return "/dev/mapper/" + mapperName(r.vg().Name, r.lv.Name) })},
 	{"lv_parent", "Parent", ofLV, false, str(func(r *row) string {
-		if !r.inner() || r.role().target == 'C' { // lvm2 gives the origin and the pool of a cache no parent
+		if !r.inner() || r.role().target == 'C' { // lvm2 shows no parent for the origin and the pool of a cache
 			return ""
 		}
 		return r.marked(r.g.UsedBy(r.lv))
@@ -103,7 +103,7 @@ var volumeFields = []field{
 			return cell{}
 		}
 		c := cell{strconv.FormatInt(r.lv.Created, 10), float64(r.lv.Created)}
-		if r.times != nil { // a changing command only compares the number
+		if r.times != nil { // a command that makes changes only compares the number
 			c.text = r.times.FormatString(time.Unix(r.lv.Created, 0))
 		}
 		return c
@@ -164,7 +164,7 @@ var volumeFields = []field{
 	{"lv_attr", "Attr", ofLV, false, str(func(r *row) string { return r.lvAttr() })},
 }
 
-// segmentFields are those of their segments.
+// segmentFields lists the fields of logical volume segments.
 var segmentFields = []field{
 	{"segtype", "Type", ofSeg, false, str(func(r *row) string { return typeOf(r.seg) })},
 	{"stripes", "#Str", ofSeg, true, num((*row).stripes)},
@@ -181,7 +181,7 @@ var segmentFields = []field{
 	{"new_data_offset", "NOff", ofSeg, true, none},
 	{"parity_chunks", "#Par", ofSeg, true, func(r *row) cell {
 		if r.seg.Type == freeSegment {
-			return signed(1<<32 - 1) // LVM2's own way to say that there are none
+			return signed(1<<32 - 1) // LVM2 prints this value for "none"
 		}
 		return cell{}
 	}},

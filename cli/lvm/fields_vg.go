@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// labelFields is how many of diskFields speak of the label alone.
+// labelFields is the number of leading diskFields that depend only on the label.
 const labelFields = 9
 
-// diskFields are those of physical volumes.
+// diskFields lists the fields of physical volumes.
 var diskFields = []field{
 	{"pv_fmt", "Fmt", ofPV, false, word(func(r *row) bool { return r.id() != "" }, "lvm2")},
 	{"pv_uuid", "PV UUID", ofPV, false, str((*row).id)},
@@ -80,13 +80,13 @@ var diskFields = []field{
 	{"pv_device_id_type", "DeviceIDType", ofPV, false, str(func(r *row) string { return r.member().DeviceIDType })},
 }
 
-// extentFields are those of runs of their extents.
+// extentFields lists the fields of physical volume segments.
 var extentFields = []field{
 	{"pvseg_start", "Start", ofPVSeg, true, num(func(r *row) uint64 { return r.part.Start })},
 	{"pvseg_size", "SSize", ofPVSeg, true, num(func(r *row) uint64 { return r.part.Extents })},
 }
 
-// groupFields are those of volume groups.
+// groupFields lists the fields of volume groups.
 var groupFields = []field{
 	{"vg_fmt", "Fmt", ofVG, false, textOf(func(g *groups.Group) string { return g.Format })},
 	{"vg_uuid", "VG UUID", ofVG, false, textOf(func(g *groups.Group) string { return g.ID.String() })},

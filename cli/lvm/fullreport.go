@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 )
 
-// part is one list of the full report.
+// part is one section of the full report.
 type part struct {
-	name     string // of --configreport
+	name     string // its name for --configreport
 	kind     string
 	segments bool
 	defaults
@@ -23,8 +23,9 @@ var parts = []part{
 	{"seg", "lv", true, defaults{ofSeg, "", "seg_all,lv_uuid", "", "lv_uuid,seg_start"}},
 }
 
-// forSection returns the command with only those of -o, -O and -S that apply to one section. --configreport names
-// the section of the options after it, and first is that of the options before it.
+// forSection returns a copy of the command with only the -o, -O and -S options that apply to one
+// section. --configreport selects the section for the options that follow it. Options before any
+// --configreport apply to the section named by first.
 func (r *run) forSection(section, first string) *run {
 	own := *r
 	own.opts = map[string][]string{}
@@ -39,7 +40,7 @@ func (r *run) forSection(section, first string) *run {
 	return &own
 }
 
-// part returns the report of a part.
+// part returns the report for one section.
 func (r *run) part(x part) (*report, error) {
 	own := r.forSection(x.name, "")
 	if x.segments {
@@ -49,7 +50,7 @@ func (r *run) part(x part) (*report, error) {
 	return p, p.choose(x.defaults)
 }
 
-// fullreport lists, for each group, all that it has; at the end what no group has.
+// fullreport lists each group with all of its objects, followed by the orphan physical volumes.
 func fullreport(r *run) error {
 	var reports []*report
 	for _, x := range parts {
@@ -86,7 +87,7 @@ func fullreport(r *run) error {
 	return inv.Close()
 }
 
-// report writes the part of one group, or of what has none.
+// report prints all sections for one group, or for the orphan physical volumes if g is nil.
 func (r *run) report(inv *groups.Inventory, g *groups.Group, reports []*report, json, first bool) error {
 	if json {
 		if !first {

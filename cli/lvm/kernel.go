@@ -13,8 +13,8 @@ import (
 
 const notKnown = "unknown"
 
-// state is 'a' for a volume that device-mapper has, '-' for another, and 'X' where this
-// machine has no device-mapper.
+// state returns 'a' for a volume that is active in device-mapper, '-' for an inactive volume, and
+// 'X' if this host has no device-mapper.
 func (r *run) state(g *meta.Group, v *meta.LV) byte {
 	if !r.looked {
 		r.active, r.mapper = r.look()
@@ -29,7 +29,7 @@ func (r *run) state(g *meta.Group, v *meta.LV) byte {
 	return '-'
 }
 
-// open tells whether an active volume is mounted or held by another device.
+// open reports whether an active volume is mounted or held by another device.
 func (r *run) open(g *meta.Group, v *meta.LV) bool {
 	dir := r.active[groups.MapperID(g.ID, v.ID)]
 	if l, _ := os.ReadDir(filepath.Join(dir, "holders")); len(l) > 0 {
@@ -40,13 +40,14 @@ func (r *run) open(g *meta.Group, v *meta.LV) bool {
 	return dev != "" && strings.Contains(string(mounts), " "+dev+" ")
 }
 
-// sysfs reads a file of a volume's folder.
+// sysfs reads a file in a volume's sysfs directory.
 func sysfs(dir, name string) string {
 	b, _ := os.ReadFile(filepath.Join(dir, name))
 	return strings.TrimSpace(string(b))
 }
 
-// running is yes for an active volume.
+// running returns yes for an active volume, "" for an inactive one, and "unknown" without
+// device-mapper.
 func (r *row) running(yes string) string {
 	switch r.state(r.vg(), r.lv) {
 	case 'a':
@@ -57,7 +58,8 @@ func (r *row) running(yes string) string {
 	return ""
 }
 
-// kernel is yes for an active volume of which f is true.
+// kernel returns yes if the volume is active and f reports true. It returns "unknown" if the volume
+// is not active.
 func (r *row) kernel(f func(dir string) bool, yes string) string {
 	switch {
 	case r.state(r.vg(), r.lv) != 'a':
@@ -68,7 +70,7 @@ func (r *row) kernel(f func(dir string) bool, yes string) string {
 	return ""
 }
 
-// kernelNumber is the major (0) or minor (1) number of an active volume.
+// kernelNumber returns the major (part 0) or minor (part 1) device number of an active volume.
 func (r *row) kernelNumber(part int) cell {
 	if r.state(r.vg(), r.lv) == 'a' {
 		if l := strings.Split(sysfs(r.active[groups.MapperID(r.vg().ID, r.lv.ID)], "dev"), ":"); len(l) == 2 {
@@ -91,8 +93,8 @@ func (r *row) kernelReadAhead() cell {
 	return signed(-1)
 }
 
-// unused returns an error if this host's device-mapper has a volume, which help says what to do about, or if
-// anybody else uses it.
+// unused returns an error if the volume is active in this host's device-mapper or is in use in any
+// other way. help is the advice that the error gives for an active volume.
 func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
 	if r.state(g.Group, v) == 'a' {
 		return fmt.Errorf("volume %s/%s is active on this host: %s", g.Name, v.Name, help)
@@ -103,7 +105,7 @@ func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
 	return r.host.Unused(r.ctx, g, v)
 }
 
-// allUnused is unused for every volume of a group.
+// allUnused calls unused for every volume of a group.
 func (r *run) allUnused(g *groups.Group, help string) error {
 	for _, v := range g.LVs {
 		if err := r.unused(g, v, help); err != nil {
@@ -113,7 +115,7 @@ func (r *run) allUnused(g *groups.Group, help string) error {
 	return nil
 }
 
-// Help with volumes that are active.
+// These are the hints for errors about active volumes.
 const (
 	helpVolume = "lvm2's lvchange -an %s/%s makes it inactive"
 	helpGroup  = "lvm2's vgchange -an %s makes it inactive"

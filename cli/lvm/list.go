@@ -21,7 +21,7 @@ const (
 	moreOfVG = "vg_name,vg_attr,vg_extent_size,pv_count,lv_count,snap_count,vg_size,vg_free,vg_uuid,vg_profile"
 )
 
-// listing runs a report over what the arguments name.
+// listing prints a report of the objects that the arguments name.
 func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bool) (err error) {
 	p := &report{run: r, kind: kind, of: d.of}
 	p.run = r.forSection(p.section(), p.section())
@@ -72,21 +72,22 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 	return p.print(rows)
 }
 
-// unlabeled returns the devices that could become physical volumes. They are closed already.
+// unlabeled returns the devices that could become physical volumes. The devices are already closed.
 func (r *run) unlabeled(inv *groups.Inventory) (others []*groups.PV, err error) {
 	found, err := r.host.Search.Find()
 	for _, f := range found {
 		if f.IDs != nil || inv.PV(f.Path) != nil {
 			continue
 		}
-		if d, unreadable := f.Open(disks.Read); unreadable == nil { // the scan has warned about the others
+		// the scan has already warned about unreadable devices
+		if d, unreadable := f.Open(disks.Read); unreadable == nil {
 			others, err = append(others, &groups.PV{Disk: d}), errors.Join(err, d.Close())
 		}
 	}
 	return others, err
 }
 
-// tellState warns of what a listing cannot show.
+// tellState warns about problems of a group that a listing cannot show.
 func (r *run) tellState(g *groups.Group) {
 	if g.Err != nil {
 		r.warn("volume group %s: %v", g.Name, g.Err)
@@ -107,8 +108,8 @@ func (r *run) tellState(g *groups.Group) {
 	}
 }
 
-// known tells whether an argument without rows names something after all, and says so if
-// it does not.
+// known reports whether an argument that produced no rows still names a valid object. If it does
+// not, known prints an error.
 func (r *run) known(inv *groups.Inventory, kind, a string) bool {
 	if strings.HasPrefix(a, "@") {
 		_, err := parseTag(a)
@@ -180,7 +181,8 @@ func pvs(r *run) error {
 		",dev_size,pv_uuid", "pv_name"}, namesDevice)
 }
 
-// show prints things below each other, a block for each.
+// show implements the display commands. It calls one for each selected object, to print a block for
+// it.
 func (r *run) show(of level, named func(string, *row) bool, one func(*row)) error {
 	kind := map[level]string{ofPV: "pv", ofVG: "vg", ofLV: "lv"}[of]
 	p := &report{run: r, kind: kind, of: of}
@@ -218,7 +220,8 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 	return inv.Close()
 }
 
-// alone refuses arguments: a scan looks at everything.
+// alone returns an error if there are arguments, because the scan commands always cover all
+// objects.
 func (r *run) alone() error {
 	if len(r.args) > 0 {
 		return usagef("it takes no argument %s: %ss lists what is named", r.args[0], r.face.Noun)

@@ -109,7 +109,8 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		return fmt.Errorf("operation not permitted on hidden volume %s", name)
 	}
 	if r.any("alloc contiguous readahead permission") {
-		// lvm2 applies these to the parts of such volumes, or refuses them.
+		// For such volumes, lvm2 either applies these options to the component volumes or refuses
+		// them.
 		kind := segType(v)
 		if by := c.UsedBy(v); by != "" && kind != "thin" || strings.HasSuffix(kind, "-pool") || v.Is("LOCKED") || v.Is("PVMOVE") {
 			return fmt.Errorf("volume %s is a pool or a part of another volume: %w; lvm2 does", name, meta.ErrForeign)
@@ -138,7 +139,7 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		}
 		v.SetReadAhead(sectors)
 	}
-	if r.flag("setautoactivation", false) && !c.Shared() { // lvm2 would take the volume of a LUN at the next boot
+	if r.flag("setautoactivation", false) && !c.Shared() { // lvm2 would activate a LUN's volume at the next boot
 		if err := r.spare(c.Group, v); err != nil {
 			return err
 		}
@@ -171,7 +172,7 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 // deviceActions are the options that act on the devices of active volumes.
 const deviceActions = "activate refresh monitor poll"
 
-// refuseActivation returns an error for an --activate that asks for a device.
+// refuseActivation returns an error if --activate requests an activation.
 func (r *run) refuseActivation() error {
 	if strings.Contains(r.opt("activate"), "y") {
 		return errors.New("device-mapper is driven by lvm2 alone: activate volumes with it, or serve one as a LUN from the store lvm:VG/LV")
@@ -179,7 +180,8 @@ func (r *run) refuseActivation() error {
 	return nil
 }
 
-// requireInactive implements deviceActions, which have nothing to do for inactive volumes.
+// requireInactive implements deviceActions. They are no-ops for inactive volumes, and an active
+// volume is an error.
 func (t *targets) requireInactive() (err error) {
 	inv, err := t.scan(false)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
-// newVolumeName returns the group and the name of a new volume, and the arguments that limit its allocation.
-// The name is empty if the command is to choose one.
+// newVolumeName returns the group and the name of a new volume, and the arguments that restrict its
+// allocation. The name is empty if the command should choose one.
 func (r *run) newVolumeName() (vg, lv string, on []string, err error) {
 	lv, on = r.opt("name"), r.args
 	if strings.Contains(lv, "/") {
@@ -105,8 +105,9 @@ func lvcreate(r *run) error {
 	return nil
 }
 
-// wipeNew plans to erase what an earlier volume has left in the extents of a new one: the first 4 KiB and every
-// signature. As in lvm2, that is not the default for a volume that is read-only or is to stay inactive.
+// wipeNew plans to erase what an earlier volume left in the extents of a new volume: the first 4
+// KiB and every signature. As in lvm2, this is not the default for a volume that is read-only or
+// will stay inactive.
 func (r *run) wipeNew(c *groups.Change, v *meta.LV) error {
 	wouldActivate := !r.has("activate") && v.Is(meta.Write) && (!v.Is(meta.ActivationSkip) || r.has("ignoreactivationskip"))
 	zero := r.flag("zero", wouldActivate)
@@ -116,7 +117,7 @@ func (r *run) wipeNew(c *groups.Change, v *meta.LV) error {
 		if err != nil {
 			return fmt.Errorf("look for signatures in the new volume: %w", err)
 		}
-		// Scripts that were written for earlier releases have no --yes, so only a user at a terminal is asked.
+		// Scripts written for earlier releases do not pass --yes, so prompt only on a terminal.
 		if len(found) > 0 && r.interactive() && !r.confirm("WARNING: %s signature detected on %s/%s. Wipe it", found[0].Type, c.Name, v.Name) {
 			return fmt.Errorf("logical volume %s/%s not created: use --wipesignatures n --zero n to keep the %s", c.Name, v.Name, found[0].Type)
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
-// resizing is one call of lvextend, lvreduce or lvresize.
+// resizing is one invocation of lvextend, lvreduce or lvresize.
 type resizing struct {
 	*run
-	direction int // direction is +1 if the volume may only grow, and -1 if it may only shrink.
+	direction int // +1 if the volume may only grow, -1 if it may only shrink
 	by        amount
 	request   meta.Request
 }
@@ -104,12 +104,12 @@ func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	return errSameSize(old)
 }
 
-// errSameSize has the words that Ansible looks for.
+// errSameSize returns an error with the wording that Ansible matches.
 func errSameSize(extents uint64) error {
 	return fmt.Errorf("new size (%d extents) matches existing size (%[1]d extents)", extents)
 }
 
-// stripeMultiple returns the number of extents by which a segment can grow or shrink.
+// stripeMultiple returns the granularity, in extents, in which a segment can grow or shrink.
 func stripeMultiple(g *meta.Group, stripes int, stripeSize uint64) uint64 {
 	return uint64(stripes) * max(1, stripeSize/g.ExtentSize)
 }

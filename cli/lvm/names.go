@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// Each argument is parsed as the kind of object that its command takes. A malformed name is an error, and never
-// selects more than was meant.
+// Each argument is parsed as the kind of object that its command takes. A malformed name is an
+// error and never selects more than was intended.
 
 // withoutDevDir removes /dev/ from a name, and converts /dev/mapper/VG-LV to VG/LV.
 func withoutDevDir(arg string) string {
@@ -26,7 +26,8 @@ func withoutDevDir(arg string) string {
 	if !inMapper {
 		return rest
 	}
-	// Device-mapper doubles the hyphens inside a name, and separates the names with a single one.
+	// Device-mapper doubles the hyphens inside a name, and separates the names with a single
+	// hyphen.
 	parts := strings.Split(strings.ReplaceAll(strings.TrimLeft(mapped, "/"), "--", "\x00"), "-")
 	if len(parts) != 2 {
 		return arg
@@ -43,7 +44,7 @@ func groupName(arg string) (string, error) {
 	return name, nil
 }
 
-// newGroupName parses the name that a group is to get.
+// newGroupName parses and validates the new name of a group.
 func newGroupName(arg string) (string, error) {
 	name := withoutDevDir(arg)
 	if err := meta.CheckName(name); err != nil {
@@ -55,7 +56,8 @@ func newGroupName(arg string) (string, error) {
 	return name, nil
 }
 
-// volumeName parses VG/LV, /dev/VG/LV or /dev/mapper/VG-LV. If $LVM_VG_NAME is set, LV alone names a volume of that group.
+// volumeName parses VG/LV, /dev/VG/LV or /dev/mapper/VG-LV. If $LVM_VG_NAME is set, LV alone names
+// a volume of that group.
 func (r *run) volumeName(arg string) (vg, lv string, err error) {
 	name := withoutDevDir(arg)
 	vg, lv, qualified := strings.Cut(name, "/")

@@ -9,17 +9,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 )
 
-// common are options of every command. A row is "name", "name|n" or "name|n=" for one
-// that takes a value.
+// common lists the options that every command accepts. An entry is "name", or "name|n" with a short
+// form. A trailing "=" marks an option that takes a value.
 const common = "help|h longhelp version yes|y force|f quiet|q verbose|v debug|d test|t config= devices= devicesfile= driverloaded= " +
 	"commandprofile= profile= lockopt= journal= nolocking nohints autobackup|A= noudevsync ignorelockingfailure " +
 	"ignoreskippedcluster foreign shared readonly partial|P reportformat="
 
-// reports are options of listings.
+// reports lists the options of the listing commands.
 const reports = "options|o= sort|O= select|S= units= separator= reportformat= noheadings nosuffix nameprefixes unquoted rows " +
 	"aligned unbuffered all|a segments binary configreport= logonly ignoreskippedcluster history|H trustcache"
 
-// synonyms maps further names of options to those that the commands use.
+// synonyms maps alternative option names to the names that the commands use.
 var synonyms = map[string]string{"metadatacopies": "pvmetadatacopies", "logicalvolume": "maxlogicalvolumes",
 	"resizable": "resizeable", "allocation": "allocatable", "available": "activate", "longhelp": "help"}
 
@@ -29,7 +29,8 @@ type option struct {
 	value bool
 }
 
-// table reads the rows of options. A command's own come first: its letters are its own.
+// table parses a list of option entries. A command's own options come first, so its short options
+// take precedence.
 func table(s string) (out []option) {
 	for w := range strings.FieldsSeq(s) {
 		o := option{}
@@ -135,7 +136,7 @@ func (r *run) has(name string) bool { return len(r.opts[name]) > 0 }
 // any reports whether one of the space-separated options was given.
 func (r *run) any(names string) bool { return slices.ContainsFunc(strings.Fields(names), r.has) }
 
-// opt is the last value of an option, or "".
+// opt returns the last value of an option, or "".
 func (r *run) opt(name string) string {
 	if l := r.opts[name]; len(l) > 0 {
 		return l[len(l)-1]

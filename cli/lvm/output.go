@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// style says how a report is printed. The options override the section "report" of lvm.conf.
+// style controls how a report is printed. Command-line options override the section "report" of
+// lvm.conf.
 type style struct {
 	format    string // format is basic, json or json_std.
 	headings  int64  // headings is 0 for none, 1 for titles and 2 for field names.
@@ -58,7 +59,7 @@ func (p *report) print(rows []*row) error {
 	return nil
 }
 
-// The text around the reports of lvm2's JSON document.
+// These strings enclose the reports in lvm2's JSON document.
 const (
 	jsonHead = "  {\n      \"report\": [\n"
 	jsonFoot = "      ]\n  }\n"
@@ -72,7 +73,7 @@ func (p *report) section() string {
 	return p.kind
 }
 
-// json writes one list of the document.
+// json writes one report as a list in the JSON document.
 func (p *report) json(table [][]string) error {
 	fmt.Fprintf(p.Out, "              %q: [\n", p.section())
 	for i, cells := range table {
@@ -80,7 +81,7 @@ func (p *report) json(table [][]string) error {
 		for k, s := range cells {
 			var b strings.Builder
 			e := json.NewEncoder(&b)
-			e.SetEscapeHTML(false) // sizes have a <
+			e.SetEscapeHTML(false) // sizes may contain <
 			if err := e.Encode(p.jsonValue(p.cols[k], s)); err != nil {
 				return err
 			}
@@ -96,7 +97,8 @@ func (p *report) json(table [][]string) error {
 	return nil
 }
 
-// jsonValue returns a cell as a string. Only the format json_std has numbers and lists.
+// jsonValue returns the JSON value of a cell. It is a string, except that the format json_std also
+// uses numbers and lists.
 func (p *report) jsonValue(f *field, text string) any {
 	switch {
 	case p.look.format != "json_std" || isSize(f):
@@ -117,12 +119,12 @@ func (p *report) jsonValue(f *field, text string) any {
 const listFields = "lv_tags vg_tags pv_tags seg_tags lv_layout lv_role lv_modules lv_ancestors lv_full_ancestors " +
 	"lv_descendants lv_full_descendants devices metadata_devices seg_le_ranges seg_metadata_le_ranges"
 
-// toTheRight tells how a column is aligned.
+// toTheRight reports whether a column is right-aligned.
 func toTheRight(f *field) bool {
 	return f.right && f.name != "pv_major" && f.name != "pv_minor" || yesOrNo(f.name)
 }
 
-// answers are fields that --binary shows as 1, 0 or -1.
+// answers lists the boolean fields, which --binary shows as 1, 0 or -1.
 const answers = "lv_initial_image_sync lv_image_synced lv_merging lv_converting lv_allocation_locked lv_fixed_minor " +
 	"lv_skip_activation lv_autoactivation lv_active_locally lv_active_remotely lv_active_exclusively lv_historical lv_suspended " +
 	"lv_live_table lv_inactive_table lv_device_open lv_check_needed lv_merge_failed lv_snapshot_invalid zero " +
@@ -141,7 +143,7 @@ func binary(text string) string {
 	return "1"
 }
 
-// widths are what some columns have also when their values are shorter.
+// widths lists the columns that have a minimum width, by that width.
 var widths = map[int]string{
 	3: "pv_pe_count", 4: "lv_name", 6: "data_percent snap_percent metadata_percent", 7: "pe_start vg_shared",
 	8: "lv_permissions",
@@ -179,7 +181,8 @@ func (p *report) plain(table [][]string) {
 		return
 	}
 	var columns []column
-	end := "" // lvm2 ends the headings with a separator if the last column is left out
+	// lvm2 ends the headings with a separator if the last column is omitted.
+	end := ""
 	for k, f := range p.cols {
 		c := column{head: f.head}
 		for _, cells := range table {

@@ -14,11 +14,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
-// layout reads the options and settings with which physical volumes are created.
+// layout reads the options and settings for creating physical volumes.
 func (r *run) layout() (n groups.NewPV, err error) {
 	n.Force, n.KeepHead = len(r.opts["force"]) > 1, !r.flag("zero", true)
 	n.Ignored = r.flag("metadataignore", r.conf.Bool("metadata/pvmetadataignore", false))
-	areas, _ := r.number("pvmetadatacopies", uint64(r.conf.Int("metadata/pvmetadatacopies", 1))) // checkValues has seen both
+	// checkValues has already validated this option and the next.
+	areas, _ := r.number("pvmetadatacopies", uint64(r.conf.Int("metadata/pvmetadatacopies", 1)))
 	sector, _ := r.number("labelsector", 1)
 	if n.Areas, n.LabelSector = int(areas), &sector; n.Ignored && r.opt("pvmetadatacopies") == "0" {
 		return n, usagef("--metadataignore needs a metadata area")
@@ -42,7 +43,7 @@ func (r *run) layout() (n groups.NewPV, err error) {
 	return n, nil
 }
 
-// really asks before a physical volume is taken from its group by force.
+// really prompts before a physical volume is forcibly taken from its group.
 func (r *run) really(what, device string, force bool) error {
 	if !force {
 		return nil
@@ -73,9 +74,9 @@ func (r *run) really(what, device string, force bool) error {
 	return nil
 }
 
-// wipeSignatures plans to erase the signatures on a device, after asking for each kind. It erases only their magic
-// bytes. A signature inside the extents of a physical volume that is being repaired belongs to a logical volume, and stays.
-// A disk with partitions is never taken.
+// wipeSignatures plans to erase the signatures on a device, after prompting for each type. It
+// erases only their magic bytes. A signature inside the extents of a physical volume that is being
+// repaired belongs to a logical volume and is kept. A disk with partitions is always refused.
 func (r *run) wipeSignatures(d *disks.Disk) error {
 	// A disk with a damaged label looks unused, but another node may serve a LUN from it.
 	if g := groups.Remnant(d); g != nil && !r.has("uuid") && len(r.opts["force"]) < 2 {
@@ -90,7 +91,7 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 		return fmt.Errorf("%s: look for a filesystem: %w", d.Path, err)
 	}
 	found = slices.DeleteFunc(found, func(s disk.Signature) bool { return s.Type == "LVM2_member" || d.Protected(s.Offset, s.Length) })
-	// The backup of a GPT alone is a remnant, which the kernel ignores.
+	// A backup GPT without a primary GPT is a remnant, which the kernel ignores.
 	if len(found) > 0 && found[0].Table && slices.ContainsFunc(found, func(s disk.Signature) bool { return s.Table && s.Offset <= 4096 }) {
 		return fmt.Errorf("cannot use %s: it has partitions (%s)", d.Path, found[0].Type)
 	}
@@ -132,7 +133,7 @@ func pvcreate(r *run) error {
 			return err
 		}
 	}
-	r.removes = !r.has("uuid") // else it is a repair
+	r.removes = !r.has("uuid") // with --uuid it is a repair
 	return r.each(r.args, func(device string) error {
 		if !r.has("uuid") {
 			n.ID = groups.NewID()

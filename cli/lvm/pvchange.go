@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// errAlready ends the change of a physical volume that has the requested state. lvm2 does not count that as a failure.
+// errAlready aborts the change of a physical volume that already has the requested state. lvm2 does
+// not count that as a failure.
 var errAlready = errors.New("the physical volume has that state already")
 
 func pvchange(r *run) error {
@@ -49,7 +50,8 @@ func pvchange(r *run) error {
 	return err
 }
 
-// devices returns the selected physical volumes, and the UUID of the group of each one that has a group.
+// devices returns the selected physical volumes, and the group UUID of each one that belongs to a
+// group.
 func (t *targets) devices() (devices []string, groupOf map[string]string, err error) {
 	inv, err := t.scan(false)
 	if err != nil {
@@ -96,9 +98,10 @@ func (r *run) changeOrphan(device string) error {
 	return r.host.Alter(r.ctx, device, id, r.ignore())
 }
 
-// changeMember changes a physical volume of a group. earlier lists the devices that the command has already changed.
+// changeMember changes a physical volume of a group. earlier lists the devices that the command has
+// already changed.
 func (r *run) changeMember(vg, device string, earlier []string) error {
-	// If only the use of metadata areas changes, their text stays the same.
+	// --metadataignore does not change the metadata text, so force a write.
 	err := r.host.Edit(r.ctx, vg, groups.What{Always: r.has("metadataignore")}, func(c *groups.Change) error {
 		p := c.All.PV(device)
 		if p == nil || p.Group != c.Group {
@@ -147,7 +150,7 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 	return err
 }
 
-// ignoring explains in lvm2's words why metadata areas are not ignored, or not used again.
+// ignoring converts errors about ignoring or re-enabling metadata areas to lvm2's wording.
 func ignoring(device string, err error) error {
 	switch {
 	case errors.Is(err, groups.ErrIgnored):

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// pvmove takes the data of volumes that nobody uses from a physical volume. lvm2's own moves
-// those that are active.
+// pvmove moves the data of unused volumes off a physical volume. Moving active volumes requires
+// lvm2's own pvmove.
 func pvmove(r *run) error {
 	if len(r.args) == 0 {
 		return usagef("name the physical volume to empty, and others for its data if you like")
@@ -40,7 +40,7 @@ func pvmove(r *run) error {
 	}
 
 	var g *groups.Group
-	var at *meta.LV // that is moved
+	var at *meta.LV // the volume being moved
 	err = r.host.Move(r.ctx, vg, groups.MoveRequest{
 		Plan: func(c *groups.Change) (from []meta.Run, of *meta.LV, to meta.Request, err error) {
 			g = c.Group
@@ -65,7 +65,7 @@ func pvmove(r *run) error {
 			return from, of, to, r.completeRequest(c.Group.Group, &to)
 		},
 		May: func(v *meta.LV) error {
-			at, r.looked = v, false // a move takes hours
+			at, r.looked = v, false // query device-mapper again, because a move can take hours
 			if r.state(g.Group, v) == 'a' {
 				return fmt.Errorf("volume %s/%s is active on this host: lvm2's pvmove moves it, or make it inactive with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}
@@ -76,11 +76,11 @@ func pvmove(r *run) error {
 	if !errors.Is(err, locks.ErrHeld) || at == nil {
 		return err
 	}
-	switch x, _ := r.storedOn(g, at); { // spare tells of an error
+	switch x, _ := r.storedOn(g, at); { // spare reports any error
 	case x == nil:
-	case x.deleted != nil: // that is in no move's way, once it is closed
+	case x.deleted != nil: // a deleted volume does not block a move once it is closed
 		return fmt.Errorf("%w\nnext: this again in a few seconds: volume %s may not be closed yet", err, x.Name)
-	case g.Shared(): // the locks are clusterd's: it has to run
+	case g.Shared(): // clusterd provides the locks, so it must keep running
 		r.instead = aside(x)
 	default:
 		r.instead = "systemctl stop clusterd; then this again, and systemctl start clusterd\n" +
@@ -89,7 +89,8 @@ func pvmove(r *run) error {
 	return cmp.Or(r.spare(g, at), err)
 }
 
-// aside says how the cluster lets go of a volume for a while. To delete one never touches its store.
+// aside returns instructions for making the cluster release a volume temporarily. Deleting a volume
+// never modifies its backing store.
 func aside(x *stored) string {
 	steps := []string{"clusteradm volume delete " + x.Name, "this again", "clusteradm volume undelete " + x.Name}
 	for _, l := range x.LUNs {

@@ -14,18 +14,19 @@ import (
 // report is a listing that a command is about to print.
 type report struct {
 	*run
-	kind  string // of the command: vg, pv or lv; names without a prefix are its fields
+	// kind is the command's object type: vg, pv or lv. Field names without a prefix refer to it.
+	kind  string
 	of    level
 	u     units
 	cols  []*field
 	sort  []order
 	where condition
 	look  style
-	// compact lists the columns that are left out if they are empty.
+	// compact lists the columns that are omitted if they are empty.
 	compact []*field
 	// selected lists the fields of --select.
 	selected []*field
-	// others are the devices without a label, which pvs --all lists.
+	// others lists the devices without a label, which pvs --all shows.
 	others []*groups.PV
 }
 
@@ -34,13 +35,14 @@ type order struct {
 	down bool
 }
 
-// defaults of each listing: its fields, those with --segments and with -v, and the order.
+// defaults holds a listing's default columns, its columns for --segments and for -v, and its sort
+// order.
 type defaults struct {
 	of                      level
 	cols, segs, more, order string
 }
 
-// field finds a column by its name, also without prefix and underlines.
+// field looks up a column by name. The prefix and the underscores may be omitted.
 func (p *report) field(name string) (*field, error) {
 	plain := func(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "") }
 	for _, prefix := range []string{"", p.kind + "_"} {
@@ -57,7 +59,7 @@ func usageOfField(name string) error {
 	return fmt.Errorf("unrecognised field: %s (-o help lists all)", name)
 }
 
-// choose reads -o, -O, -S and --units.
+// choose parses -o, -O, -S and --units.
 func (p *report) choose(d defaults) (err error) {
 	cols, setting, suffix := d.cols, "report/"+p.section()+"s", ""
 	if p.face.Name == "fullreport" {
@@ -112,7 +114,7 @@ func (p *report) choose(d defaults) (err error) {
 	return p.deepen()
 }
 
-// chooseRows reads -S and --units, which the display commands take too.
+// chooseRows parses -S and --units, which the display commands accept too.
 func (p *report) chooseRows() (err error) {
 	if s := p.opt("select"); s != "" {
 		if p.where, p.selected, err = p.condition(s); err != nil {
@@ -153,7 +155,7 @@ func (p *report) columns(s string) (out []*field, err error) {
 
 var levels = map[string]level{"lv_all": ofLV, "pv_all": ofPV, "vg_all": ofVG, "seg_all": ofSeg, "pvseg_all": ofPVSeg}
 
-// every is what "-o all" means.
+// every returns the fields that "-o all" selects.
 func (p *report) every() [][]field {
 	segments := p.has("segments")
 	switch {
@@ -170,7 +172,7 @@ func (p *report) every() [][]field {
 	return [][]field{volumeFields, groupFields}
 }
 
-// deepen finds out what a row is: the fields decide.
+// deepen determines the level of the rows from the fields in use.
 func (p *report) deepen() error {
 	has := [ofPVSeg + 1]bool{}
 	has[p.of] = true
@@ -195,7 +197,7 @@ func (p *report) deepen() error {
 	return nil
 }
 
-// rows makes the rows of some groups, and of physical volumes without one.
+// rows returns the rows that want accepts, for the groups and the orphan physical volumes in inv.
 func (p *report) rows(inv *groups.Inventory, want func(*row) bool) []*row {
 	var out []*row
 	add := func(r row) {
@@ -269,7 +271,7 @@ func (p *report) ofPVs(base row, add func(row)) {
 			add(r)
 			continue
 		}
-		// What is used and what is free, by turns.
+		// Add the allocated ranges and the free ranges between them, in order.
 		at := uint64(0)
 		part := func(start, n uint64, v *meta.LV) {
 			r.part, r.lv, r.seg = meta.Use{Start: start, Extents: n}, v, &meta.Segment{}
@@ -305,7 +307,7 @@ func segmentAt(v *meta.LV, key string, extent uint64) *meta.Segment {
 	return &meta.Segment{}
 }
 
-// table sorts the rows, and writes their cells.
+// table filters and sorts the rows and formats their cells.
 func (p *report) table(rows []*row) [][]string {
 	if p.where != nil {
 		rows = slices.DeleteFunc(rows, func(r *row) bool { return !p.where(r) })
@@ -341,7 +343,7 @@ func (p *report) table(rows []*row) [][]string {
 	return table
 }
 
-// text returns a cell as the settings want it.
+// text formats a cell according to the settings.
 func (p *report) text(f *field, r *row) string {
 	text := f.get(r).text
 	switch {
@@ -357,7 +359,7 @@ func (p *report) text(f *field, r *row) string {
 	return text
 }
 
-// helpFields answers -o help.
+// helpFields implements -o help.
 func (p *report) helpFields() {
 	for _, f := range fields {
 		p.printf("  %-24s %s", f.name, f.head)

@@ -8,19 +8,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// role is what a volume is to others of its group. Volumes that Blockhouse makes have none.
+// role describes how a volume relates to the other volumes of its group. Volumes created by
+// Blockhouse have no role.
 type role struct {
-	letter, target byte // the first and the seventh of lv_attr
-	zero           bool // the eighth
+	letter, target byte // the first and the seventh character of lv_attr
+	zero           bool // the eighth character of lv_attr
 	layout, words  string
-	// link is a volume that is shown nowhere: it ties a snapshot to its origin.
+	// link is true for the internal volume that ties a snapshot to its origin. It is never shown.
 	link bool
-	// snapshot has no VISIBLE, and is shown all the same.
+	// snapshot is true for a snapshot, which is shown even though it has no VISIBLE flag.
 	snapshot bool
 	origin   string
-	on       []string // the volumes that the data lie on
+	on       []string // the volumes that hold the data
 	segment  *meta.Segment
-	thin     uint64 // volumes of a pool
+	thin     uint64 // number of thin volumes in a pool
 }
 
 func listed(s *meta.Segment, key string) (out []string) {
@@ -33,7 +34,7 @@ func listed(s *meta.Segment, key string) (out []string) {
 	return out
 }
 
-// rolesOf finds those of a group, by the names of the volumes.
+// rolesOf returns the roles of a group's volumes, by volume name.
 func rolesOf(g *groups.Group) map[string]*role {
 	all := map[string]*role{}
 	of := func(name string) *role {
@@ -111,7 +112,7 @@ func rolesOf(g *groups.Group) map[string]*role {
 	return all
 }
 
-// role is that of the row's volume.
+// role returns the role of the row's volume.
 func (r *row) role() role {
 	if r.use == nil || r.lv == nil || r.use.roles[r.lv.Name] == nil {
 		return role{}
@@ -119,7 +120,8 @@ func (r *row) role() role {
 	return *r.use.roles[r.lv.Name]
 }
 
-// pool is the role of the thin pool that the volume is or lies in.
+// pool returns the role of the thin pool that contains the volume, or otherwise the volume's own
+// role.
 func (r *row) pool() role {
 	x := r.role()
 	if x.segment != nil && x.segment.Type == "thin" {
@@ -132,10 +134,10 @@ func (r *row) pool() role {
 	return x
 }
 
-// inner tells whether people see the volume only when they ask for all.
+// inner reports whether the volume is hidden, that is, listed only with --all.
 func (r *row) inner() bool { return !r.lv.Is(meta.Visible) && !r.role().snapshot }
 
-// inPool is a setting of the thin pool.
+// inPool returns a setting of the volume's thin pool.
 func (r *row) inPool(key string) string {
 	if p := r.pool(); p.segment != nil && p.segment.Type == "thin-pool" {
 		v, _ := p.segment.Setting(key)
@@ -163,7 +165,7 @@ func (r *row) marked(name string) string {
 	return name
 }
 
-// visible counts the volumes of a group that people see.
+// visible returns the number of a group's volumes that are not hidden.
 func visible(g *groups.Group) (n int) {
 	var roles map[string]*role
 	if slices.ContainsFunc(g.LVs, func(v *meta.LV) bool { return !v.Plain() }) {

@@ -12,10 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/disks"
 )
 
-// condition tells whether a row is wanted.
+// condition reports whether a row is selected.
 type condition func(*row) bool
 
-// selection reads -S: FIELD OP VALUE, joined by && , || # and grouped by !( ).
+// selection parses the argument of -S. Terms have the form FIELD OP VALUE. They are joined by "&&"
+// or "," (and) and by "||" or "#" (or), grouped by "( )", and negated by "!( )".
 type selection struct {
 	p     *report
 	rest  string
@@ -23,7 +24,7 @@ type selection struct {
 	depth int
 }
 
-// maxNesting limits the parentheses of a selection.
+// maxNesting limits the nesting of parentheses in a selection.
 const maxNesting = 32
 
 // condition parses a selection, and also returns the fields that it uses.
@@ -41,7 +42,8 @@ func (x *selection) skip() string {
 	return x.rest
 }
 
-// take reads the first of the words that comes next.
+// take consumes and returns the first of the words that the remaining input starts with, or returns
+// "".
 func (x *selection) take(words ...string) string {
 	x.skip()
 	for _, w := range words {
@@ -117,7 +119,8 @@ func (x *selection) one() (condition, error) {
 	return compare(f, op, value)
 }
 
-// word reads a value. pairs lists the delimiters that may enclose it, and a bare value also ends at one of stops.
+// word reads a value. pairs lists the delimiters that may enclose it. An unquoted value also ends
+// at any character in stops.
 func (x *selection) word(pairs, stops string) (string, error) {
 	s := x.skip()
 	for i := 0; s != "" && i < len(pairs); i += 2 {
@@ -138,7 +141,7 @@ func (x *selection) word(pairs, stops string) (string, error) {
 	return s[:end], nil
 }
 
-// emptyAlternative finds a pattern that matches everything by accident, as "tmp|$EMPTY" does.
+// emptyAlternative detects a pattern that matches everything by accident, as "tmp|$EMPTY" does.
 var emptyAlternative = regexp.MustCompile(`(^|[(|])([)|]|$)`)
 
 // pattern reads a regular expression. Any kind of bracket around it is a delimiter.
@@ -154,7 +157,7 @@ func (x *selection) pattern(f *field, op string) (condition, error) {
 	return func(r *row) bool { return matches(f.get(r).text) == (op == "=~") }, err
 }
 
-// compare makes a condition. Sizes without a unit are in MiB.
+// compare returns a condition that compares a field with a value. Sizes without a unit are in MiB.
 func compare(f *field, op, value string) (condition, error) {
 	if !f.right {
 		if f.name == "lv_time" {
@@ -185,7 +188,8 @@ func compare(f *field, op, value string) (condition, error) {
 	return ordered(f, op, want, want), nil
 }
 
-// ordered compares a field with the range of numbers from first to last. An empty cell satisfies only "!=".
+// ordered compares a field with the range of numbers from first to last. An empty cell satisfies
+// only "!=".
 func ordered(f *field, op string, first, last float64) condition {
 	return func(r *row) bool {
 		c := f.get(r)
@@ -197,7 +201,7 @@ func ordered(f *field, op string, first, last float64) condition {
 	}
 }
 
-// since compares a time with @SECONDS, or with the whole of a day, a minute or a second.
+// since compares a time with @SECONDS, or with a whole day, minute or second.
 func since(f *field, op, value string) (condition, error) {
 	if seconds, ok := strings.CutPrefix(value, "@"); ok {
 		n, err := strconv.ParseUint(seconds, 10, 64)
@@ -217,8 +221,9 @@ func isSize(f *field) bool {
 		among("vg_free pv_free pv_used seg_start pe_start pv_mda_free vg_mda_free pv_ba_start", f.name)
 }
 
-// tags reads a list and compares a set with it. {a,b} requires both tags and {a||b} one of them. With [a,b], the set
-// must not have further tags. A single tag stands for {tag}, and "" for no tags.
+// tags parses a tag list and returns a condition that compares the field's tags with it. {a,b}
+// requires both tags, and {a||b} requires one of them. With [a,b], the field must not have any
+// other tag. A single tag stands for {tag}, and "" stands for no tags.
 func (x *selection) tags(f *field, op string) (condition, error) {
 	if op != "=" && op != "!=" {
 		return nil, fmt.Errorf("%s is a list: use = or !=", f.name)

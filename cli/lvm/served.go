@@ -19,22 +19,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// A volume of the cluster may lie on a logical volume. Its lock says so only while somebody serves it: clusterd also
-// knows of those that are deleted and can be taken back.
+// A logical volume may be the backing store of a cluster volume. The logical volume's lock shows
+// that only while a node serves it. The commands therefore query clusterd, which also knows the
+// deleted volumes that can still be undeleted.
 
-// stored is a volume of the cluster on a logical volume.
+// stored is a cluster volume that may be backed by a logical volume.
 type stored struct {
 	api.Volume
-	deleted *api.DeletedVolume // nil: it is there
+	deleted *api.DeletedVolume // nil unless the volume is deleted
 }
 
-// askTime is how long clusterd may take to answer.
+// askTime is the timeout for requests to clusterd.
 const askTime = 10 * time.Second
 
-// runDir is the folder of this host's clusterd.
+// runDir returns the run directory of this host's clusterd.
 func (r *run) runDir() string { return filepath.Dir(cmp.Or(r.Env("BLOCKHOUSE_SOCKET"), dlm.Socket)) }
 
-// daemon does f with this host's clusterd. Where there is none nothing is done.
+// daemon calls f with a client for this host's clusterd. If clusterd's socket does not exist, it
+// does nothing.
 func (r *run) daemon(f func(ctx context.Context, c *api.Client) error) error {
 	socket := filepath.Join(r.runDir(), "clusterd.sock")
 	if _, err := os.Stat(socket); errors.Is(err, fs.ErrNotExist) {
@@ -47,7 +49,8 @@ func (r *run) daemon(f func(ctx context.Context, c *api.Client) error) error {
 	return f(ctx, c)
 }
 
-// outside tells whether clusterd belongs to no cluster, and so has no volumes.
+// outside reports whether err means that clusterd is not part of any cluster, and therefore has no
+// volumes.
 func outside(ctx context.Context, c *api.Client, err error) bool {
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		return false
@@ -56,7 +59,7 @@ func outside(ctx context.Context, c *api.Client, err error) bool {
 	return err == nil && s.Health == api.HealthUninit
 }
 
-// storedOn finds the volume of the cluster that lies on a logical volume; nil: none does.
+// storedOn returns the cluster volume that a logical volume backs, or nil if there is none.
 func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
 	err = r.daemon(func(ctx context.Context, c *api.Client) error {
 		if !r.asked {
@@ -94,7 +97,7 @@ func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
 			if x.Store == "" || err != nil || u.Base().Group != g.Name || u.Base().Volume != v.Name {
 				continue
 			}
-			if r.node == "" { // other hosts may have a group of this name
+			if r.node == "" { // other hosts may have a group with the same name
 				s, err := api.HostStatus(ctx, c)
 				if err != nil {
 					return err
@@ -110,10 +113,11 @@ func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
 	return found, err
 }
 
-// spare returns an error if the cluster needs a logical volume, with what to do about that.
+// spare returns an error, with a hint for the next step, if the cluster needs a logical volume.
 func (r *run) spare(g *groups.Group, v *meta.LV) error {
 	x, err := r.storedOn(g, v)
-	advice := func(removes, keeps string) string { // who does not remove a volume is not told to lose its data
+	// Suggest deleting data only if the command itself would remove the volume.
+	advice := func(removes, keeps string) string {
 		switch {
 		case r.removes:
 			return "\nnext: clusteradm " + removes
@@ -144,7 +148,7 @@ func (r *run) spare(g *groups.Group, v *meta.LV) error {
 		g.Name, v.Name, x.Name, number, target, advice("lun delete "+target+" "+number, "volume show "+x.Name))
 }
 
-// splitLUN reads TARGET/NUMBER.
+// splitLUN parses TARGET/NUMBER.
 func splitLUN(lun string) (target, number string) {
 	if i := strings.LastIndexByte(lun, '/'); i >= 0 {
 		return lun[:i], lun[i+1:]
@@ -152,11 +156,12 @@ func splitLUN(lun string) (target, number string) {
 	return lun, ""
 }
 
-// spareDisk returns an error if force would take a device from a logical volume that the cluster needs: it has data
-// of the volume, or the last metadata of its group.
+// spareDisk returns an error if a forced command would take a device from a logical volume that the
+// cluster needs. That is the case if the device holds data of the volume, or the last metadata copy
+// of its group.
 func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
 	device := p.Path
-	if p.Group == nil && p.Twin != "" { // either may be the one that is served
+	if p.Group == nil && p.Twin != "" { // either duplicate may be the one that is served
 		p = inv.PV(p.Twin)
 	}
 	if p == nil || p.Group == nil {
@@ -180,7 +185,8 @@ func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
 	return nil
 }
 
-// grow has the hosts of a LUN told that the logical volume under it is larger now.
+// grow resizes the cluster volume that an extended logical volume backs, so that the hosts of its
+// LUN are notified of the new size.
 func (r *run) grow(g *groups.Group, v *meta.LV) {
 	x, err := r.storedOn(g, v)
 	if err == nil && (x == nil || x.deleted != nil) {

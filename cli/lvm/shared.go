@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// locked runs a command with the locks of shared groups from this host's clusterd, unless it was given others.
+// locked runs a command with the locks for shared groups from this host's clusterd, unless the App
+// has its own Locker.
 func (r *run) locked(do func(*run) error) error {
 	if r.Locker == nil {
 		r.cluster = r.clusterLocks()
@@ -21,7 +22,7 @@ func (r *run) locked(do func(*run) error) error {
 	return do(r)
 }
 
-// shareNew makes a new group a shared one of this cluster.
+// shareNew configures a new group as a shared group of this cluster.
 func (r *run) shareNew(g *meta.Group) error {
 	if r.has("systemid") {
 		return usagef("a shared group belongs to no host: leave out --systemid")
@@ -37,8 +38,8 @@ func (r *run) shareNew(g *meta.Group) error {
 	return nil
 }
 
-// startNew has this host share a group that it has made, where LVM2 would ask for that next. Our own commands need
-// no start.
+// startNew starts the lockspace of a newly created group on this host, if LVM2 is configured for
+// lvmlockd and would require that next. Blockhouse's own commands do not need a started lockspace.
 func (r *run) startNew(name string, id ondisk.ID) error {
 	if !r.cluster.Required {
 		return nil
@@ -50,7 +51,7 @@ func (r *run) startNew(name string, id ondisk.ID) error {
 	return nil
 }
 
-// clusterLocks adds those of the cluster to the machine's.
+// clusterLocks returns a Locker that adds the cluster locks to the local ones.
 func (r *run) clusterLocks() *lockd.Locker {
 	return &lockd.Locker{
 		Machine:  r.host.Locker,

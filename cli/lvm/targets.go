@@ -9,16 +9,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// targets are the objects that a changing command applies to: those that its arguments name, or all if it has
-// none, narrowed by --select.
+// targets selects the objects that a command changes: the objects that its arguments name, or all
+// objects if it has no arguments, narrowed by --select.
 type targets struct {
 	*run
 	selectors []selector
 	where     condition // where is nil without --select.
 }
 
-// selectable lists the fields that may select objects for a change. Blockhouse cannot compute some other fields as
-// lvm2 does, for example data_percent, so they might select the wrong objects.
+// selectable lists the fields that may select objects for a change. Blockhouse cannot compute some
+// other fields as lvm2 does, for example data_percent, so they might select the wrong objects.
 const selectable = "lv_name lv_full_name lv_path lv_dm_path lv_uuid lv_tags lv_size lv_host lv_time lv_active origin pool_lv " +
 	"vg_name vg_uuid vg_tags vg_size vg_free vg_systemid vg_lock_type vg_extent_size vg_extent_count vg_free_count " +
 	"lv_count pv_count pv_name pv_uuid pv_tags pv_size pv_free pv_used pv_pe_count pv_pe_alloc_count"
@@ -92,8 +92,9 @@ func (t *targets) volumes(g *groups.Group) (selected []*meta.LV) {
 	return selected
 }
 
-// groupNames returns the groups that the arguments name, and then the UUIDs of this host's other groups for which
-// wanted is true. Only tags and a command line without arguments need a scan.
+// groupNames returns the groups that the arguments name, followed by this host's other groups for
+// which wanted is true. A group with an ambiguous name is returned by UUID. Only tags and a command
+// line without arguments require a scan.
 func (t *targets) groupNames(wanted func(*groups.Group) bool) (names []string, err error) {
 	search := len(t.selectors) == 0
 	for _, s := range t.selectors {
@@ -121,10 +122,12 @@ func (t *targets) groupNames(wanted func(*groups.Group) bool) (names []string, e
 	return names, inv.Close()
 }
 
-// errNotSelected ends the change of a group that does not match the selection under its lock.
+// errNotSelected aborts the change of a group that no longer matches the selection once it is
+// locked.
 var errNotSelected = errors.New("the volume group is not selected")
 
-// eachGroup calls change with the name of each candidate. change must call verify on the locked group first.
+// eachGroup calls change with the name of each candidate. change must call verify on the locked
+// group first.
 func (t *targets) eachGroup(wanted func(*groups.Group) bool, change func(vg string) error) error {
 	names, err := t.groupNames(func(g *groups.Group) bool { return wanted(g) && t.selectsGroup(g) })
 	if err != nil {
@@ -148,8 +151,9 @@ func (t *targets) verify(g *groups.Group) error {
 
 func notExported(g *groups.Group) bool { return !g.Is(meta.Exported) }
 
-// eachVolume calls change for every selected volume. The volumes of one group are changed together or not at all.
-// done is a format with the names of the group and of the volume, which is printed after each change.
+// eachVolume calls change for every selected volume. The volumes of one group are changed together
+// or not at all. done is a format that takes the names of the group and the volume. It is printed
+// for each changed volume.
 func (t *targets) eachVolume(w groups.What, done string, change func(*groups.Change, *meta.LV) error) error {
 	names, err := t.groupNames(func(g *groups.Group) bool { return notExported(g) && len(t.volumes(g)) > 0 })
 	if err != nil {
@@ -182,7 +186,7 @@ func (t *targets) eachVolume(w groups.What, done string, change func(*groups.Cha
 	})
 }
 
-// each calls f for every name. It continues after a failure, unless the command line is wrong.
+// each calls f for every name. It continues after a failure, except after a usage error.
 func (r *run) each(names []string, f func(name string) error) error {
 	for _, name := range names {
 		var u *usageError

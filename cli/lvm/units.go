@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// letters of units, by size; sectors and bytes stand apart.
+// letters lists the unit letters in ascending order. Sectors and bytes are handled separately.
 const letters = "kmgtpe"
 
-// parseSize reads a size as LVM2 does: units are powers of 1024 whatever their case,
-// and unit is that of a number without one. The result is in bytes, rounded down to whole sectors.
+// parseSize parses a size as LVM2 does. Units are powers of 1024 regardless of their case, and unit
+// applies to a number without a suffix. The result is in bytes, rounded down to whole sectors.
 func parseSize(s string, unit byte) (uint64, error) {
 	v, suffix, ok := splitSize(s)
 	scale := scaleOf(cmp.Or(suffix, unit)|0x20, 1024)
@@ -38,7 +38,7 @@ func splitSize(s string) (v float64, unit byte, ok bool) {
 	return v, (m[2] + m[3] + "\x00")[0], err == nil
 }
 
-// scaleOf returns the bytes of the unit with a lowercase letter.
+// scaleOf returns the number of bytes in a unit, given its lowercase letter.
 func scaleOf(unit byte, base float64) float64 {
 	if unit == 's' {
 		return 512
@@ -46,10 +46,10 @@ func scaleOf(unit byte, base float64) float64 {
 	return math.Pow(base, float64(strings.IndexByte(letters, unit)+1))
 }
 
-// units say how sizes are printed: the letter of --units, and the suffix.
+// units controls how sizes are printed: the letter of --units, and the suffix.
 type units struct {
 	letter byte
-	factor uint64 // of --units 4m; 0 = 1
+	factor uint64 // the 4 in --units 4m; 0 means 1
 	bare   bool   // --nosuffix
 }
 
@@ -72,7 +72,7 @@ func parseUnits(s string) (units, error) {
 	return u, nil
 }
 
-// size writes bytes.
+// size formats a number of bytes.
 func (u units) size(n uint64) string {
 	letter := u.letter
 	base := 1024.0
@@ -84,7 +84,7 @@ func (u units) size(n uint64) string {
 		if n == 0 {
 			return "0" + u.suffix(' ')
 		}
-		u.bare = false // such a number means nothing without its letter
+		u.bare = false // an auto-scaled number is meaningless without its unit
 		i := 0
 		for i < len(letters)-1 && float64(n) >= math.Pow(base, float64(i+2)) {
 			i++
@@ -130,10 +130,10 @@ func (u units) suffix(c byte) string {
 	return string(c)
 }
 
-// human writes bytes for people: "12.00 MiB".
+// human formats a number of bytes for a message, such as "12.00 MiB".
 func human(n uint64) string { return units{letter: 'r'}.long(n) }
 
-// long writes a size with the full name of its unit, as the display commands do.
+// long formats a size with the full name of its unit, as the display commands do.
 func (u units) long(n uint64) string {
 	u.bare = false
 	s := u.size(n)

@@ -34,7 +34,7 @@ var keywords = map[string][]string{
 // repeatable are the options that may be given with several values.
 const repeatable = "addtag deltag devices config configreport options sort"
 
-// checkValues validates the values of the options that need no context, before the command reads any disk.
+// checkValues validates the option values that need no context, before the command reads any disk.
 func (r *run) checkValues() error {
 	for _, o := range r.order {
 		name, value := o[0], o[1]
@@ -82,7 +82,8 @@ func (r *run) flag(name string, fallback bool) bool {
 	return fallback
 }
 
-// number returns the value of an option that takes a non-negative integer, or fallback if it is not given.
+// number returns the value of an option that takes a non-negative integer, or fallback if it is not
+// given.
 func (r *run) number(name string, fallback uint64) (uint64, error) {
 	if !r.has(name) {
 		return fallback, nil
@@ -94,7 +95,8 @@ func (r *run) number(name string, fallback uint64) (uint64, error) {
 	return n, nil
 }
 
-// bytes returns the value of an option that takes a size, or fallback if it is not given. unit is that of a bare number.
+// bytes returns the value of an option that takes a size, or fallback if it is not given. unit
+// applies to a number without a suffix.
 func (r *run) bytes(name string, unit byte, fallback uint64) (uint64, error) {
 	if !r.has(name) {
 		return fallback, nil
@@ -112,7 +114,8 @@ func (r *run) unsupported(names string) error {
 	return nil
 }
 
-// exclusive returns an error if options from two of the sets are given. A set is a list separated by spaces.
+// exclusive returns an error if options from two of the sets are given. A set is a list separated
+// by spaces.
 func (r *run) exclusive(sets ...string) error {
 	first := ""
 	for _, set := range sets {
@@ -147,7 +150,8 @@ func (r *run) retag(tags *[]string) {
 	}
 }
 
-// policy returns the allocation policy of --alloc or --contiguous. It is empty for "inherit" and without either.
+// policy returns the allocation policy of --alloc or --contiguous. It returns "" for "inherit" and
+// if neither option is given.
 func (r *run) policy() string {
 	switch {
 	case r.flag("contiguous", false):

@@ -62,7 +62,8 @@ func vgcreate(r *run) error {
 	return nil
 }
 
-// needSystemID returns an error if a group would be left open to every host although lvm.conf asks for a system ID.
+// needSystemID returns an error if a group would be left open to every host even though lvm.conf
+// configures a system ID.
 func (r *run) needSystemID() error {
 	if r.host.NoSystemID == nil {
 		return nil
@@ -105,7 +106,7 @@ func vgextend(r *run) error {
 	return nil
 }
 
-// restoreMissing takes back physical volumes that were away while the group changed.
+// restoreMissing restores physical volumes that were missing while the group changed.
 func restoreMissing(c *groups.Change, devices []string) error {
 	for _, d := range devices {
 		p := c.All.PV(d)
@@ -165,15 +166,16 @@ func vgreduce(r *run) error {
 	return nil
 }
 
-// removeMissing gives up physical volumes whose devices are gone. With --force it also removes the
-// volumes that had extents on them.
+// removeMissing removes the physical volumes whose devices are gone. With --force it also removes
+// the logical volumes that had extents on them.
 func (r *run) removeMissing(vg string) error {
 	var missing bool
 	var lost []string
 	err := r.host.Edit(r.ctx, vg, groups.What{Global: true, Missing: true}, func(c *groups.Change) error {
 		g := c.Group.Group
 		if missing = len(c.Missing) > 0; !missing {
-			return c.Changeable(false) // a physical volume may be back and still be marked as missing
+			// A physical volume may have returned and still be marked as missing.
+			return c.Changeable(false)
 		}
 		uses, err := g.Uses()
 		if err != nil {
@@ -187,7 +189,8 @@ func (r *run) removeMissing(vg string) error {
 				return fmt.Errorf("volume %s lies on the missing %s (%s): bring it back, or lose the volume with vgreduce --removemissing --force %s",
 					u.LV.Name, u.PV.Device, u.PV.ID, vg)
 			}
-			// A writer of the volume would overwrite the next volume that gets its extents.
+			// A process that still writes to the volume would overwrite the next volume that gets
+			// its extents.
 			if err := cmp.Or(r.unused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)), g.Delete(u.LV)); err != nil {
 				return err
 			}
@@ -257,7 +260,7 @@ func vgrename(r *run) error {
 	}
 	to, err := newGroupName(r.args[1])
 	if err != nil {
-		return errors.New(err.Error()) // lvm2 does not count this as a wrong command line
+		return errors.New(err.Error()) // lvm2 does not treat this as a usage error
 	}
 	if len(to) > maxRenamed {
 		return fmt.Errorf("the new name has %d characters, and the limit is %d", len(to), maxRenamed)
@@ -321,12 +324,13 @@ func (r *run) export(g *groups.Group, export bool) error {
 	return r.needSystemID()
 }
 
-// errExported reports a group whose volumes no host may use now.
+// errExported returns the error for an exported group, whose volumes no host may use.
 func errExported(vg string) error {
 	return errors.New("Volume group " + vg + " is exported")
 }
 
-// vgimportclone prints nothing, like lvm2's: scripts find the group by its physical volumes.
+// vgimportclone prints nothing, like lvm2's command. Scripts find the group by its physical
+// volumes.
 func vgimportclone(r *run) (err error) {
 	if len(r.args) == 0 {
 		return usagef("name the physical volumes of the copy")

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// namedGroups returns the groups that the arguments name, or all that this host may see if there are no arguments.
-// It reports each argument that names nothing.
+// namedGroups returns the groups that the arguments name, or all groups that this host may see if
+// there are no arguments. It prints an error for each argument that names nothing.
 func (r *run) namedGroups(inv *groups.Inventory) (named []*groups.Group) {
 	for _, g := range inv.Groups {
 		if r.sees(g) && (len(r.args) == 0 || slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) })) {
@@ -181,7 +181,9 @@ func (r *run) checkBackup(g *meta.Group) error {
 func (r *run) mayReplace(now *groups.Group, saved *meta.Group) error {
 	var lost []string
 	for _, v := range now.LVs {
-		if r.state(now.Group, v) == 'a' || !now.SameIn(saved, v) { // the repair of a label leaves its LUNs running
+		// Volumes that the backup leaves unchanged may stay in use, so LUNs keep running during the
+		// repair of a label.
+		if r.state(now.Group, v) == 'a' || !now.SameIn(saved, v) {
 			if err := r.unused(now, v, fmt.Sprintf(helpGroup, now.Name)); err != nil {
 				return err
 			}

@@ -109,7 +109,7 @@ func (r *run) groupSettings(g *meta.Group) error {
 	return nil
 }
 
-// systemID returns the value of --systemid. An empty one means that the group has none.
+// systemID returns the value of --systemid. An empty value means that the group has no system ID.
 func (r *run) systemID() (string, error) {
 	if r.opt("systemid") == "" {
 		return "", nil
