@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
 )
 
-// Each change leaves the latest version in a file, and the one before it in the archive.
+// Each change writes the new version to the backup file and the previous version to the archive.
 func TestAutomaticBackups(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -43,7 +43,7 @@ func TestAutomaticBackups(t *testing.T) {
 	}
 }
 
-// The archive is as long as lvm.conf says, and a disk without room for it stops no change.
+// The archive is pruned as lvm.conf configures, and a failure to write it does not stop a change.
 func TestArchiveEnds(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -77,7 +77,7 @@ func TestArchiveEnds(t *testing.T) {
 	if err := os.RemoveAll(archive); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(archive, nil, 0o600); err != nil { // where a folder cannot be
+	if err := os.WriteFile(archive, nil, 0o600); err != nil { // a file prevents creating the directory
 		t.Fatal(err)
 	}
 	out, errs, code := b.run("lvcreate -l 1 -n a vg0")
@@ -86,7 +86,7 @@ func TestArchiveEnds(t *testing.T) {
 	}
 }
 
-// A device that became smaller than its extents is not written.
+// A device that has become too small for its extents is not written to.
 func TestShrunkDevice(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -101,7 +101,7 @@ func TestShrunkDevice(t *testing.T) {
 	}
 }
 
-// A group that is on its way to another machine is left alone.
+// An exported group cannot be changed until it is imported.
 func TestExport(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -114,7 +114,7 @@ func TestExport(t *testing.T) {
 	b.must("vgimport -a", "lvs vg0/a", "vgck vg0")
 }
 
-// pvmove empties a disk, and the volumes have their data and their order.
+// pvmove empties a disk, and the volumes keep their data and their extent order.
 func TestPVMove(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)
@@ -137,7 +137,7 @@ func TestPVMove(t *testing.T) {
 	b.must("vgreduce vg0 DIR/disk0", "vgck")
 }
 
-// What a command has left that was killed while it wrote a backup, the next one clears away.
+// The next command removes the partial backup that a killed command has left.
 func TestHalfABackupGoes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)

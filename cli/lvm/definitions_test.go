@@ -14,7 +14,9 @@ type definedOption struct{ name, value string }
 // form is one of the ways in which lvm2 accepts a command.
 type form struct {
 	required, oneOf, optional []definedOption
-	positional                []string // An optional argument starts with "?", and a repeatable one ends with "+".
+	// positional lists the arguments. An optional one starts with "?", and a repeatable one ends
+	// with "+".
+	positional []string
 }
 
 var optionSyntax = regexp.MustCompile(`(?:-\w\|)?--(\w+)(?: ((?:\[[-+|]+\])?(?:Size|Number|String|Tag|PV|[a-z0-9])[^ ,]*))?`)
@@ -80,10 +82,11 @@ func (p *peer) definitions(command string) (forms []form) {
 	return forms
 }
 
-// notDrawn are options that would take a command away from the test's disks, or that change only the diagnostics.
+// notDrawn lists the options that would direct a command away from the test's disks, or that change
+// only the diagnostics.
 const notDrawn = "devices devicesfile driverloaded help longhelp version debug journal"
 
-// drawer draws command lines from lvm2's definitions.
+// drawer generates random command lines from lvm2's definitions.
 type drawer struct {
 	*rand.Rand
 	forms                map[string][]form
@@ -102,7 +105,8 @@ func (d *drawer) one(choices ...string) string {
 
 func (d *drawer) rarely() bool { return d.IntN(12) == 0 }
 
-// supported reports whether Blockhouse knows the options. Forms and options that it does not know are drawn less often.
+// supported reports whether Blockhouse knows the options. Forms and options that it does not know
+// are generated less often.
 func supported(command string, options ...definedOption) bool {
 	flags := faces[slices.IndexFunc(faces, func(f Face) bool { return f.Name == command })].Flags()
 	return !slices.ContainsFunc(options, func(o definedOption) bool {
@@ -111,7 +115,8 @@ func supported(command string, options ...definedOption) bool {
 	})
 }
 
-// line draws a command line. Most of its options belong to one form, and a few to another one of the same command.
+// line generates a command line. Most of its options belong to one form, and a few to another form
+// of the same command.
 func (d *drawer) line(command string) []string {
 	forms := d.forms[command]
 	f := forms[d.IntN(len(forms))]

@@ -23,14 +23,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// drawnCommands are the commands of the differential test. A command that is listed twice is drawn twice as often.
+// drawnCommands are the commands of the differential test. A command that is listed twice is picked
+// twice as often.
 var drawnCommands = strings.Fields("lvcreate lvcreate lvcreate lvextend lvextend lvreduce lvresize lvresize lvremove lvrename lvchange " +
 	"lvchange vgchange vgchange vgcreate vgextend vgextend vgreduce vgremove vgrename vgexport vgimport vgimport vgcfgrestore vgck " +
 	"pvcreate pvcreate pvremove pvresize pvresize pvchange pvmove")
 
-// Both programs run the same random command line on the same disks. Blockhouse must not succeed where lvm2 refuses,
-// except as acceptedEarlier lists. It must produce lvm2's result or refuse with a reason, and must not change a byte of a volume that survives.
-// The result does not include which free extents an allocation takes. LVM_SEED=n starts at that sequence.
+// Both programs run the same random command line on the same disks. Blockhouse must not succeed
+// where lvm2 refuses, except in the cases of acceptedEarlier. It must produce lvm2's result or
+// refuse with a reason, and must not change a byte of a surviving volume. The comparison ignores
+// which free extents an allocation takes. LVM_SEED=n starts at sequence n.
 func TestDifferential(t *testing.T) {
 	t.Parallel()
 	const lanes = 4 // lvm2 spends most of its time waiting for the kernel
@@ -72,11 +74,12 @@ func TestDifferential(t *testing.T) {
 // earlier releases executed correctly. Scripts may depend on them.
 func acceptedEarlier(args []string, refusal string) bool {
 	switch args[0] {
-	case "lvrename": // lvm2 does not take this kind of path here
+	case "lvrename": // lvm2 does not accept this kind of path here
 		if slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "/dev/mapper/") }) {
 			return true
 		}
-	case "vgimport", "vgexport": // lvm2 changes the other groups, and fails for each one that needs no change
+	// lvm2 changes the other groups, and fails for each one that needs no change.
+	case "vgimport", "vgexport":
 		several := slices.ContainsFunc(args, func(a string) bool { return a == "--all" || strings.HasPrefix(a, "@") })
 		if several && (strings.Contains(refusal, "exported") || strings.Contains(refusal, "PVs are missing")) {
 			return true
@@ -107,7 +110,8 @@ const rigDisk = 8 << 20
 type rig struct {
 	*peer
 	live, before, pattern [][]byte // each holds the content of every disk
-	counters              []string // counters holds the write counters of each disk at its last comparison.
+	// counters holds the write counters of each disk at its last comparison.
+	counters []string
 }
 
 func newRig(t *testing.T) *rig {
@@ -133,7 +137,7 @@ func newRig(t *testing.T) *rig {
 	for i, sector := range []string{"512", "512", "512", "4096"} {
 		name := fmt.Sprint(i)
 		pattern := mapped(name + ".pattern")
-		for at := 4096; at < rigDisk; at += 4096 { // every block gets a text of its own
+		for at := 4096; at < rigDisk; at += 4096 { // every block gets unique content
 			copy(pattern[at:], bytes.Repeat(fmt.Appendf(nil, "%d %012d\n ", i, at), 256))
 		}
 		r.live, r.before, r.pattern = append(r.live, mapped(name)), append(r.before, mapped(name+".before")), append(r.pattern, pattern)
@@ -157,7 +161,8 @@ func copyDisk(to, from []byte) {
 	}
 }
 
-// copyWritten copies the disks on which the kernel has counted a write or a discard since the last call.
+// copyWritten copies the disks on which the kernel has counted a write or a discard since the last
+// call.
 func (r *rig) copyWritten(to, from [][]byte) {
 	for i, device := range r.devices {
 		stat := strings.Fields(sysfs("/sys/block/"+filepath.Base(device), "stat"))
@@ -197,7 +202,7 @@ func (r *rig) run(d *drawer, s *score) {
 	}
 }
 
-// blockhouse runs our command, which finds the disks through lvm.conf as lvm2 does.
+// blockhouse runs Blockhouse's command, which finds the disks through lvm.conf as lvm2 does.
 func (p *peer) blockhouse(args []string) (output string, code int) {
 	var out bytes.Buffer
 	a := &App{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &out, Env: alone(p.dir, nil)}
@@ -205,7 +210,8 @@ func (p *peer) blockhouse(args []string) (output string, code int) {
 	return out.String(), code
 }
 
-// step runs a command line with both programs, and continues from the result of Blockhouse if it succeeds.
+// step runs a command line with both programs, and continues from Blockhouse's result if that
+// succeeded.
 func (r *rig) step(s *score, args []string) {
 	old := r.state()
 	fail := func(format string, a ...any) {
@@ -244,7 +250,7 @@ func (r *rig) step(s *score, args []string) {
 	case theirCode != 0:
 		fail("Blockhouse succeeded, and lvm2 exited %d: %s", theirCode, errs)
 	case args[0] == "vgcfgrestore" && strings.Count(ours.describe(old), " in vg") < strings.Count(old.describe(old), " in vg"):
-		s.legacy++ // lvm2 leaves the newer metadata in force on a disk that the backup does not have
+		s.legacy++ // lvm2 leaves the newer metadata on a disk that is not in the backup
 	case ours.describe(old) != theirs.describe(old):
 		fail("the results differ in %s", differ(ours.describe(old), theirs.describe(old)))
 	default:
@@ -269,7 +275,7 @@ func (r *rig) state() diskState {
 	return diskState{inv, r.devices}
 }
 
-// offer tells the drawer which objects exist.
+// offer passes the existing objects to the drawer.
 func (s diskState) offer(d *drawer) {
 	d.groups, d.volumes, d.members, d.free, d.uuids = nil, nil, nil, nil, []string{strings.Repeat("u", 32)}
 	for _, g := range s.Groups {
@@ -289,7 +295,8 @@ func (s diskState) offer(d *drawer) {
 	}
 }
 
-// describe returns the state as text, without the values that are random. A UUID appears as whether it is that in old.
+// describe returns the state as text, without the random values. For a UUID, it shows only whether
+// it is the same as in old.
 func (s diskState) describe(old diskState) string {
 	var b strings.Builder
 	words := func(lists ...[]string) []string { // lvm2 writes WRITE_LOCKED for WRITE in a group with a system ID
@@ -331,7 +338,8 @@ func (s diskState) describe(old diskState) string {
 	return b.String()
 }
 
-// blocks returns the 4 KiB blocks of a volume in the content of the disks. It stops at a missing disk.
+// blocks returns the 4 KiB blocks of a volume from the content of the disks. It stops at a missing
+// disk.
 func (s diskState) blocks(content [][]byte, g *groups.Group, v *meta.LV) (blocks [][]byte) {
 	unit := g.ExtentSize * meta.SectorSize
 	for _, seg := range v.Segments {
@@ -350,8 +358,9 @@ func (s diskState) blocks(content [][]byte, g *groups.Group, v *meta.LV) (blocks
 	return blocks
 }
 
-// damaged returns the name of a volume that exists in both states and whose content has changed. After a restore,
-// a volume may be where it was earlier, so only its former extents are compared.
+// damaged returns the name of a volume that exists in both states and whose content has changed.
+// After a restore, a volume may be back at an earlier location, so only its former extents are
+// compared.
 func (r *rig) damaged(old, now diskState, restored bool) string {
 	for _, g := range old.Groups {
 		for _, v := range g.LVs {

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// foreign are volumes of types that only lvm2 makes: name, whether people see it, and its segment.
+// foreign lists volumes of types that only lvm2 creates, each with its name, visibility and
+// segment.
 var foreign = []struct {
 	name    string
 	visible bool
@@ -35,7 +36,8 @@ var foreign = []struct {
 	{"snapshot0", false, `type = "snapshot" chunk_size = 8 origin = "o" cow_store = "s"`},
 }
 
-// addForeign gives an empty group the foreign volumes. lvm2 cannot create them without device-mapper, so it restores them.
+// addForeign adds the foreign volumes to an empty group. lvm2 cannot create them without
+// device-mapper, so they are restored from a backup.
 func (p *peer) addForeign(vg string) {
 	file := filepath.Join(p.dir, "foreign")
 	if _, errs, code := p.theirs("vgcfgbackup", "-f", file, vg); code != 0 {
@@ -78,7 +80,7 @@ func (p *peer) addForeign(vg string) {
 	}
 }
 
-// What lvm2 alone makes is listed as lvm2 lists it, and left alone.
+// Volume types that only lvm2 creates are listed as lvm2 lists them, and are left unchanged.
 func TestForeignTypesAsLVM2(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 2)

@@ -15,7 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// A disk comes back whose group was given up, and names a disk that another group has now.
+// A disk of a removed group returns. Its stale metadata lists a disk that now belongs to another
+// group, and must not claim that disk.
 func TestAReturningDiskTakesNoOther(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
@@ -40,7 +41,7 @@ func TestAReturningDiskTakesNoOther(t *testing.T) {
 	}
 }
 
-// The metadata of a group are on another disk, which is away: its other disks are still taken.
+// The only disk with a group's metadata is missing. The group's other disks still count as in use.
 func TestADiskOfAnAbsentGroupIsNotTaken(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)
@@ -54,7 +55,8 @@ func TestADiskOfAnAbsentGroupIsNotTaken(t *testing.T) {
 	b.must("vgck")
 }
 
-// A backup does not undo what came after it without a question, and goes only where it fits.
+// A restore prompts before it discards later changes, and is refused if the backup does not fit the
+// disks.
 func TestRestoreLosesNothing(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -63,7 +65,7 @@ func TestRestoreLosesNothing(t *testing.T) {
 	b.refused("vgcfgrestore -f DIR/vg0.bak vg0", 5, "not restored")
 	b.must("lvs vg0/b", "vgcfgrestore -y -f DIR/vg0.bak vg0", "vgck")
 
-	// A new disk in the place of a lost one, with metadata where the volumes' data are.
+	// Replace a lost disk with one whose metadata area overlaps the volumes' data.
 	id := strings.TrimSpace(b.must("pvs --noheadings -o pv_uuid DIR/disk0"))
 	b.file("disk0")
 	b.must("pvcreate --metadatasize 4m --norestorefile --uuid " + id + " DIR/disk0")
@@ -86,7 +88,7 @@ func (b *bench) edit(vg string, f func(*meta.Group)) {
 	}
 }
 
-// A backup from before a group was shared does not go around the cluster's locks.
+// Restoring a backup from before a group was shared does not bypass the cluster locks.
 func TestRestoreOverASharedGroup(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -95,7 +97,7 @@ func TestRestoreOverASharedGroup(t *testing.T) {
 	b.refused("vgcfgrestore -y -f DIR/vg0.bak vg0", 5, "their locks are not there")
 }
 
-// LVM2 writes volumes of a group with a system ID without WRITE.
+// In a group with a system ID, LVM2 marks volumes as WRITE_LOCKED instead of WRITE.
 func TestReadOnlyVolumeOfASystemID(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -109,7 +111,7 @@ func TestReadOnlyVolumeOfASystemID(t *testing.T) {
 	}
 }
 
-// A filesystem that may go stays when the command fails for another reason.
+// A filesystem that the command is allowed to wipe is kept if the command fails for another reason.
 func TestARefusalWipesNothing(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)
@@ -131,7 +133,7 @@ func TestARefusalWipesNothing(t *testing.T) {
 	if err := os.Truncate(filepath.Join(b.dir, "small"), 4096); err != nil {
 		t.Fatal(err)
 	}
-	b.files = append(b.files[:2:2], b.files[3], filepath.Join(b.dir, "small")) // disk2 is away
+	b.files = append(b.files[:2:2], b.files[3], filepath.Join(b.dir, "small")) // disk2 is missing
 	before := b.content()
 	for _, c := range []struct {
 		line string
@@ -168,7 +170,7 @@ func TestQuestionsBeforeALoss(t *testing.T) {
 	b.refused("vgchange --systemid elsewhere vg0", 5, "inaccessible from this machine")
 	b.must("vgck vg0", "pvcreate -ff -y DIR/disk0")
 
-	// What is no label is its user's, such as the code that starts a machine.
+	// Sectors without a label belong to the user and may hold boot code, for example.
 	f, err := os.OpenFile(b.files[1], os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +188,7 @@ func TestQuestionsBeforeALoss(t *testing.T) {
 	b.refused("pvremove DIR/disk1", 5, "No physical volume")
 }
 
-// names notes the locks of groups that are taken.
+// names records the group locks that are taken.
 type names struct {
 	locks.Files
 	got *[]string
@@ -199,7 +201,7 @@ func (n names) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (locks.
 	return n.Files.Lock(ctx, r, m)
 }
 
-// Who calls a group by its UUID waits for those who call it by its name.
+// A group is locked under its name even if a command refers to it by UUID.
 func TestAGroupHasOneLock(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -217,7 +219,7 @@ func TestAGroupHasOneLock(t *testing.T) {
 	}
 }
 
-// A disk that is named twice has its extents once.
+// Naming a disk twice does not count its extents twice.
 func TestADiskNamedTwice(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -226,7 +228,7 @@ func TestADiskNamedTwice(t *testing.T) {
 	b.must("lvcreate -i 2 --alloc anywhere -l 4 -n a vg0 DIR/disk0:0-1:2-3:2-3", "vgck")
 }
 
-// Who has the data of a volume open, such as a LUN, does not lose its place to others.
+// An open volume, such as a LUN's, does not lose its extents to another command.
 func TestAVolumeInUseStays(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)

@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 )
 
-// Physical volumes get other UUIDs, and areas that are not used, by one side as by the other, and both read it.
+// Blockhouse and lvm2 change UUIDs and ignore metadata areas in the same way, and both can read the
+// result.
 func TestIdentityAsLVM2(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 3)
@@ -63,7 +64,7 @@ func TestIdentityAsLVM2(t *testing.T) {
 	p.agree("after all", "b", "vgs")
 }
 
-// A snapshot of the disks becomes a group of its own, called as LVM2 calls it.
+// A snapshot of the disks becomes an independent group, with the name that LVM2 would choose.
 func TestImportCloneAsLVM2(t *testing.T) {
 	t.Parallel()
 	var names [2]string

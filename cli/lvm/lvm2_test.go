@@ -15,17 +15,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// peer is lvm2 beside us, on loop devices of one test. Neither sees any other device.
+// peer runs both lvm2 and Blockhouse on the loop devices of one test. Neither sees any other
+// device.
 type peer struct {
 	t       testing.TB
 	dir     string
 	devices []string
-	files   map[string]string // of the devices
+	files   map[string]string // backing file of each device
 }
 
 const diskSize = 64 << 20
 
-// lvm2Conf is lvm.conf for a machine without device-mapper and udev.
+// lvm2Conf is the lvm.conf for a host without device-mapper and udev.
 const lvm2Conf = `devices {
 	use_devicesfile=0 obtain_device_list_from_udev=0 external_device_info_source="none" hints="none"
 	md_component_detection=0 multipath_component_detection=0
@@ -48,12 +49,12 @@ func newPeer(t testing.TB, disks int) *peer {
 		dev := testlvm.Loop(t, img)
 		p.devices, p.files[dev] = append(p.devices, dev), img
 	}
-	slices.Sort(p.devices) // as reports list them: loop10 comes before loop9
+	slices.Sort(p.devices) // in report order: loop10 comes before loop9
 	p.configure()
 	return p
 }
 
-// configure writes lvm.conf, which allows the devices.
+// configure writes an lvm.conf that allows the devices.
 func (p *peer) configure() {
 	p.t.Helper()
 	var filter strings.Builder
@@ -66,13 +67,13 @@ func (p *peer) configure() {
 	}
 }
 
-// theirs runs a command of lvm2.
+// theirs runs an lvm2 command.
 func (p *peer) theirs(args ...string) (out, errs string, code int) {
 	p.t.Helper()
 	return p.lvm(append([]string{args[0], "--driverloaded", "n"}, args[1:]...)...)
 }
 
-// ours runs the same command here.
+// ours runs the same command with Blockhouse.
 func (p *peer) ours(args ...string) (out, errs string, code int) {
 	var stdout, stderr bytes.Buffer
 	a := &App{In: strings.NewReader(""), Out: &stdout, Err: &stderr, Env: alone(p.dir, p.devices)}
@@ -80,7 +81,7 @@ func (p *peer) ours(args ...string) (out, errs string, code int) {
 	return stdout.String(), stderr.String(), code
 }
 
-// What scripts read is the same, letter by letter.
+// The output that scripts parse is identical to lvm2's, character for character.
 func TestListingsAsLVM2(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 4)
@@ -132,7 +133,7 @@ func TestListingsAsLVM2(t *testing.T) {
 	}
 }
 
-// Scripts tell a mistyped command (3) from one that could not be done (5).
+// Scripts rely on the exit code to distinguish a usage error (3) from a failed command (5).
 func TestExitCodesAsLVM2(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 3)
@@ -242,8 +243,8 @@ lvscan x
 pvscan x
 vgscan x`
 
-// Both change one group at the same time. They wait for each other's locks, so no volume
-// is lost.
+// Both programs change one group concurrently. They wait for each other's locks, so no volume is
+// lost.
 func TestTogetherWithLVM2(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 2)

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// bench is a folder with files for disks. Commands see no others.
+// bench is a directory with files that serve as disks. Commands see no other disks.
 type bench struct {
 	t     testing.TB
 	dir   string
@@ -48,7 +48,7 @@ func (b *bench) file(name string) string {
 	return p
 }
 
-// alone is the environment of a host where no clusterd answers.
+// alone returns the environment of a host on which clusterd is not running.
 func alone(dir string, devices []string) func(string) string {
 	return func(k string) string {
 		return map[string]string{
@@ -86,7 +86,7 @@ func (b *bench) refused(line string, code int, want string) {
 	}
 }
 
-// content is every byte of the disks.
+// content returns every byte of the disks.
 func (b *bench) content() string {
 	var all strings.Builder
 	for _, f := range b.files {
@@ -99,7 +99,7 @@ func (b *bench) content() string {
 	return all.String()
 }
 
-// A device that holds something else is not taken, and neither is one that was not named.
+// A device that holds other data is not used, and neither is a device that is not listed.
 func TestForeignDisksStay(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -175,8 +175,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A missing disk stops changes, and is given up only when somebody says so. When it comes
-// back it is nothing of the group, and nobody believes its old metadata.
+// A missing disk blocks changes, and is removed from the group only on request. If it returns
+// later, it no longer belongs to the group, and its old metadata is ignored.
 func TestMissingDisk(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)
@@ -199,7 +199,7 @@ func TestMissingDisk(t *testing.T) {
 	b.must("vgck", "vgextend vg0 DIR/disk2", "vgck")
 }
 
-// Two devices with one label: nobody knows which one is meant until somebody says so.
+// If two devices have the same label, changes are refused until the user selects one of them.
 func TestCopiedDisk(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -216,7 +216,7 @@ func TestCopiedDisk(t *testing.T) {
 	b.must("vgs", "lvcreate --devices DIR/disk0 -l 1 vg0")
 }
 
-// To list writes nothing, also where the copies differ; the next change makes them equal.
+// A listing writes nothing, even if the metadata copies differ. The next change makes them equal.
 func TestListingNeverWrites(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -226,7 +226,7 @@ func TestListingNeverWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.must("lvcreate -l 1 -n a vg0")
-	if err := os.WriteFile(b.files[1], old, 0o600); err != nil { // a disk that was away
+	if err := os.WriteFile(b.files[1], old, 0o600); err != nil { // simulate a disk that was missing
 		t.Fatal(err)
 	}
 	before := b.content()
@@ -243,7 +243,7 @@ func TestListingNeverWrites(t *testing.T) {
 	b.must("vgck --updatemetadata vg0", "vgck")
 }
 
-// Volumes that are made at the same time are all there.
+// No volume is lost when several are created concurrently.
 func TestAtTheSameTime(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -278,7 +278,7 @@ func (b *bench) share() {
 	}
 }
 
-// A shared group is only read where the locks of the cluster are not there.
+// A shared group is read-only if the cluster locks are unavailable.
 func TestSharedGroup(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -293,7 +293,7 @@ func TestSharedGroup(t *testing.T) {
 	b.refused("vgchange --addtag x vg0", 5, "their locks are not there")
 }
 
-// What a group held when it was saved is there again after it was restored.
+// A restore brings back everything that the group contained when it was backed up.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
@@ -307,7 +307,7 @@ func TestBackup(t *testing.T) {
 	b.refused("vgcfgrestore -f DIR/vg0.bak vg1", 5, "is of volume group vg0")
 }
 
-// A change can write the disks of its group, and no other one that it has looked at.
+// A change can write to the disks of its group, but not to any other disk that it has scanned.
 func TestOnlyMembersCanBeWritten(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// between does something once, when pvmove reports its first step: nothing of the group is locked then.
+// between runs a function once, when pvmove reports its first step. The group is not locked at that
+// point.
 type between struct{ do func() }
 
 func (b *between) Write(p []byte) (int, error) {
@@ -23,7 +24,8 @@ func (b *between) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pieces make a group in which pvmove has three steps to do: of the volumes a, b, and a again.
+// pieces returns the commands that create a group in which pvmove needs three steps: for volume a,
+// volume b, and volume a again.
 func pieces(how string) []string {
 	return []string{"vgcreate " + how + " -s 1m vg0 DIR/disk0 DIR/disk1", "lvcreate -l 2 -n a vg0 DIR/disk0",
 		"lvcreate -l 2 -n b vg0 DIR/disk0", "lvextend -l +2 vg0/a DIR/disk0"}
@@ -33,7 +35,8 @@ func (b *bench) uuid(volume string) string {
 	return strings.TrimSpace(b.must("lvs --noheadings -o lv_uuid vg0/" + volume))
 }
 
-// A move takes hours, and lvm2 activates volumes meanwhile. Their devices would go on at the old place.
+// A move can take hours, and lvm2 may activate a volume in the meantime. Its device would keep
+// using the old extents.
 func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
 	t.Parallel()
 	for volume, left := range map[string]string{"a": "2", "b": "4"} {
@@ -51,7 +54,8 @@ func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
 	}
 }
 
-// A host that is evicted between two steps is clean, and a member again. Its locks of volumes may be others' by then.
+// A host is evicted between two steps and then rejoins as a clean member. Another host may hold its
+// volume locks by then.
 func TestPVMoveLosesItsLock(t *testing.T) {
 	t.Parallel()
 	b, locks := newBench(t, 2), dlmtest.New(t, 2)

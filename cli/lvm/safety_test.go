@@ -136,7 +136,7 @@ func TestArrayMembersAreLeftAlone(t *testing.T) {
 		b.unchangedBy("vgcreate -y vg1 DIR/disk1", 5, "linux_raid_member")
 	}
 
-	b := newBench(t, 1) // the label of a striped array names more bytes than its first member has
+	b := newBench(t, 1) // the label of a striped array records more bytes than its first member has
 	b.must("pvcreate DIR/disk0")
 	if err := os.Truncate(b.files[0], 8<<20); err != nil {
 		t.Fatal(err)
@@ -212,7 +212,8 @@ func TestThinPoolNeedsForceAndImagesAreRefused(t *testing.T) {
 	b.refused("vgcfgrestore --list -f DIR/image vg0", 5, "64 MiB")
 }
 
-// Both programs keep one devices file up to date, and neither uses a clone that it does not list.
+// Both programs keep one devices file up to date, and neither uses a clone that the file does not
+// list.
 func TestDevicesFile(t *testing.T) {
 	t.Parallel()
 	p := newPeer(t, 3)

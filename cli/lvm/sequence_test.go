@@ -20,14 +20,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// active are the characters of lv_attr that depend on device-mapper.
+// active matches the characters of lv_attr that depend on device-mapper.
 var active = regexp.MustCompile(`(-w|-r)([a-z])(.)..----`)
 
-// Where a copy of the metadata lies, and what it is.
+// dumped matches the line in which pvck describes a metadata copy.
 var dumped = regexp.MustCompile(`metadata text at \d+ crc (0x\w+) # vgname (\S+) seqno (\d+)`)
 
-// agree compares everything that both sides say of the disks. All commands of lvm2 run in
-// one process, which ends with the first that fails.
+// agree compares everything that both programs report about the disks. All lvm2 commands run in one
+// process, which exits at the first failure.
 func (p *peer) agree(where, units string, some ...string) {
 	p.t.Helper()
 	lists := [][]string{{"vgs", "-o", "all"}, {"pvs", "-o", "all"}, {"lvs", "-a", "-o", "all"},
@@ -46,7 +46,7 @@ func (p *peer) agree(where, units string, some ...string) {
 		}
 		ours.WriteString(out)
 	}
-	// Each copy by itself: vgck is content with one that is good.
+	// Check each copy separately, because vgck is satisfied with one good copy.
 	for _, d := range p.devices {
 		for i := range p.areas(d) {
 			script += fmt.Sprintf("pvck --dump metadata --settings mda_num=%d %s\n", i+1, d)
@@ -69,7 +69,7 @@ func (p *peer) agree(where, units string, some ...string) {
 	for dump := range strings.SplitSeq("  metadata text at "+dumps, "\n  metadata text at ") {
 		m := dumped.FindStringSubmatch("metadata text at " + strings.TrimPrefix(dump, "  metadata text at "))
 		if m == nil {
-			continue // it belongs to nobody
+			continue // an orphan physical volume
 		}
 		if is := m[1] + " " + m[3]; copies[m[2]] != "" && copies[m[2]] != is {
 			p.t.Fatalf("%s: the copies of %s differ: %s and %s", where, m[2], copies[m[2]], is)
@@ -82,14 +82,14 @@ func (p *peer) agree(where, units string, some ...string) {
 	}
 }
 
-// differ shows the first line that is not the same, and of it what only one side has.
+// differ returns the first line that differs, reduced to the parts that only one side has.
 func differ(ours, theirs string) string {
 	a, b := strings.Split(ours, "\n"), strings.Split(theirs, "\n")
 	for i := range min(len(a), len(b)) {
 		if a[i] == b[i] {
 			continue
 		}
-		if !strings.Contains(b[i], `", "`) { // a table: around the first difference
+		if !strings.Contains(b[i], `", "`) { // for a table, show the text around the first difference
 			at := 0
 			for at < min(len(a[i]), len(b[i])) && a[i][at] == b[i][at] {
 				at++
@@ -107,20 +107,21 @@ func differ(ours, theirs string) string {
 	return fmt.Sprintf("%d lines, lvm2 %d", len(a), len(b))
 }
 
-// areas is how many metadata areas a device has.
+// areas returns the number of metadata areas on a device.
 func (p *peer) areas(device string) (n int) {
 	out, _, _ := p.ours("pvs", "--noheadings", "-o", "pv_mda_count", device)
 	_, _ = fmt.Sscan(out, &n)
 	return n
 }
 
-// names is a column of a listing.
+// names returns a column of a listing.
 func (p *peer) names(args ...string) string {
 	out, _, _ := p.ours(append([]string{args[0], "--noheadings", "--separator", "/", "-o"}, args[1:]...)...)
 	return out
 }
 
-// lvm runs the lvm of the distribution, whose usual words without device-mapper are left out.
+// lvm runs the distribution's lvm and filters out its usual warnings about the missing
+// device-mapper.
 func (p *peer) lvm(args ...string) (out, errs string, code int) {
 	p.t.Helper()
 	c := exec.Command("lvm", args...)
@@ -141,9 +142,9 @@ func (p *peer) lvm(args ...string) (out, errs string, code int) {
 
 var usual = []string{"Activation disabled", "NOT backed up", "not zeroed", "Skipping zeroing"}
 
-// Random commands, each by lvm2 or by us. Whoever wrote last, both read the same, every copy is
-// whole, and what one side refuses the other one refuses, too.
-// LVM_SEED=n repeats the sequence of a seed.
+// Each random command is run by either lvm2 or Blockhouse. After every command, both programs read
+// the same state and every metadata copy is intact. A command that one program refuses is also
+// refused by the other. LVM_SEED=n repeats the sequence of one seed.
 func TestSequences(t *testing.T) {
 	t.Parallel()
 	seeds := make(chan int)
@@ -156,7 +157,7 @@ func TestSequences(t *testing.T) {
 				q := *p
 				q.t = lane{t, fmt.Sprintf("seed %d: ", seed)}
 				end := make(chan struct{})
-				go func() { // it ends at the first difference
+				go func() { // it exits at the first difference
 					defer close(end)
 					(&sequence{peer: &q, r: rand.New(rand.NewPCG(uint64(seed), 25)), done: &done}).run()
 				}()
@@ -180,7 +181,7 @@ func TestSequences(t *testing.T) {
 	}
 }
 
-// lane is a test that several goroutines share: a fatal error ends one of them.
+// lane is a test that several goroutines share. A fatal error stops only the calling goroutine.
 type lane struct {
 	testing.TB
 	name string
@@ -210,7 +211,7 @@ func (s *sequence) run() {
 
 const sequenceSteps = 14
 
-// sequence is a row of commands on some disks.
+// sequence is a series of commands on a set of disks.
 type sequence struct {
 	*peer
 	r     *rand.Rand
@@ -225,7 +226,7 @@ func (s *sequence) one(l ...string) string {
 	return l[s.r.IntN(len(l))]
 }
 
-// do has one side run a command, and compares what both say of the disks.
+// do runs a command with one of the programs, and compares what both report about the disks.
 func (s *sequence) do(args ...string) {
 	s.t.Helper()
 	type side struct {
@@ -251,7 +252,7 @@ func (s *sequence) do(args ...string) {
 	s.agree(where, s.one("r", "h", "b", "k", "m", "g", "s", "M"), some[s.r.IntN(len(some))]...)
 }
 
-// command thinks of one. Now and then it cannot be done.
+// command returns a random command. Some of the commands cannot succeed.
 func (s *sequence) command() []string {
 	if exported := s.names("vgs", "vg_name", "-S", "vg_exported=exported"); exported != "" && s.r.IntN(2) == 0 {
 		return []string{"vgimport", strings.TrimSpace(exported)}

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 )
 
-// cluster answers as clusterd of node n2 does, whose leader is n1.
+// cluster starts a fake clusterd for node n2, whose leader is n1.
 func (b *bench) cluster(answers map[string]any) {
 	b.t.Helper()
 	run := filepath.Join(b.dir, "none")
@@ -43,8 +43,9 @@ func (b *bench) cluster(answers map[string]any) {
 	b.t.Cleanup(s.Close)
 }
 
-// What a deleted volume of this host has is kept as long as it can be taken back, whichever node leads the cluster.
-// What another host has in a group of the same name is its own.
+// The backing store of a deleted volume on this host is protected as long as the volume can be
+// undeleted, whichever node is the leader. A volume of another host, in a group with the same name,
+// does not count.
 func TestDeletedStays(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -61,12 +62,13 @@ func TestDeletedStays(t *testing.T) {
 	b.must("lvremove -y vg0/theirs")
 }
 
-// everywhere are the locks of a machine that pass for those of a cluster.
+// everywhere wraps local locks so that they pass for cluster locks.
 type everywhere struct{ locks.Files }
 
 func (everywhere) Cluster() bool { return true }
 
-// Who cannot move the data of a LUN is told each step, in a shared group too, where clusterd has to run.
+// If pvmove cannot move the data of a LUN, it prints every step of the workaround. This includes a
+// shared group, for which clusterd must keep running.
 func TestPVMoveUnderALUN(t *testing.T) {
 	t.Parallel()
 	const steps = "stop its use on all hosts, and note the options of its LUNs; then clusteradm lun delete disks 3 " +
@@ -111,7 +113,8 @@ func TestPVMoveUnderALUN(t *testing.T) {
 	}
 }
 
-// No force takes a disk that has data of a LUN, or the last metadata that tell where those lie.
+// Even a forced command does not take a disk that holds data of a LUN, or the last metadata copy
+// that locates that data.
 func TestDisksOfALUNStay(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 4)
@@ -142,7 +145,8 @@ func TestDisksOfALUNStay(t *testing.T) {
 	b.refused("pvremove -ff -y DIR/disk0", 5, lun)
 }
 
-// Without clusterd a change of a shared group says how to get it, whether it has left its socket behind or not.
+// Without clusterd, a change of a shared group fails with a hint to start it, whether or not
+// clusterd has left its socket behind.
 func TestSharedGroupWithoutClusterd(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
@@ -150,7 +154,7 @@ func TestSharedGroupWithoutClusterd(t *testing.T) {
 	b.share()
 	const next = "\n  next: systemctl start clusterd; if it runs: clusteradm status\n"
 	b.refused("lvcreate -l 1 vg0", 5, "has the lock type dlm"+next)
-	if err := os.Mkdir(filepath.Join(b.dir, "none"), 0o700); err != nil { // there, and nobody answers
+	if err := os.Mkdir(filepath.Join(b.dir, "none"), 0o700); err != nil { // the path exists, but nothing listens
 		t.Fatal(err)
 	}
 	b.refused("lvcreate -l 1 vg0", 5, "clusterd gives no locks on this host"+next)

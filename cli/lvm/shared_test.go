@@ -19,15 +19,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// member is a host of a cluster: on some LVM2 changes shared groups, on others we do.
+// member is a host of a cluster. Some hosts change shared groups with LVM2, and others with
+// Blockhouse.
 type member struct {
 	*testlvm.Host
 	t     *testing.T
 	disks []string
-	run   string // folder of its clusterd
+	run   string // run directory of its clusterd
 }
 
-// serveLocks is what clusterd does on the host. The function that it returns ends it.
+// serveLocks runs the lock server as clusterd does on the host. The returned function stops it.
 func (m *member) serveLocks(locks *dlmtest.Cluster, node int, socket string) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -49,7 +50,7 @@ func (m *member) serveLocks(locks *dlmtest.Cluster, node int, socket string) (en
 	}
 }
 
-// wants runs one of our commands on the host.
+// wants runs a Blockhouse command on the host and checks its exit code and output.
 func (m *member) wants(code int, text, line string) {
 	m.t.Helper()
 	var out bytes.Buffer
@@ -64,7 +65,8 @@ func (m *member) wants(code int, text, line string) {
 	}
 }
 
-// LVM2 on one host and our commands on another change a shared group at once: no change is lost, and what is active stays.
+// LVM2 on one host and Blockhouse on another change a shared group concurrently. No change is lost,
+// and active volumes are protected.
 func TestSharedBetweenHosts(t *testing.T) {
 	t.Parallel()
 	disks := []string{testlvm.Disk(t, 64<<20), testlvm.Disk(t, 64<<20)}
@@ -122,14 +124,14 @@ func TestSharedBetweenHosts(t *testing.T) {
 		t.Error("the disks have different metadata")
 	}
 
-	// What we have made LVM2 activates on one host alone, and removes.
+	// LVM2 can exclusively activate a volume that Blockhouse has created, which blocks its removal.
 	theirs.Wants(true, "", testlvm.Change("vg0/o1", "-aey")...)
 	ours.wants(5, "o1: lvchange[", "lvremove -f vg0/o1")
 	theirs.Run("vgchange", "--driverloaded", "n", "-an", "vg0")
 	theirs.Run("vgchange", "--driverloaded", "n", "--lockstop", "vg0")
 	ours.wants(0, "renamed", "vgrename vg0 vg1")
 	ours.wants(0, "removed", "vgremove -f vg1")
-	// A shared group that we make is one for LVM2, on all hosts.
+	// LVM2 on another host accepts a shared group that Blockhouse has created.
 	ours.wants(3, "leave out --systemid", "vgcreate --shared --systemid n2 vg2 "+disks[0])
 	ours.wants(0, "created", "vgcreate --shared -s 1m vg2 "+disks[0])
 	ours.wants(0, "extended", "vgextend vg2 "+disks[1])
