@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var errCut = errors.New("power cut")
 
-// power ends all disks of a machine at once, at the write or flush of a number.
+// power cuts off all disks of a machine at once, after a given number of writes and flushes.
 type power struct {
 	mu   sync.Mutex
 	left int
@@ -39,7 +39,7 @@ func (p *power) step() error {
 	return nil
 }
 
-// disk has a volatile cache that forgets the order of writes.
+// disk has a volatile cache that does not preserve the order of writes.
 type disk struct {
 	*power
 	mu      sync.Mutex
@@ -78,7 +78,7 @@ func (d *disk) WriteAt(p []byte, off int64) (int, error) {
 	err := d.step()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.cache = append(d.cache, write{off, slices.Clone(p)}) // also the one in which the power went
+	d.cache = append(d.cache, write{off, slices.Clone(p)}) // including the write during which the power failed
 	return len(p), err
 }
 
@@ -95,7 +95,7 @@ func (d *disk) Flush() error {
 	return nil
 }
 
-// cut keeps any sectors of what was in the cache.
+// cut simulates a power failure. keep selects the cached sectors that reach the disk.
 func (d *disk) cut(keep func() bool) {
 	for _, w := range d.cache {
 		for at := 0; at < len(w.b); at += 512 {
@@ -109,7 +109,7 @@ func (d *disk) cut(keep func() bool) {
 
 var origin = meta.Origin{Program: "x", Description: "y", Host: "z", Time: time.Unix(1, 0)}
 
-// machine has one disk a physical volume.
+// machine has one disk per physical volume.
 type machine struct {
 	power *power
 	disks []*disk
@@ -161,7 +161,7 @@ func (m *machine) read() ([]*Copy, State) {
 	return l, Resolve(l)
 }
 
-// change sets the group's tag to n, as the next version.
+// change returns a copy of the group with the sequence number n and with tags derived from n.
 func change(g *meta.Group, n uint64) *meta.Group {
 	g = g.Clone()
 	g.Seqno = n
@@ -169,9 +169,9 @@ func change(g *meta.Group, n uint64) *meta.Group {
 	return g
 }
 
-// The power goes at every write and every flush of a change, and what was not flushed
-// is kept in any part. The group is then the old one or the new one; the new one for
-// certain if the change was acknowledged; and the next change reaches every copy.
+// The power fails at every write and every flush of a change, and an arbitrary part of the
+// unflushed data survives. The group is then either the old or the new version, and always the new
+// version if the change was acknowledged. The next change reaches every copy.
 func TestCutAtEveryWrite(t *testing.T) {
 	t.Parallel()
 	runs := testproc.Count(t, 4)
@@ -194,11 +194,11 @@ func TestCutAtEveryWrite(t *testing.T) {
 	}
 }
 
-// cutAt tells whether the change was cut.
+// cutAt reports whether the power failure interrupted the change.
 func cutAt(t *testing.T, pvs, areas, at, run int, r *rand.Rand, sides map[bool]int) bool {
 	where := fmt.Sprintf("%d physical volumes with %d areas, cut %d, run %d", pvs, areas, at, run)
 	m, g := newMachine(t, pvs, areas)
-	for n := uint64(1); n <= 1+uint64(run%5); n++ { // so that texts lie in other places, and around the end
+	for n := uint64(1); n <= 1+uint64(run%5); n++ { // vary the text positions, including wraparound
 		g = change(g, n)
 		if l, _ := m.read(); Write(l, g, origin) != nil {
 			t.Fatal(where)
@@ -242,7 +242,7 @@ func cutAt(t *testing.T, pvs, areas, at, run int, r *rand.Rand, sides map[bool]i
 	return err != nil
 }
 
-// Writers that did not know of each other are reported, and neither is believed.
+// Diverged copies from two uncoordinated writers are reported, and neither copy is trusted.
 func TestSameNumberWithOtherText(t *testing.T) {
 	t.Parallel()
 	m, g := newMachine(t, 2, 1)
@@ -260,7 +260,7 @@ func TestSameNumberWithOtherText(t *testing.T) {
 	}
 }
 
-// A copy with a damaged header or text is named, and the group is read from another.
+// A copy with a damaged header or text is reported, and the group is read from another copy.
 func TestDamagedCopy(t *testing.T) {
 	t.Parallel()
 	for name, at := range map[string]int{"header": 4096 + 30, "text": 4096 + 512 + 30} {
@@ -290,8 +290,8 @@ func TestDamagedCopy(t *testing.T) {
 	}
 }
 
-// While no header was committed the old group is in force, and the error says so; a disk
-// that fails then leaves nothing half done.
+// Until a header is committed, the old version stays current, and the error says so. A disk that
+// fails in that phase leaves no partial change.
 func TestFailingDisk(t *testing.T) {
 	t.Parallel()
 	m, g := newMachine(t, 3, 1)
