@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/text"
 )
 
-// tree makes files below a new folder.
+// tree creates files in a new directory.
 func tree(t *testing.T, files map[string]string) string {
 	dir := t.TempDir()
 	for name, content := range files {
@@ -24,8 +24,8 @@ func tree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// Only disks that can be a physical volume are looked at, and only those that lvm.conf
-// and the devices file allow.
+// Find returns only the disks that can be physical volumes and that lvm.conf and the devices file
+// allow.
 func TestFind(t *testing.T) {
 	t.Parallel()
 	sys := tree(t, map[string]string{
@@ -126,7 +126,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// A device with large sectors gets whole ones, and keeps what stands beside.
+// A device with large sectors is written in whole sectors, and the neighboring bytes are preserved.
 func TestLargeSectors(t *testing.T) {
 	t.Parallel()
 	p := filepath.Join(t.TempDir(), "img")
