@@ -27,17 +27,17 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var errCut = errors.New("power cut")
 
-// plant is a machine whose power can go at any write or flush.
+// plant is a machine whose power can fail at any write or flush.
 type plant struct {
 	t     testing.TB
 	host  *Host
 	paths []string
 
 	mu    sync.Mutex
-	left  int // writes and flushes until then; negative: it stays on
+	left  int // writes and flushes until the failure; negative means never
 	files map[string]*os.File
-	// unsafe are the sectors that were written since the last flush, as they were before;
-	// first the same since the last reset.
+	// unsafe holds the previous content of the sectors written since the last flush. first holds
+	// the same for the sectors written since the last reset.
 	unsafe, first map[string]map[int64][]byte
 }
 
@@ -64,7 +64,7 @@ func newPlant(t testing.TB, n int) *plant {
 	return p
 }
 
-// cache is that of a disk.
+// cache is the write cache of one disk.
 type cache struct {
 	*plant
 	path string
@@ -91,7 +91,7 @@ func (c cache) WriteAt(b []byte, off int64) (int, error) {
 	n, err := f.WriteAt(b, off)
 	if c.left > 0 {
 		if c.left--; c.left == 0 {
-			err = errCut // the last one may have reached the disk, in part
+			err = errCut // the last write may have partly reached the disk
 		}
 	}
 	return n, err
@@ -112,7 +112,7 @@ func (c cache) Flush() error {
 	return nil
 }
 
-// put writes back what sectors were.
+// put restores the previous content of the sectors that lost selects.
 func (p *plant) put(from map[string]map[int64][]byte, lost func() bool) {
 	for path, m := range from {
 		for at, b := range m {
@@ -149,7 +149,7 @@ func (p *plant) must(err error) {
 	}
 }
 
-// look says what groups there are, and, if they are whole, what is in their volumes.
+// look describes the existing groups and, if they are intact, the content of their volumes.
 func (p *plant) look() (layout, data string, err error) {
 	found, err := p.host.Search.Find()
 	p.must(err)
@@ -197,7 +197,7 @@ func (p *plant) look() (layout, data string, err error) {
 	return l.String(), d.String(), err
 }
 
-// fill writes another text to each extent of the volumes.
+// fill writes a different text to each extent of the volumes.
 func (p *plant) fill() {
 	p.must(p.host.Edit(context.Background(), "vg0", What{}, func(c *Change) error {
 		n := 0
@@ -229,15 +229,16 @@ func b2i(b bool) int {
 
 func id(c byte) ondisk.ID { return ondisk.ID(bytes.Repeat([]byte{c}, 32)) }
 
-// edit is a change of the group alone.
+// edit returns a change that affects only the group's metadata.
 func edit(w What, f func(*Change) error) func(*plant) error {
 	return func(p *plant) error { return p.host.Edit(context.Background(), "vg0", w, f) }
 }
 
-// changes are all kinds of them. Those that are made of several steps may end at any of these.
+// changes lists every kind of change. A change with several steps may be interrupted after any of
+// them.
 var changes = []struct {
 	name  string
-	disks int // the least
+	disks int // minimum number of disks
 	steps bool
 	do    func(*plant) error
 }{
@@ -265,7 +266,7 @@ var changes = []struct {
 	{"one disk less", 2, true, edit(What{Global: true}, func(c *Change) error {
 		v := c.LV("b")
 		if v == nil {
-			return nil // cut behind the commit: the disk does not know yet that it is free
+			return nil // the power failed after the commit, so the disk is not yet marked as free
 		}
 		return errors.Join(c.Delete(v), c.Leave(c.PVs[len(c.PVs)-1]))
 	})},
@@ -304,17 +305,18 @@ var changes = []struct {
 	}},
 }
 
-// The power goes at every write and every flush of every kind of change, on one, two and three
-// disks with no metadata area but on the first, with one and with two, and what was not flushed is there in any part. What is
-// found then is the old group or the new one, with all of its data; one repair makes its copies
-// equal, and the change can be made again.
+// The power fails at every write and every flush of every kind of change, and an arbitrary part of
+// the unflushed data survives. The test uses one, two and three disks, with zero, one or two
+// metadata areas each (the first disk always has at least one). Afterward the group is the old or
+// the new version, with all of its data. One repair makes its copies equal, and the change can be
+// repeated.
 func TestCutAtEveryWriteOfEveryChange(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= 3; n++ {
 		for areas := range 3 {
 			t.Run(fmt.Sprintf("%d disks with %d areas", n, areas), func(t *testing.T) {
 				t.Parallel()
-				p := newPlant(t, n+1) // one has no group
+				p := newPlant(t, n+1) // one disk is an orphan
 				for i, path := range p.paths {
 					p.must(p.host.Label(t.Context(), path,
 						NewPV{ID: id(byte('0' + i)), Areas: max(areas, b2i(i == 0 || i == n))},
@@ -331,7 +333,8 @@ func TestCutAtEveryWriteOfEveryChange(t *testing.T) {
 				p.fill()
 				p.mark()
 				for _, c := range changes {
-					// Only its metadata tell whether a disk is free that has them; of others somebody has to say so.
+					// Only metadata on the disk itself shows that the disk is free. A disk without
+					// a metadata area would need the user's confirmation.
 					if n >= c.disks && (areas > 0 || c.name != "one disk less" && c.name != "no use of an area") {
 						p.cuts(c.name, c.steps, c.do)
 					}
@@ -406,7 +409,7 @@ func (p *plant) afterCut(where string, steps bool, change func(*plant) error, la
 	}
 }
 
-// A copy of a group becomes one of its own, also when the power has gone at any write of that.
+// The import of a cloned group can be completed after a power failure at any of its writes.
 func TestCutWhileACopyIsImported(t *testing.T) {
 	t.Parallel()
 	p := newPlant(t, 3)
