@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// A group that a command of ours borrows is started for that long, unless LVM2 goes on with it.
+// A group that a Blockhouse command borrows is started only until the command exits, unless LVM2
+// continues to use it.
 func TestABorrowedGroup(t *testing.T) {
 	t.Parallel()
 	nodes := dlmtest.New(t, 2)
@@ -43,12 +44,12 @@ func TestABorrowedGroup(t *testing.T) {
 	one.wants("lock_vg vg_name=vg0 mode=un", done)
 	two.wants("lock_vg vg_name=vg0"+ask, done)
 	_ = one.c.Close()
-	two.wants("vg_update vg_name=vg0 version=3", done) // it has the group still
+	two.wants("vg_update vg_name=vg0 version=3", done) // the group is still started
 	becomes("vg0")
 	_ = two.c.Close()
 	becomes("")
 
-	// LVM2 starts one, and uses another, while they are lent.
+	// LVM2 starts one group, and uses another, while they are borrowed.
 	one = connect(t, socket)
 	one.wants("lock_vg vg_name=vg1"+ask, done)
 	one.wants("lock_vg vg_name=vg2"+ask, done)
@@ -58,7 +59,7 @@ func TestABorrowedGroup(t *testing.T) {
 	_ = one.c.Close()
 	becomes("vg1 vg2")
 
-	// Who takes a group away is told where it is started.
+	// A command that removes a group gets the hosts on which it is started.
 	other.wants("start_vg vg_name=vg1 opts=wait", done)
 	one = connect(t, socket)
 	if m := one.wants("lock_vg vg_name=vg1"+ask+",alone", inUse); !strings.Contains(m["holder"], "started on n2, n1,") {
@@ -68,7 +69,7 @@ func TestABorrowedGroup(t *testing.T) {
 	one.wants("lock_vg vg_name=vg3"+ask+",alone", done)
 }
 
-// A refusal says who is in the way, or what to do.
+// A refusal names the conflicting holder or the next step.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {

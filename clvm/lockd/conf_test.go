@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// lvm.conf is changed so that LVM2 reads it as it is meant, and comes back to the byte.
+// LVM2 reads the changed lvm.conf as intended, and the change can be undone byte for byte.
 func TestConf(t *testing.T) {
 	t.Parallel()
 	for _, conf := range []string{
@@ -32,7 +32,8 @@ func TestConf(t *testing.T) {
 			t.Fatal(err)
 		}
 		out := lvmconfig(t, dir)
-		if l, rest, _ := strings.Cut(out, "\n"); strings.Contains(l, "Ignoring duplicate config value") { // the file had two before
+		// the file already had a duplicate
+		if l, rest, _ := strings.Cut(out, "\n"); strings.Contains(l, "Ignoring duplicate config value") {
 			out = rest
 		}
 		if out != "use_lvmlockd=1\n" {
@@ -44,7 +45,7 @@ func TestConf(t *testing.T) {
 	}
 }
 
-// lvmconfig is what Debian's lvm2 says of the setting, with its complaints.
+// lvmconfig returns the setting as Debian's lvm2 reports it, including any warnings.
 func lvmconfig(t *testing.T, dir string) string {
 	t.Helper()
 	testproc.Need(t, "lvm")

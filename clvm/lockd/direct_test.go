@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// What clusterd serves has the lock that LVM2 takes to activate a volume. It stays when the process is replaced.
+// A volume that clusterd serves holds the same lock that LVM2 takes for an activation. The lock
+// survives a restart of the process.
 func TestLocksOfWhatIsServed(t *testing.T) {
 	t.Parallel()
 	nodes := dlmtest.New(t, 2)
@@ -52,7 +53,7 @@ func TestLocksOfWhatIsServed(t *testing.T) {
 		t.Errorf("by another process of the node: %v", err)
 	}
 
-	// The process is gone without a word, and so is the lock manager.
+	// The process exits without unlocking, and the lock manager restarts.
 	_ = first
 	nodes.Stop(1)
 	nodes.Start(1)

@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// host is a machine with Debian's lvm2, whose locks come from us.
+// host is a host with Debian's lvm2, which gets its locks from this package.
 type host struct {
 	*testlvm.Host
 	t      testing.TB
@@ -34,7 +34,7 @@ type host struct {
 	ended  chan error
 }
 
-// hosts are some of them, which share disks.
+// hosts returns n hosts that share the disks.
 func hosts(t testing.TB, n int, disks ...string) []*host {
 	t.Helper()
 	locks := dlmtest.New(t, n)
@@ -53,7 +53,7 @@ func hosts(t testing.TB, n int, disks ...string) []*host {
 	return out
 }
 
-// start has clusterd's part of the host run.
+// start runs the host's lock server, as clusterd does.
 func (h *host) start() {
 	core, logs := observer.New(zap.InfoLevel)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -87,7 +87,7 @@ func (h *host) stop() {
 	}
 }
 
-// told tells whether the log says so about a volume or group.
+// told reports whether a log entry contains message and has text in the given field.
 func (h *host) told(message, field, text string) bool {
 	for _, e := range h.logs.FilterMessageSnippet(message).All() {
 		if strings.Contains(fmt.Sprint(e.ContextMap()[field]), text) {
@@ -97,7 +97,7 @@ func (h *host) told(message, field, text string) bool {
 	return false
 }
 
-// metadata is the text that lies on a disk.
+// metadata returns the metadata text on a disk.
 func metadata(t testing.TB, h *host, dev string) string {
 	t.Helper()
 	out := h.Run("pvck", "--dump", "metadata", dev)
@@ -107,7 +107,8 @@ func metadata(t testing.TB, h *host, dev string) string {
 	return out[strings.Index(out, "vg0 {"):]
 }
 
-// Three hosts change a group at once, with the commands of Debian: no change is lost, and all disks agree.
+// Three hosts change a group concurrently with Debian's commands. No change is lost, and all disks
+// agree.
 func TestThreeHostsChangeAGroup(t *testing.T) {
 	t.Parallel()
 	a, b := testlvm.Disk(t, 128<<20), testlvm.Disk(t, 128<<20)
@@ -117,7 +118,8 @@ func TestThreeHostsChangeAGroup(t *testing.T) {
 		h.Run("vgchange", "--lockstart")
 	}
 
-	each := testproc.Count(t, 12) / 3 // each makes so many volumes, and removes every other one again
+	// Each host creates this many volumes and removes every second one.
+	each := testproc.Count(t, 12) / 3
 	var wg sync.WaitGroup
 	for _, h := range all {
 		wg.Go(func() {
@@ -150,7 +152,8 @@ func TestThreeHostsChangeAGroup(t *testing.T) {
 	}
 }
 
-// An active volume belongs to its host: while that lives, whatever becomes of clusterd, and until it is fenced.
+// An active volume stays locked by its host, whatever happens to clusterd, until the host
+// deactivates it or is fenced.
 func TestAnActiveVolumeBelongsToItsHost(t *testing.T) {
 	t.Parallel()
 	dev := testlvm.Disk(t, 64<<20)
@@ -172,15 +175,15 @@ func TestAnActiveVolumeBelongsToItsHost(t *testing.T) {
 	one.Wants(true, "", change("-an")...)
 	two.Wants(true, "", change("-asy")...)
 	one.Wants(true, "", change("-asy")...)
-	one.Wants(false, "locked by other host", change("-aey")...) // both have it
+	one.Wants(false, "locked by other host", change("-aey")...) // both hold it shared
 	two.Wants(true, "", change("-an")...)
 	one.Wants(true, "", change("-aey")...)
 
-	// Another clusterd knows what is started, and active.
+	// A restarted clusterd knows which groups are started and which volumes are active.
 	one.stop()
 	two.Wants(false, "locked by other host", change("-aey")...)
 	one.start()
-	one.Run("vgchange", "--lockstart") // it waits until the locks are there
+	one.Run("vgchange", "--lockstart") // waits until the lockspace is joined
 	one.Wants(true, "", "vgck", "vg0")
 	two.Wants(false, "locked by other host", change("-aey")...)
 	one.Wants(true, "", change("-an")...)
@@ -188,7 +191,7 @@ func TestAnActiveVolumeBelongsToItsHost(t *testing.T) {
 	two.Wants(true, "", change("-an")...)
 	one.Wants(true, "", change("-aey")...)
 
-	// A host that is lost may still write. Until it is fenced nobody gets what it had.
+	// A lost host may still write, so no other host gets its locks until it is fenced.
 	one.locks.Evict(1)
 	got := make(chan error, 1)
 	go func() {

@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// LVM2 writes requests in more than one way.
+// LVM2 formats requests in more than one way.
 func TestMessages(t *testing.T) {
 	t.Parallel()
 	text := "request = \"lock_lv\"\npid =42\nmode=\"ex\"\nvg_name =\"a \\\"b\\\\\"\nlv_name = \"none\"\n##\n"
@@ -59,7 +59,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// client speaks as a command of LVM2 does.
+// client acts like an LVM2 command.
 type client struct {
 	t testing.TB
 	c net.Conn
@@ -80,7 +80,7 @@ func connect(t testing.TB, socket string) *client {
 	}
 }
 
-// ask takes "request key=value …".
+// ask sends a request of the form "request key=value …" and returns the response.
 func (c *client) ask(text string) message {
 	c.t.Helper()
 	var fields []field
@@ -113,7 +113,7 @@ func (c *client) wants(text string, want result) message {
 	return m
 }
 
-// run serves LVM2 on a node of a cluster of locks.
+// run serves LVM2 on one node of a test cluster and returns the socket path.
 func run(t testing.TB, locks *dlmtest.Cluster, node int) string {
 	t.Helper()
 	return runWith(t, locks, node, nil)
@@ -143,7 +143,7 @@ func runAs(t testing.TB, locks *dlmtest.Cluster, node int, o Options) string {
 	return socket
 }
 
-// Requests have the results that lvmlockd gives.
+// Requests get the same results as from lvmlockd.
 func TestAnswers(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
@@ -203,7 +203,8 @@ func TestAnswers(t *testing.T) {
 	c.wants("stop_vg vg_name=vg0", notStarted)
 }
 
-// A command that may not write to the group's disks gets no lock for that, and can still look and give back.
+// A command that may not write to the group's disks gets no lock for writing, but it can still read
+// and release locks.
 func TestWhoMayNotWriteGetsNoLock(t *testing.T) {
 	t.Parallel()
 	var may atomic.Bool
@@ -234,8 +235,9 @@ func TestWhoMayNotWriteGetsNoLock(t *testing.T) {
 	c.wants("lock_lv mode=un opts=persistent vg_name=vg0 lv_uuid=u1", done)
 }
 
-// A host that was evicted has no locks, and its volumes are active. To stop their group then would forget them: the host
-// would be let in again as one that writes nothing, and another one could have the volumes.
+// An evicted host holds no locks, but its volumes are still active. Stopping their group would lose
+// track of them. The host would then be readmitted as if it wrote nothing, and another host could
+// activate the volumes.
 func TestAGroupWithActiveVolumesIsNotStopped(t *testing.T) {
 	t.Parallel()
 	locks, state := dlmtest.New(t, 1), filepath.Join(t.TempDir(), "lvm.json")
@@ -251,7 +253,7 @@ func TestAGroupWithActiveVolumesIsNotStopped(t *testing.T) {
 	c.wants("start_vg vg_name=vg0 vg_uuid=u-0 vg_lock_args=1.0.0:test opts=wait", done)
 	c.wants("lock_lv mode=ex opts=persistent vg_name=vg0 lv_uuid=u1", done)
 	locks.Stop(1)
-	for c.ask("query_lock_lv vg_name=vg0 lv_uuid=u1")["mode"] != "un" { // until it notices
+	for c.ask("query_lock_lv vg_name=vg0 lv_uuid=u1")["mode"] != "un" { // wait until the server notices
 		time.Sleep(time.Millisecond)
 	}
 	c.wants("stop_vg vg_name=vg0", inUse)
@@ -263,7 +265,8 @@ func TestAGroupWithActiveVolumesIsNotStopped(t *testing.T) {
 	}
 }
 
-// While a command has the group's lock its disks are looked for once, and again after it has changed the metadata.
+// While a command holds the group's lock, Options.Uses is called only once, and again after the
+// command has changed the metadata.
 func TestDisksAreLookedForOnce(t *testing.T) {
 	t.Parallel()
 	var looks atomic.Int32
@@ -290,8 +293,8 @@ func TestDisksAreLookedForOnce(t *testing.T) {
 	}
 }
 
-// A volume that is active here may have grown onto other disks, by a command of another host. This one writes there from
-// "lvchange --refresh" on, which takes no more than the group's lock, for reading.
+// A command on another host may have extended a locally active volume onto other disks. This host
+// starts to write to them after "lvchange --refresh", which takes only the group's shared lock.
 func TestARefreshLooksForTheDisks(t *testing.T) {
 	t.Parallel()
 	var looks atomic.Int32
@@ -324,7 +327,7 @@ func TestARefreshLooksForTheDisks(t *testing.T) {
 	}
 }
 
-// writer is a command that hears, or not, and ends at once.
+// writer is a command that receives the response, or fails to, and exits immediately.
 type writer struct {
 	err error
 	end func()
@@ -335,8 +338,8 @@ func (w *writer) Write(b []byte) (int, error) {
 	return len(b), w.err
 }
 
-// A lock that comes too late for its command is given back. A command that has heard of it keeps it, however quickly
-// it has ended.
+// A lock is released if its command exits before the response is delivered. A command that has
+// received the response keeps the lock, no matter how quickly it exits.
 func TestWhatIsNotHeardIsUndone(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
@@ -355,7 +358,7 @@ func TestWhatIsNotHeardIsUndone(t *testing.T) {
 	}
 }
 
-// "lvmlockctl --info" waits for the locks of this host at a socket of its own.
+// "lvmlockctl --info" receives the locks of this host on its own socket.
 func TestInfo(t *testing.T) {
 	t.Parallel()
 	ctl, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: dumpSocket, Net: "unixgram"})
@@ -389,7 +392,8 @@ func TestInfo(t *testing.T) {
 	}
 }
 
-// The next host learns how old its copy of the metadata is, also when the command that changed them was killed.
+// The next host receives the latest metadata sequence number, even if the command that changed the
+// metadata was killed.
 func TestSequenceNumbers(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
@@ -417,7 +421,7 @@ func TestSequenceNumbers(t *testing.T) {
 	}
 }
 
-// A command that works when its clusterd is replaced keeps the lock until it has ended.
+// A command that is running while clusterd restarts keeps its lock until it exits.
 func TestACommandOutlivesItsConnection(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
@@ -425,7 +429,7 @@ func TestACommandOutlivesItsConnection(t *testing.T) {
 	c := connect(t, socket)
 	c.wants("start_vg vg_name=vg0 opts=wait", done)
 	p := process{os.Getpid(), startOf(os.Getpid())}
-	dead := process{os.Getpid(), "1"} // another one with this pid
+	dead := process{os.Getpid(), "1"} // an earlier process with the same PID
 
 	for _, x := range []process{p, dead} {
 		k, err := dlm.Open(t.Context(), locks.Socket(1))
@@ -452,7 +456,7 @@ func TestACommandOutlivesItsConnection(t *testing.T) {
 	}
 }
 
-// Who wants a lock while the lock manager is replaced gets it a little later.
+// A lock that is requested while the lock manager restarts is granted shortly afterward.
 func TestCommandsWaitForTheLockManager(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 1)
@@ -464,7 +468,7 @@ func TestCommandsWaitForTheLockManager(t *testing.T) {
 	c.wants("lock_lv mode=ex opts=persistent vg_name=vg0 lv_uuid=u-1", done)
 }
 
-// Beside a real lvmlockd nothing is touched.
+// If a real lvmlockd is running, the server does not interfere with it.
 func TestARunningLvmlockdIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

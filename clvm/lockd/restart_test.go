@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// replaced is the server of node 1, of which one follows the other.
+// replaced runs successive servers on node 1.
 type replaced struct {
 	t *testing.T
 	o Options
@@ -25,7 +25,7 @@ func newReplaced(t *testing.T, locks *dlmtest.Cluster) *replaced {
 		DLM: locks.Socket(1), Node: "n1", Cluster: "test", State: filepath.Join(dir, "lvm.json")}}
 }
 
-// run starts one, and returns what ends it.
+// run starts a server and returns a function that stops it.
 func (r *replaced) run() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -40,7 +40,7 @@ func (r *replaced) run() (end func()) {
 	return end
 }
 
-// shares has a program of a node share a lockspace.
+// shares connects a client on a node and joins a lockspace.
 func shares(t *testing.T, locks *dlmtest.Cluster, node int, space string) (*dlm.Client, *dlm.Space) {
 	t.Helper()
 	k, err := dlm.Open(t.Context(), locks.Socket(node))
@@ -55,7 +55,8 @@ func shares(t *testing.T, locks *dlmtest.Cluster, node int, space string) (*dlm.
 	return k, s
 }
 
-// The server ends when lvm.conf changes, and with its worker. A command does not notice that, and goes on writing.
+// The server stops when lvm.conf changes and when its worker exits. A command does not notice that
+// and continues to write.
 func TestACommandOutlivesTheServer(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
@@ -78,12 +79,12 @@ func TestACommandOutlivesTheServer(t *testing.T) {
 	}
 }
 
-// Who waits for what a command has left is not in the way of the server that is to give it back.
+// A waiter for a command's leftover lock does not block the server that has to release the lock.
 func TestAServerStartsWhileOthersWait(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
 	k, s := shares(t, locks, 1, Space("vg0"))
-	dead := process{os.Getpid(), "1"} // another one with this pid
+	dead := process{os.Getpid(), "1"} // an earlier process with the same PID
 	if _, err := s.Lock(t.Context(), GroupLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
 		t.Fatal(err)
 	}
@@ -107,23 +108,24 @@ func TestAServerStartsWhileOthersWait(t *testing.T) {
 	}
 }
 
-// The lock manager may notice later than the next server that the one before has ended.
+// The next server may start before the lock manager notices that the previous server has exited.
 func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 1)
 	before, s := shares(t, locks, 1, Space("vg0"))
-	dead := process{os.Getpid(), "1"} // another one with this pid
+	dead := process{os.Getpid(), "1"} // an earlier process with the same PID
 	if _, err := s.Lock(t.Context(), GroupLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
 		t.Fatal(err)
 	}
 	c := connect(t, run(t, locks, 1))
 	c.wants("start_vg vg_name=vg0 opts=wait", done)
-	time.Sleep(again) // its first look is over
+	time.Sleep(again) // the first sweep has finished
 	_ = before.Close()
 	c.wants("lock_vg mode=ex vg_name=vg0", done)
 }
 
-// The global lock of a command that has outlived the server comes free, also if no other one of that host asks for it.
+// The global lock of a command that outlived the server is released, even if no other command on
+// that host requests it.
 func TestTheGlobalLockComesFree(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
@@ -134,7 +136,7 @@ func TestTheGlobalLockComesFree(t *testing.T) {
 	c.wants("lock_gl mode=un", done)
 	end()
 	k, s := shares(t, locks, 1, GlobalSpace)
-	dead := process{os.Getpid(), "1"} // another one with this pid
+	dead := process{os.Getpid(), "1"} // an earlier process with the same PID
 	if _, err := s.Lock(t.Context(), GlobalLock, dlm.EX, dlm.Persistent(dead.owner(1))); err != nil {
 		t.Fatal(err)
 	}
