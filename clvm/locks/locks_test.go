@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Nobody is beside an exclusive holder, though each removes the file behind itself.
+// An exclusive lock has only one holder, even though each holder removes the lock file on release.
 func TestExclusive(t *testing.T) {
 	t.Parallel()
 	f := Files{Dir: t.TempDir()}
