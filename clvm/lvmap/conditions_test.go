@@ -114,7 +114,8 @@ func TestOnlyALastingUseOfTheDeviceStops(t *testing.T) {
 	}
 }
 
-// lvm2's pvremove -ff erases only the label of a disk, so the metadata on that disk never changes again.
+// lvm2's pvremove -ff erases only the label of a disk, so the metadata on that disk never changes
+// again.
 func TestAnyDiskReportsAChange(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -135,7 +136,8 @@ func TestAnyDiskReportsAChange(t *testing.T) {
 	}
 }
 
-// vgchange -u, vgmerge and vgsplit give an open volume another group UUID, which device-mapper then uses.
+// vgchange -u, vgmerge and vgsplit give an open volume a new group UUID, which device-mapper then
+// uses.
 func TestMountAfterANewGroupUUID(t *testing.T) {
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})
@@ -182,7 +184,8 @@ func TestTheHostGetsASystemID(t *testing.T) {
 	}
 }
 
-// A volume that moves to the same offset of another disk has lost its extents, even if the old disk leaves the group.
+// A volume that moves to the same offset on another disk has lost its extents, even if the old disk
+// leaves the group.
 func TestMovedToTheSameOffset(t *testing.T) {
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})
@@ -199,7 +202,8 @@ func TestMovedToTheSameOffset(t *testing.T) {
 	}
 }
 
-// A volume that was stopped for a mount is opened again only if it has kept its extents in the meantime.
+// A volume that was stopped because of a mount is reopened only if it has kept its extents in the
+// meantime.
 func TestReopenOnlyWithTheSameExtents(t *testing.T) {
 	for _, first := range []uint64{0, 20} {
 		h := host(t)

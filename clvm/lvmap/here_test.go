@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// A listed device that is not there keeps only those volumes from being opened that need it.
+// A listed device that is missing prevents opening only the volumes that use it.
 func TestListedDeviceIsMissing(t *testing.T) {
 	h := host(t)
 	for i, name := range []string{"here", "away"} { // on the first disk, and on the second

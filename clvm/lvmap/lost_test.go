@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// A volume of a shared group is lost where one of its disks is, whichever; it is there again when that is. Others are not
-// looked at: nobody else could serve them.
+// A volume of a shared group is lost if any of its disks is unreadable, and recovers when the disk
+// returns. Volumes of local groups are not checked, because no other host could serve them.
 func TestLostDisks(t *testing.T) {
 	t.Parallel()
 	h := host(t)

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// host has a group vg0 on three files, with extents of 64 KiB.
+// host returns a host with a group vg0 on three files, with extents of 64 KiB.
 func host(tb rapid.TB) *groups.Host {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "lvmap")
@@ -65,7 +65,7 @@ func host(tb rapid.TB) *groups.Host {
 	return h
 }
 
-// volume makes a volume in several pieces.
+// volume creates a volume from several allocations.
 func volume(tb rapid.TB, h *groups.Host, name string, pieces ...meta.Request) {
 	tb.Helper()
 	err := h.Edit(context.Background(), "vg0", groups.What{}, func(c *groups.Change) error {
@@ -122,8 +122,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// Each block lies where device-mapper's linear and striped targets have it: stripes take
-// turns with chunks of the stripe size.
+// Each block is stored where device-mapper's linear and striped targets put it. Chunks of the
+// stripe size rotate across the stripes.
 func TestPlaces(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -171,7 +171,7 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-// Volumes of a shared group have their locks in the cluster, and none here.
+// A volume of a shared group needs cluster locks, so it cannot be opened with local locks alone.
 func TestSharedGroup(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -191,7 +191,8 @@ func TestSharedGroup(t *testing.T) {
 	}
 }
 
-// What was a volume of a shared group is opened only as that one, and while other hosts see its lock.
+// A volume that is requested by UUID is opened only if the UUID matches and its group is still
+// shared, so that other hosts see its lock.
 func TestTheVolumeThatWasMeant(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -222,7 +223,8 @@ func TestTheVolumeThatWasMeant(t *testing.T) {
 	}
 }
 
-// A volume is open once, cannot go away meanwhile, and takes what was added to it.
+// A volume can be open only once, cannot be removed while it is open, and can be resized after it
+// was extended.
 func TestOpenOnce(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -273,7 +275,7 @@ func TestOpenOnce(t *testing.T) {
 	}
 }
 
-// Who has a volume open learns what somebody else has added to it, and of the disks' own accord.
+// Watch detects from the disks alone that another process has extended an open volume.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -311,7 +313,7 @@ func TestWatch(t *testing.T) {
 	extend("v", 1)
 	has(7, 5)
 
-	// As long as the group stays as it is nothing but its header is read.
+	// While the group is unchanged, only its headers are read.
 	find := h.Search.Named
 	h.Search.Named = []string{filepath.Join(t.TempDir(), "none")}
 	has(7, 5)
@@ -321,8 +323,8 @@ func TestWatch(t *testing.T) {
 	h.Search.Named = find
 }
 
-// lvm2 does not see who has a volume of a local group open. What it takes from that may be another volume's by the next
-// write: nothing is written or read any more.
+// lvm2 cannot see that a volume of a local group is open. The extents that it takes away may belong
+// to another volume by the next write, so all further I/O must fail.
 func TestAVolumeIsTakenAway(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -371,7 +373,7 @@ func TestAVolumeIsTakenAway(t *testing.T) {
 	}
 }
 
-// stale is a machine on whose disks the group is not as another host has written it.
+// stale is a Locker whose locks report a newer metadata version than the disks show.
 type stale struct {
 	locks.Locker
 	version uint64
@@ -391,7 +393,7 @@ func (s *stale) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (locks
 	return staleLock{l, s.version}, err
 }
 
-// By an old map a volume would be written where another one lies by now.
+// With an outdated mapping, a volume would overwrite extents that now belong to another volume.
 func TestNoOldMap(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -403,7 +405,7 @@ func TestNoOldMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.version = 99
-	if err := d.Resize(d.Info().Size); err != nil { // a failed command of lvm2 leaves such a version
+	if err := d.Resize(d.Info().Size); err != nil { // a failed lvm2 command leaves such a version
 		t.Errorf("all disks are present: %v", err)
 	}
 	h.Search.Named = h.Search.Named[:2]
@@ -419,7 +421,7 @@ func TestNoOldMap(t *testing.T) {
 	}
 }
 
-// Who is asked whether he could serve a volume says which disk he lacks.
+// Look reports a missing disk that would prevent this host from serving the volume.
 func TestLooksForItsDisks(t *testing.T) {
 	t.Parallel()
 	h := host(t)

@@ -22,7 +22,7 @@ func opened(t *testing.T, h *groups.Host, name string) *Device {
 	return d
 }
 
-// edit changes a group as lvm2 does, which asks nobody.
+// edit changes a group as lvm2 does, without checking for open volumes.
 func edit(t *testing.T, h *groups.Host, group string, f func(*groups.Change) error) {
 	t.Helper()
 	if err := h.Edit(t.Context(), group, groups.What{Always: true}, f); err != nil {
@@ -30,7 +30,8 @@ func edit(t *testing.T, h *groups.Host, group string, f func(*groups.Change) err
 	}
 }
 
-// lvconvert makes a mirror, a cached or a thin volume of one that is open. It keeps its UUID, and has no stripes.
+// lvconvert turns an open volume into a mirrored, cached or thin volume. The volume keeps its UUID
+// but no longer has stripes.
 func TestAVolumeIsConverted(t *testing.T) {
 	t.Parallel()
 	h := host(t)
@@ -46,7 +47,8 @@ func TestAVolumeIsConverted(t *testing.T) {
 	}
 }
 
-// To grow is not to go on elsewhere: in another volume that has the name by now, or in a copy that lacks later writes.
+// Resize must not switch to other extents: neither to another volume that now has the name, nor to
+// a moved copy that is missing later writes.
 func TestResizeKeepsWhatIsOpen(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*groups.Change, *meta.LV) error{
@@ -73,7 +75,8 @@ func TestResizeKeepsWhatIsOpen(t *testing.T) {
 
 func id(n int) ondisk.ID { return ondisk.ID(fmt.Sprintf("%032d", n)) }
 
-// A volume goes with its group, too, and wherever that has its metadata. Disks that are away take nothing.
+// A volume is also taken away if its group is removed, wherever the group's metadata is stored.
+// Missing disks do not count as a removal.
 func TestEveryWayToTakeAVolume(t *testing.T) {
 	t.Parallel()
 	type step func(t *testing.T, h *groups.Host)
@@ -121,7 +124,7 @@ func TestEveryWayToTakeAVolume(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		before, after []step // it is opened
+		before, after []step // steps before and after the volume is opened
 		taken         bool
 	}{
 		"vgremove":                     {nil, []step{vgremove}, true},

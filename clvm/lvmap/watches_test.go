@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// While the look at one group does not end, that at another one is made again and again.
+// While the check of one group hangs, another group continues to be checked.
 func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	var open []*Device
@@ -24,7 +24,7 @@ func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
 		open = append(open, opened(t, h, "v"))
 	}
 	hangs, well := open[0], open[1]
-	hangs.vg = id(8) // both were made with the same
+	hangs.vg = id(8) // both groups were created with the same UUID
 	var w Watches
 	defer w.Wait()
 	hangs.mu.Lock()
@@ -45,7 +45,7 @@ func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// hang makes a file that nobody can open until the test ends, or fs.lease-break-time is over.
+// hang creates a file that blocks every open until the test ends or fs.lease-break-time expires.
 func hang(t *testing.T, path string) {
 	t.Helper()
 	testproc.Tier(t, testproc.System) // not every filesystem supports leases
@@ -59,7 +59,8 @@ func hang(t *testing.T, path string) {
 	}
 }
 
-// A disk that hangs, and is none of the group's, keeps a volume neither from growing nor from being found removed.
+// A hung disk outside the group prevents neither the growth of a volume nor the detection of its
+// removal.
 func TestADiskOfOthersHangs(t *testing.T) {
 	t.Parallel()
 	h := host(t)
