@@ -43,7 +43,8 @@ func TestLoadMergesAsLVM2(t *testing.T) {
 	}
 }
 
-// The expected ID is the output of systemd-id128 machine-id --app-specific=f64406832c2140e8ac5422d1089aae03.
+// The expected ID is the output of systemd-id128 machine-id
+// --app-specific=f64406832c2140e8ac5422d1089aae03.
 func TestAppMachineID(t *testing.T) {
 	t.Parallel()
 	dir := directory(t, map[string]string{"machine-id": "0123456789abcdef0123456789abcdef\n",
