@@ -18,7 +18,7 @@ import (
 
 func id(n int) ondisk.ID { return ondisk.ID(fmt.Sprintf("%032d", n)) }
 
-// group has physical volumes of so many extents.
+// group returns a group whose physical volumes have the given numbers of extents.
 func group(t testing.TB, extents ...uint64) *Group {
 	t.Helper()
 	g, err := New("vg0", id(1000), 8192)
@@ -45,10 +45,10 @@ func sample(t testing.TB) string {
 
 var origin = Origin{Program: "x", Description: "y", Host: "z", Time: time.Unix(1, 0)}
 
-// A group is the same after it was written and read, with what nobody here knows.
+// A group is unchanged after encoding and parsing, including its unknown settings.
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
-	// Unknown settings in each place where they may be.
+	// Add an unknown setting in each place where one may occur.
 	s := strings.NewReplacer("max_lv", "new_vg = [1, \"a\"]\nmax_lv", "pe_start", "new_pv = 1.5\npe_start",
 		"segment_count", "new_lv { x = 1 }\nsegment_count", "stripe_count",
 		"new_segment = \"s\"\nstripe_count").Replace(sample(t))
@@ -80,7 +80,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Each damage is found, those too that LVM2's own check lets pass.
+// Every kind of damage is detected, including those that LVM2's own check misses.
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	good := sample(t)
@@ -118,8 +118,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// A group with a kind of segment that nobody here knows is read-only, and nothing of it
-// is dropped.
+// A group with an unknown segment type is read-only, and none of its metadata is dropped.
 func TestUnknownSegment(t *testing.T) {
 	t.Parallel()
 	g, err := Parse(strings.Replace(sample(t), `type = "striped"`, `type = "spiral"`, 1))
@@ -157,7 +156,7 @@ func TestAllocate(t *testing.T) {
 	if len(b.Segments) != 1 || b.Segments[0].Stripes[0].On != "pv1" {
 		t.Errorf("contiguous: %+v", b.Segments)
 	}
-	// What lies behind the volume comes first, and the segment grows.
+	// The extents that directly follow the volume are used first, so the segment grows.
 	if err := g.Extend(b, Request{Extents: 2}); err != nil || len(b.Segments) != 1 || b.Extents() != 17 {
 		t.Errorf("%v, %+v", err, b.Segments)
 	}
@@ -200,8 +199,7 @@ func TestAllocate(t *testing.T) {
 	}
 }
 
-// Whatever is asked for, in any order, the group stays one that Check takes, and a
-// refusal changes nothing.
+// After any sequence of edits the group passes Check, and a refused edit changes nothing.
 func TestRandomEdits(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(60) {
