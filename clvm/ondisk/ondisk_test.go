@@ -45,7 +45,7 @@ func TestLabel(t *testing.T) {
 	}
 }
 
-// The checksum of a header that LVM2 2.03.16 wrote.
+// The expected checksum comes from a header that LVM2 2.03.16 wrote.
 func TestHeaderOfLVM2(t *testing.T) {
 	t.Parallel()
 	h := Header{Area: Area{4096, 1044480}, Committed: Location{Offset: 5632, Size: 1672, CRC: 0xe6e3731d}}
@@ -83,8 +83,8 @@ func TestID(t *testing.T) {
 	}
 }
 
-// However long the texts are, the next one never lies over the one in force, and
-// both lie in the ring.
+// Whatever the sizes of the texts, the next text never overlaps the committed text, and both stay
+// within the ring buffer.
 func TestNextSparesTheTextInForce(t *testing.T) {
 	t.Parallel()
 	for _, size := range []uint64{8 * Sector, 9 * Sector, 64 * Sector} {
@@ -127,7 +127,7 @@ func TestNextSparesTheTextInForce(t *testing.T) {
 	if _, err := h.Next(make([]byte, h.MaxText()+1)); !errors.Is(err, ErrFull) {
 		t.Errorf("a text that is too large: %v", err)
 	}
-	// Older releases of LVM2 have written texts of more than half of the area.
+	// Older releases of LVM2 wrote texts that fill more than half of the area.
 	h.Committed = Location{Offset: FirstText, Size: 5 * Sector}
 	if l, err := h.Next(make([]byte, 2*Sector+1)); !errors.Is(err, ErrFull) {
 		t.Errorf("a text at %d beside one that leaves 2 sectors: %v", l.Offset, err)
@@ -147,7 +147,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(append(make([]byte, Sector), l.Encode()...))
 	f.Add(h.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if len(b) >= Sector { // a fuzzer finds no checksums
+		if len(b) >= Sector { // a fuzzer cannot guess checksums
 			le.PutUint32(b, CRC(b[4:Sector]))
 		}
 		_, _ = DecodeHeader(b, h.Area)
