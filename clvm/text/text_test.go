@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// What a text says survives a round through the tree, in both forms, also what nobody
-// here knows.
+// The content of a text survives parsing and printing, with and without indentation. This includes
+// unknown settings.
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	raw, err := os.ReadFile("testdata/vg0.txt")
