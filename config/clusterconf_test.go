@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 )
 
-// clusterd --config cluster.conf: the node's name and its lease are the file's.
+// With clusterd --config cluster.conf, the node's name and lease come from that file.
 func TestClusterConf(t *testing.T) {
 	host, err := os.Hostname()
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// A file of the first release may ask for pings so rare that a failover is not safe. It is
-// still read, and what it says is bounded.
+// A file from the first release may configure pings so rare that a failover is unsafe. The file is
+// still accepted, and its values are capped.
 func TestPings(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		text              string
 		interval, timeout time.Duration
-		note              string // parts of it
+		note              string // a substring of the note
 	}{
 		{"", time.Second, time.Second, ""},
 		{"nop_interval = \"200ms\"\nnop_timeout = \"500ms\"", 200 * time.Millisecond, 500 * time.Millisecond, ""},
