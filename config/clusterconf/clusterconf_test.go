@@ -71,7 +71,7 @@ func TestParse(t *testing.T) {
 	if diff := cmp.Diff(Use{23, "pdu2", Attrs{{"port", "1"}, {"action", "on"}}}, n.Methods[0].Uses[3]); diff != "" {
 		t.Error(diff)
 	}
-	// A tag over several lines counts from its first.
+	// A tag that spans several lines gets the number of its first line.
 	if n, _ = c.Node("n2"); n.Line != 28 || n.Weight != "3" || n.AltNames[0] != "n2-b" || n.Unfence[0].Device != "scsi" {
 		t.Errorf("%+v", n)
 	}
@@ -104,7 +104,7 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// What becomes of each option.
+// Notes explains how each option is treated.
 func TestNotes(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
@@ -160,7 +160,7 @@ func TestNoMethod(t *testing.T) {
 	}
 }
 
-// Each mistake is found, with its line.
+// Each mistake is reported with its line.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("testdata/full.conf")
@@ -181,7 +181,7 @@ func TestErrors(t *testing.T) {
 		{`<clusternodes>`, `<clusternodes>hello`, `f:16: text in <clusternodes>`},
 		{`<clusternodes>`, `<clusternodes><x:clusternode/>`, `f:16: <clusternodes> has no element <x:clusternode>`},
 		{`<cluster name`, `<klaster name`, `f:`},
-		// Validate.
+		// Validate detects the following mistakes.
 		{`nodeid="3"`, `nodeid="2"`, `f:36: nodes n2 and n3 have the same nodeid 2`},
 		{`name="n3"`, `name="n2"`, `f:36: node n2 is there twice`},
 		{`<device name="pdu2" port="1" action="off"/>`, `<device name="pdu9"/>`, `f:21: method power of node n1: no fencedevice is called pdu9`},
@@ -222,13 +222,14 @@ func TestLenient(t *testing.T) {
 	if _, _, err := Parse("f", b, Options{}); err == nil || strings.Count(err.Error(), "\n") != 1 {
 		t.Errorf("%v", err)
 	}
-	// What is missing is missing for the lenient too.
+	// A missing attribute is an error even in lenient mode.
 	if _, _, err := Parse("f", []byte("<cluster/>"), Options{Lenient: true}); err == nil {
 		t.Error("a cluster without a name")
 	}
 }
 
-// Sections and attributes of the manual pages, and of files that the tools of RHEL 6 wrote.
+// The parser accepts the sections and attributes from the manual pages and from files written by
+// the RHEL 6 tools.
 func TestManualPages(t *testing.T) {
 	t.Parallel()
 	const head, tail = `<cluster name="a" config_version="1">`, `<clusternodes><clusternode name="n1" nodeid="1"/></clusternodes></cluster>`
@@ -258,7 +259,7 @@ func TestManualPages(t *testing.T) {
 	}
 }
 
-// Nodes had no numbers before RHEL 6.
+// Nodes had no nodeid before RHEL 6.
 func TestNodesWithoutNumbers(t *testing.T) {
 	t.Parallel()
 	b := []byte(`<cluster name="a" config_version="1"><clusternodes><clusternode name="n1"/><clusternode name="n2" nodeid="1"/><clusternode name="n3" nodeid=""/></clusternodes></cluster>`)
@@ -283,7 +284,7 @@ func TestForms(t *testing.T) {
 	}
 	textfiletest.Check(t, sample, "<!--", "-->", read)
 
-	// What a document declares is not what it was saved in, or is.
+	// The declared encoding may or may not match the actual encoding.
 	want, err := read([]byte(sample))
 	if err != nil {
 		t.Fatal(err)
@@ -346,8 +347,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// rgmanager's order: the type decides right below a service, and the file elsewhere. Stopping is not always
-// the opposite.
+// In rgmanager's order, the type decides for the direct children of a service, and the file order
+// decides elsewhere. The stop order is not always the reverse of the start order.
 func TestTheOrderOfResources(t *testing.T) {
 	t.Parallel()
 	c, _, err := Parse("f", []byte(`<cluster name="a" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>
