@@ -58,7 +58,8 @@ func TestMalformedCommandsChangeNothing(t *testing.T) {
 		"lvremove -f -S lv_size>-1", "lvremove -f -S lv_size=nan", "lvremove -f -S lv_tags!={a,}", "lvremove -f -S lv_tags!={a,b||c}", "lvremove -f -S lv_tags!~a", "vgremove -f vg0/one", "vgremove -f vg0/",
 		"vgrename vg0/one x", "vgexport vg0/one", "vgchange --addtag t vg0/one", "vgchange --addtag t", "vgreduce -a vg0/one",
 		"vgcfgrestore -y vg0/one", "lvcreate -l 1 vg0/one", "lvcreate -l 1 -n vg1/x vg0", "lvcreate -l 1 --name= vg0", "lvcreate -l 1 -l 2 vg0",
-		"lvcreate -l 1 -p x vg0", "lvcreate -l 1 -m 1 vg0", "lvcreate -l 1 --zero= vg0", "lvcreate -l 1 --readonly vg0", "lvrename vg0 one vg1/x",
+		"lvcreate -l 1 -p x vg0", "lvcreate -l 1 -m 1 vg0", "lvcreate -l 1 --zero= vg0", "lvcreate -l 1 --readonly vg0",
+		"vgck --updatemetadata --readonly vg0", "lvrename vg0 one vg1/x",
 		"vgchange -an --addtag t vg0", "lvchange --addtag a,b vg0/one", "vgreduce --removemissing vg0 DIR/disk0"} {
 		if _, errs, code := b.run(line); code == 0 || errs == "" {
 			t.Errorf("%s: exit %d: %s", line, code, errs)

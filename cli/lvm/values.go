@@ -55,7 +55,7 @@ func (r *run) checkValues() error {
 			return usagef("the value of --%s is empty", name)
 		}
 	}
-	if r.face.changes() && r.has("readonly") && !r.has("activate") {
+	if (r.face.changes() || r.has("updatemetadata")) && r.has("readonly") && !r.has("activate") {
 		return usagef("--readonly forbids the changes of %s", r.face.Name)
 	}
 	return r.unsupported("logonly")

@@ -160,7 +160,8 @@ func (f *Files) Before(g *meta.Group, o meta.Origin) error {
 
 func (f *Files) prune(l []old, now time.Time) error {
 	var errs []error
-	for i := 0; i < len(l)+1-f.Keep; i++ {
+	// The file that was just written is not in l. It counts toward Keep, and always stays.
+	for i := range len(l) + 1 - max(f.Keep, 1) {
 		st, err := os.Stat(l[i].path)
 		if err == nil && now.Sub(st.ModTime()) > f.Age {
 			err = os.Remove(l[i].path)

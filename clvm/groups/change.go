@@ -112,11 +112,11 @@ func (h *Host) EditWith(ctx context.Context, name string, devices []string, w Wh
 		return err
 	}
 	if w.Global {
-		l, err := h.Locker.Lock(ctx, locks.Resource{}, locks.Exclusive)
-		if err != nil {
-			return err
+		global, lockErr := h.Locker.Lock(ctx, locks.Resource{}, locks.Exclusive)
+		if lockErr != nil {
+			return lockErr
 		}
-		defer func() { err = errors.Join(err, l.Unlock(0)) }()
+		defer func() { err = errors.Join(err, global.Unlock(0)) }()
 	}
 	l, err := h.Locker.Lock(ctx, locks.Resource{Group: locked}, locks.Exclusive)
 	if err != nil {
