@@ -31,9 +31,9 @@ type Host struct {
 type HostCreate struct {
 	Name string `json:"name"`
 	CSR  string `json:"csr"` // PEM; the private key stays with the caller
-	// Volumes restricts the token to these volumes, given by name or UUID. If it is empty, a new host
-	// may attach any free volume and an existing host keeps its restriction.
-	Volumes Words `json:"volumes,omitempty"`
+	// Volumes restricts the token to these volumes, given by name or UUID. If it is nil, a new host
+	// may attach any free volume and an existing host keeps its restriction. An empty list is refused.
+	Volumes *Words `json:"volumes,omitempty"`
 	// ValidFor is the lifetime of the token. 0 means five years, which is also the maximum.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`
 }

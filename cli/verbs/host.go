@@ -115,8 +115,11 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
 			defer cancel()
 			_, err = createToken(what(c), name, file, func(csr string) (api.HostToken, error) {
-				t, err := post[api.HostToken](ctx, a, api.PathHosts,
-					api.HostCreate{Name: name, CSR: csr, Volumes: words, ValidFor: valid.Duration})
+				q := api.HostCreate{Name: name, CSR: csr, ValidFor: valid.Duration}
+				if words != "" {
+					q.Volumes = &words
+				}
+				t, err := post[api.HostToken](ctx, a, api.PathHosts, q)
 				if err != nil && api.AsError(err).Code == api.CodeTimeout {
 					return t, api.Errorf(api.CodeTimeout, "the same command again", "%v; the host's previous token may already be invalid", err)
 				}

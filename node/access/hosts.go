@@ -91,7 +91,13 @@ func (a *Access) hostCreate(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
 			"disks are attached since cluster format %d, which is not in force yet", storage.FormatWithDisks)
 	}
-	if q.Volumes != "" || q.ValidFor != 0 {
+	var volumes api.Words
+	if q.Volumes != nil {
+		if volumes = *q.Volumes; volumes == "" {
+			return nil, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; leave it out to allow any free volume")
+		}
+	}
+	if volumes != "" || q.ValidFor != 0 {
 		if err := a.require("tokens with a restriction or a lifetime"); err != nil {
 			return nil, err
 		}
@@ -103,7 +109,7 @@ func (a *Access) hostCreate(r *http.Request) (any, error) {
 	if err := a.refuseNode(q.Name); err != nil {
 		return nil, err
 	}
-	ids, err := volumeIDs(a.inventory().storage, q.Volumes)
+	ids, err := volumeIDs(a.inventory().storage, volumes)
 	if err != nil {
 		return nil, err
 	}

@@ -167,7 +167,7 @@ func (w *accessWorld) registerHost(e *estate) {
 	w.t.Helper()
 	if e.tenant == "" {
 		e.key = w.credential(api.PathHosts, func(q api.CredentialCreate) any {
-			return api.HostCreate{Name: e.host, CSR: q.CSR, Volumes: api.WordsOf(e.volume)}
+			return api.HostCreate{Name: e.host, CSR: q.CSR, Volumes: new(api.WordsOf(e.volume))}
 		})
 		return
 	}

@@ -88,6 +88,11 @@ func TestCredentialLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	if _, err := api.Post[api.HostToken](ctx, n1.API(), api.PathHosts, json.RawMessage(`{"name":"web2","volumes":[]}`)); err == nil ||
+		!strings.Contains(err.Error(), "volumes is empty") {
+		t.Errorf("a token for an empty list of volumes: %v", err)
+	}
+
 	t.Log("status warns before the token expires, and its command renews the token")
 	problem := func(word string) (p api.Problem) {
 		c.Wait("status says that the token "+word, time.Minute, func() (bool, string) {
