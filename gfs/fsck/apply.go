@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// replayFirst replays on the device itself what dead nodes have left, where nothing stands in the
-// way, as the kernel would at the next mount. It gives how many journals were dirty. Whatever is
-// damaged is left to the passes, which work in memory.
+// replayFirst replays the dirty journals of failed nodes directly on the device, as the kernel
+// would at the next mount, and returns how many it replayed. It skips anything that is damaged and
+// leaves it to the passes, which work in memory.
 func replayFirst(dev journal.Device) (int, error) {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -38,7 +38,7 @@ func replayFirst(dev journal.Device) (int, error) {
 			continue
 		}
 		if _, err := j.Replay(h, func(uint64, []byte) error { return nil }); err != nil {
-			continue // half of it must not be in place
+			continue // never apply only part of a journal
 		}
 		if _, _, err := journal.Recover(dev, f, i); err != nil {
 			if damaged(err) {
@@ -51,17 +51,19 @@ func replayFirst(dev journal.Device) (int, error) {
 	return dirty, nil
 }
 
-// apply puts a repair, which was made in memory, on the device. Until here nothing was written, so
-// whoever ends a check before has changed nothing. After a crash within it the filesystem is as it
-// was before, or as it is after a replay; only a repair that is larger than a journal and the free space,
-// or one of a filesystem without a good journal, may have to be made again.
+// apply writes a repair that was prepared in memory to the device. No part of the repair has been
+// written before this point, so a check that is interrupted earlier leaves nothing half repaired.
+//
+// After a crash during apply, the filesystem is either unchanged or fully repaired once the journal
+// has been replayed. The repair may have to be repeated in only two cases: it fits neither in a
+// journal nor in the free space, or the filesystem has no usable journal.
 func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 	cs, err := changes(o, g)
 	if err != nil || len(cs) == 0 {
 		return err
 	}
 
-	// The superblock stands in no journal, and nothing is found without it.
+	// Write the superblock directly. It is never journaled, and nothing can be found without it.
 	rest := cs[:0]
 	for _, c := range cs {
 		if c.Addr > g.SBBlock() {
@@ -88,7 +90,7 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 		others = rest
 	}
 	if err := dev.failed(); err != nil {
-		return err // a journal that cannot be read is no reason to do without
+		return err // a read error does not justify an unjournaled write
 	}
 	if j == nil {
 		return direct(dev, g, append(fresh, others...), heads)
@@ -104,7 +106,8 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 		return err
 	}
 
-	// In parts: new blocks are in place, then whatever refers to them, the bitmaps last.
+	// Split the repair into several transactions. The new blocks are already in place. The blocks
+	// that refer to them go next, and the bitmaps go last.
 	most := int(j.Blocks()) * 3 / 4
 	for _, part := range [][]fs.Change{others, heads} {
 		for len(part) > 0 {
@@ -118,7 +121,7 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 	return nil
 }
 
-// changes are the blocks that differ, in order.
+// changes returns the blocks in which the overlay differs from the device, in address order.
 func changes(o *disk.Overlay, g ondisk.Geometry) ([]fs.Change, error) {
 	var cs []fs.Change
 	err := o.Changed(func(off int64, before, after []byte) error {
@@ -137,8 +140,9 @@ func changes(o *disk.Overlay, g ondisk.Geometry) ([]fs.Change, error) {
 	return cs, nil
 }
 
-// sorted takes blocks apart: those that are free on the device, the headers of resource groups, and
-// all others. A bitmap may be what is damaged: where metadata lies nothing is free.
+// sorted splits cs into blocks that are free on the device (fresh), resource group header and
+// bitmap blocks (heads), and all others. The bitmap itself may be damaged, so a block that holds
+// metadata never counts as free.
 func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
 	rgs, err := before.RGs()
 	if err != nil {
@@ -161,7 +165,7 @@ func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
 	return fresh, heads, others
 }
 
-// carrier is a clean journal that the repair has left alone, nil if there is none.
+// carrier returns a clean journal that the repair does not modify, or nil if there is none.
 func carrier(before *fs.FS, o *disk.Overlay, cs []fs.Change) *journal.Journal {
 	after, err := fs.Open(o)
 	if err != nil {
@@ -193,7 +197,7 @@ next:
 	return nil
 }
 
-// putFlush writes blocks where they belong, for good.
+// putFlush writes blocks in place and flushes the device.
 func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 	if err := journal.PutAll(dev, g, cs); err != nil {
 		return err
@@ -204,7 +208,7 @@ func putFlush(dev journal.Device, g ondisk.Geometry, cs []fs.Change) error {
 	return nil
 }
 
-// direct writes without a journal: the heads of resource groups behind everything else.
+// direct writes blocks without a journal. It writes the resource group blocks (heads) last.
 func direct(dev journal.Device, g ondisk.Geometry, cs, heads []fs.Change) error {
 	for _, part := range [][]fs.Change{cs, heads} {
 		if err := putFlush(dev, g, part); err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// walkEA visits the attribute blocks. One damaged attribute costs one attribute.
+// walkEA visits the extended attribute blocks of an inode. A damaged attribute is removed without
+// affecting the other attributes.
 func (c *checker) walkEA(w *walk) error {
 	if err := c.eachEA(w); err != nil {
 		return err
@@ -20,9 +21,9 @@ func (c *checker) walkEA(w *walk) error {
 	return nil
 }
 
-// closeOff leaves the owner alone with an inode whose access list is lost, or may be. The list said who else
-// may do what; without it the group would get its mask, which stands in the group's bits, and those whom it
-// had shut out what everybody gets.
+// closeOff restricts an inode to its owner because its ACL is lost or may be lost. The group bits
+// of the mode hold the ACL mask, so without the ACL the owning group would gain the permissions of
+// the mask. Users that the ACL denied would gain the "other" permissions.
 func (c *checker) closeOff(w *walk) {
 	mode := w.ip.Mode &^ 0o077
 	if mode == w.ip.Mode || mode&ondisk.ModeMask == ondisk.ModeSymlink || w.ip.Flags&ondisk.DISystem != 0 {
@@ -32,7 +33,7 @@ func (c *checker) closeOff(w *walk) {
 	w.ip.Mode, w.change = mode, true
 }
 
-// isACL tells whether an attribute says who may do what.
+// isACL reports whether an extended attribute is a POSIX ACL.
 func isACL(e *ondisk.EA) bool {
 	return e.Type == ondisk.EASys && strings.HasPrefix(string(e.Name), "posix_acl_")
 }
@@ -103,7 +104,7 @@ func (c *checker) eachEA(w *walk) error {
 		return nil
 	}
 	w.aclLost = true
-	// Who reads them ends at the first zero.
+	// Compact the list of pointers, because readers stop at the first zero.
 	c.problem("Inode %d: %d blocks of extended attributes are damaged: what they held is removed", w.ip.Num.Addr, lost)
 	clear(in[ondisk.MetaHeaderSize:])
 	for i, a := range good {
@@ -112,7 +113,7 @@ func (c *checker) eachEA(w *walk) error {
 	return c.put(w.ip.Eattr, in)
 }
 
-// loseEA removes all attributes of an inode: nothing of them can be read.
+// loseEA removes all extended attributes of an inode when none of them can be read.
 func (c *checker) loseEA(w *walk) error {
 	c.problem("Inode %d: its extended attributes cannot be read (block %d) and are removed", w.ip.Num.Addr, w.ip.Eattr)
 	w.ip.Eattr, w.change, w.aclLost = 0, true, true
@@ -120,7 +121,7 @@ func (c *checker) loseEA(w *walk) error {
 	return nil
 }
 
-// walkEABlock judges the attributes of one block.
+// walkEABlock validates and repairs the extended attributes in one block.
 func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, ondisk.MetaType) ([]byte, error), keep func(uint64)) error {
 	mended, lost := chainEA(b)
 	if mended {
@@ -166,8 +167,9 @@ func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, on
 	return c.put(a, b)
 }
 
-// chainEA makes the records of an attribute block follow each other up to its end again. One whose length is
-// wrong gets the right one; one that cannot be read becomes free space, and that is lost.
+// chainEA repairs the chain of records in an attribute block so that it extends to the end of the
+// block. A record with a wrong length gets the correct length. An unreadable record becomes free
+// space, which chainEA reports as lost.
 func chainEA(b []byte) (changed, lost bool) {
 	put := func(off int, h ondisk.EAHeader, to int) {
 		h.RecLen = uint32(to - off)
@@ -175,7 +177,7 @@ func chainEA(b []byte) (changed, lost bool) {
 		if to == len(b) {
 			h.Flags |= ondisk.EAFlagLast
 		}
-		_ = h.Encode(b[off:]) // there is room: the callers keep to headers
+		_ = h.Encode(b[off:]) // cannot fail: off always leaves space for a header
 	}
 	for {
 		var before ondisk.EAHeader
@@ -213,8 +215,8 @@ func chainEA(b []byte) (changed, lost bool) {
 	}
 }
 
-// chains tells whether attributes follow each other from offset off to the end of a block, with names that
-// programs give.
+// chains reports whether valid attribute records form a chain from offset off to the end of the
+// block. Names must be plausible, which means free of spaces and control characters.
 func chains(b []byte, off int) bool {
 	good := true
 	return ondisk.EachEAFrom(b, off, func(e *ondisk.EA) bool {

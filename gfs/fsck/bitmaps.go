@@ -4,9 +4,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// checkBitmaps compares what the trees use with the bitmaps and counters of
-// every resource group, and makes those right. Groups that were seen empty and
-// in which nothing was found are not read again.
+// checkBitmaps compares the blocks that the inodes use with the bitmaps and counters of every
+// resource group, and corrects the bitmaps and counters. It does not reread a group that was empty
+// in the earlier scan and in which no inode uses a block.
 func (c *checker) checkBitmaps() error {
 	unlinked := map[uint64]bool{}
 	if err := c.each(func(ip *inode) error {
@@ -54,7 +54,9 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 	var counts [4]uint64
 	dirty := make([]bool, r.Length)
 	shown := 0
-	const perGroup = 8 // lines; a wiped bitmap has tens of thousands of differences
+	// perGroup limits the lines reported per group, because a wiped bitmap has tens of thousands of
+	// differences.
+	const perGroup = 8
 	for k := range int(r.Length) {
 		off, n, first := c.g.BitmapSpan(k, r.Bitbytes)
 		m := bits[k<<c.g.Shift+off:][:n]
@@ -97,7 +99,8 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 		dirty[0] = true
 	}
 	if h.Flags&^groupFlags != 0 {
-		// One of them forbids the kernel to allocate there: none is to be believed.
+		// Clear all flags. None of them can be trusted, and RGNoAlloc would stop the kernel from
+		// allocating in this group.
 		c.problem("Resource group %d has impossible flags %#x: they are cleared", i, h.Flags)
 		h.Flags = 0
 		dirty[0] = true

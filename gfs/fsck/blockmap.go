@@ -2,9 +2,9 @@ package fsck
 
 import "github.com/blockhouse-san/blockhouse/gfs/ondisk"
 
-// blockMap is what the trees say of every block: two bits each, in chunks that
-// exist only where something is in use, so that an empty filesystem costs next
-// to nothing whatever its size.
+// blockMap holds the state of every block as derived from the inodes' metadata trees, in two bits
+// per block. Chunks are allocated only where a block is in use, so an empty filesystem of any size
+// needs almost no memory.
 type blockMap struct {
 	chunks [][]byte
 }
@@ -40,7 +40,8 @@ func (m *blockMap) set(a uint64, s ondisk.BlockState) {
 	(*p)[a/ondisk.NBBY] = (*p)[a/ondisk.NBBY]&^(3<<sh) | byte(s)<<sh
 }
 
-// empty tells that [a, a+n) is all free, as far as whole chunks show it.
+// empty reports whether the blocks [a, a+n) are known to be free. It checks only whole chunks, so
+// it can return false for a free range.
 func (m *blockMap) empty(a, n uint64) bool {
 	for c := a / chunkBlocks; c <= (a+n-1)/chunkBlocks; c++ {
 		if m.chunks[c] != nil {

@@ -10,17 +10,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/journal"
 )
 
-// source is the device under a check. It remembers that a read has failed: what cannot be read is not
-// damaged, and a repair that takes it for lost would lose it.
+// source wraps the device being checked and records read failures. Unreadable data is not damaged
+// data, and a repair that treated it as lost would destroy it.
 type source struct {
 	journal.Device
 	mu struct {
 		sync.Mutex
-		err error // the first
+		err error // the first read error
 	}
 }
 
-// readError is the device's own, as opposed to those of whoever judges what was read.
+// readError marks an I/O error from the device, as opposed to a validation error in the data.
 type readError struct{ error }
 
 func (e readError) Unwrap() error { return e.error }
@@ -39,15 +39,15 @@ func (s *source) ReadAt(p []byte, off int64) (int, error) {
 	return n, readError{err}
 }
 
-// failed is the first error of a read.
+// failed returns the first read error, or nil if no read has failed.
 func (s *source) failed() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.err
 }
 
-// damaged tells that an error is about a structure, which is missing or wrong in whatever way, and gets
-// repaired. A device that cannot be read and a lack of space are no damage.
+// damaged reports whether err describes a missing or invalid on-disk structure, which the check
+// repairs. Device read errors and fs.ErrNoSpace do not count as damage.
 func damaged(err error) bool {
 	var device readError
 	return err != nil && !errors.As(err, &device) && !errors.Is(err, fs.ErrNoSpace)

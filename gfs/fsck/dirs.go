@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// checkDirs goes through the directories from master and root down and judges
-// each entry; what is not reached that way is looked at last.
+// checkDirs walks the directory trees below master and root and validates each entry. It checks
+// unreachable directories last.
 func (c *checker) checkDirs() error {
 	done := map[uint64]bool{}
 	var queue []uint64
@@ -49,9 +49,9 @@ func (c *checker) checkDirs() error {
 	if err := c.unlinkedByMistake(); err != nil {
 		return err
 	}
-	// Directories that nothing leads to: the highest of each lost tree has no
-	// entry anywhere, so entries of all of them are judged before it is known
-	// which those are.
+	// Queue all unreachable directories. The top of a detached tree is the directory that has no
+	// entry anywhere, so the tops are known only after the entries of all these directories have
+	// been checked.
 	if err := c.each(func(ip *inode) error {
 		if ip.dir && !done[ip.addr] && !ip.unlinked {
 			queue = append(queue, ip.addr)
@@ -63,11 +63,12 @@ func (c *checker) checkDirs() error {
 	if err := run(); err != nil {
 		return err
 	}
-	return c.checkDups() // inodes that were found by their names may have taken blocks back
+	// Inodes that were found through directory entries may have claimed blocks already in use.
+	return c.checkDups()
 }
 
-// unlinkedByMistake finds inodes that the bitmap calls unlinked and that have links: one whose last name
-// was removed while it was open has none.
+// unlinkedByMistake corrects inodes that the bitmap marks as unlinked although their link count is
+// not zero. An inode whose last name was removed while it was open has a link count of zero.
 func (c *checker) unlinkedByMistake() error {
 	return c.each(func(ip *inode) error {
 		if ip.unlinked && ip.nlink > 0 && ip.found == 0 {
@@ -78,7 +79,7 @@ func (c *checker) unlinkedByMistake() error {
 	})
 }
 
-// checkDir judges the entries of one directory and returns its sub-directories.
+// checkDir validates the entries of one directory and returns its subdirectories.
 func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 	if keep, ok := c.salvage[addr]; ok {
 		return c.checkSalvaged(addr, keep)
@@ -90,7 +91,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 	self := c.find(addr)
 	var sub []uint64
 	var bad []string
-	types := map[string]uint16{} // to be written into entries
+	types := map[string]uint16{} // corrected entry types, by name
 	dot, dotdot := false, false
 	err = eachName(d, func(e *ondisk.Entry, twice bool) error {
 		switch string(e.Name) {
@@ -111,7 +112,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 				return nil
 			}
 			dotdot = true
-			return nil // judged when the parent is known
+			return nil // checked later, by checkParent
 		}
 		if twice {
 			c.problem("Directory %d: entry %q comes twice", addr, e.Name)
@@ -159,13 +160,12 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 	return sub, c.checkParent(addr)
 }
 
-// eachName calls f for every entry of a directory and tells whether it has had the
-// name before. Equal names have equal hashes, and those lie in one leaf and what is
-// chained to it: so names are compared where hashes are equal, and forgotten with
-// the leaf.
+// eachName calls f for every entry of a directory, with twice set if the name is a duplicate. Equal
+// names have equal hashes and are therefore stored in the same chain of leaves. So eachName
+// compares names only after it has seen a hash twice, and it resets its state for each chain.
 func eachName(d *fs.Inode, f func(e *ondisk.Entry, twice bool) error) error {
 	hashes := map[uint32]bool{}
-	var names map[string]bool // only where a hash comes twice
+	var names map[string]bool // nil until a hash occurs twice
 	var chain [][]byte
 	block := func(b []byte) error {
 		chain = append(chain, b)
@@ -201,7 +201,7 @@ func eachName(d *fs.Inode, f func(e *ondisk.Entry, twice bool) error) error {
 		}
 		return block(b)
 	}
-	next := uint64(0) // in the chain
+	next := uint64(0) // next leaf in the chain
 	return d.EachLeaf(func(a uint64, b []byte, lf *ondisk.Leaf) error {
 		if a != next {
 			clear(hashes)
@@ -212,11 +212,11 @@ func eachName(d *fs.Inode, f func(e *ondisk.Entry, twice bool) error) error {
 	})
 }
 
-// before is the names in a chain of leaves up to the entry at off of the last.
+// before returns the names in a chain of leaves that precede offset off of the last leaf.
 func before(chain [][]byte, off int) map[string]bool {
 	names := map[string]bool{}
 	for i, b := range chain {
-		// Readable: the callers have gone through them.
+		// This cannot fail, because the caller has already parsed these entries.
 		_ = ondisk.EachEntry(b, func(e *ondisk.Entry) bool {
 			if i == len(chain)-1 && e.Off == off {
 				return false
@@ -230,8 +230,8 @@ func before(chain [][]byte, off int) map[string]bool {
 	return names
 }
 
-// judge tells whether an entry points to an inode that it may point to, and
-// counts the link.
+// judge reports whether a directory entry validly refers to an inode. If so, judge counts the link
+// and returns the inode.
 func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
 	ip := c.find(e.Inum.Addr)
 	if ip == nil {
@@ -244,7 +244,7 @@ func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
 			return nil, false, nil
 		}
 		if ip = c.find(e.Inum.Addr); ip == nil {
-			return nil, false, nil // its mode was impossible: said
+			return nil, false, nil // invalid mode, already reported
 		}
 		c.problem("Inode %d is not marked as one in the bitmap, or says that it has no links", e.Inum.Addr)
 	}
@@ -304,8 +304,8 @@ func (c *checker) editInode(addr uint64, change func(d *ondisk.Dinode)) error {
 	return c.put(addr, b)
 }
 
-// checkParent compares ".." with where the directory was found, and counts it
-// for the parent. A directory without a parent is dealt with in the repair pass.
+// checkParent corrects ".." to match the directory in which this directory was found, and counts
+// the link for that parent. The repair pass handles directories without a parent.
 func (c *checker) checkParent(addr uint64) error {
 	self := c.find(addr)
 	if self.parent == 0 {
@@ -337,7 +337,8 @@ func (c *checker) inum(addr uint64) ondisk.Inum {
 	return ondisk.Inum{Addr: addr}
 }
 
-// editor is a fs.Store that writes through: for changes that need no blocks.
+// editor is an fs.Store for changes that allocate no blocks. Its flush method writes the modified
+// blocks in place.
 type editor struct {
 	*fs.FS
 	c     *checker
@@ -364,7 +365,7 @@ func (e *editor) Dirty(a uint64) ([]byte, error) {
 	return b, err
 }
 
-// NewBlock is for a block whose content is lost.
+// NewBlock returns a zeroed buffer to replace a block whose content is lost.
 func (e *editor) NewBlock(a uint64) ([]byte, error) {
 	b := make([]byte, e.Geometry().BlockSize)
 	e.dirty[a] = b
@@ -386,7 +387,7 @@ func (c *checker) setEntry(d *fs.Inode, name string, to ondisk.Inum) error {
 	return c.editEntry(d, name, func(e *ondisk.Dirent) { e.Inum = to })
 }
 
-// editEntry changes an entry in place.
+// editEntry modifies a directory entry in place.
 func (c *checker) editEntry(d *fs.Inode, name string, change func(e *ondisk.Dirent)) error {
 	blocks := []uint64{d.Num.Addr}
 	if d.Exhash() {
@@ -416,8 +417,8 @@ func (c *checker) editEntry(d *fs.Inode, name string, change func(e *ondisk.Dire
 	return fmt.Errorf("directory %d: %q: %w", d.Num.Addr, name, fs.ErrNotExist)
 }
 
-// fixDir removes entries and puts "." and ".." back. What needs space that the
-// directory does not have is done in the repair pass.
+// fixDir removes the entries named in bad and restores a missing "." or "..". If the directory has
+// no space for them, the work is deferred to the repair pass.
 func (c *checker) fixDir(d *fs.Inode, bad []string, dot, dotdot bool) error {
 	ed := c.editor()
 	ip, err := fs.ReadInode(ed, d.Num.Addr)
@@ -442,7 +443,7 @@ func (c *checker) fixDir(d *fs.Inode, bad []string, dot, dotdot bool) error {
 		c.problem("Directory %d has no %q", d.Num.Addr, x.name)
 		err := ip.AddEntry(x.name, ip.Num, ondisk.DTDir)
 		if errors.Is(err, fs.ErrReadOnly) {
-			// Full: it is emptied and filled again.
+			// The directory is full, so empty it now and refill it in the repair pass.
 			return c.rebuildLater(d.Num.Addr)
 		}
 		if err != nil {
@@ -452,8 +453,8 @@ func (c *checker) fixDir(d *fs.Inode, bad []string, dot, dotdot bool) error {
 	return ed.flush()
 }
 
-// rebuildLater empties a directory and keeps its entries for the repair pass.
-// Links to them have been counted.
+// rebuildLater empties a directory and saves its entries for the repair pass. The links of those
+// entries have already been counted.
 func (c *checker) rebuildLater(addr uint64) error {
 	b, err := c.block(addr)
 	if err != nil {
@@ -482,7 +483,7 @@ func (c *checker) rebuildLater(addr uint64) error {
 	return c.recount(addr)
 }
 
-// checkSalvaged judges the entries kept of a damaged directory.
+// checkSalvaged validates the entries that were salvaged from a damaged directory.
 func (c *checker) checkSalvaged(addr uint64, keep []fs.Entry) ([]uint64, error) {
 	self := c.find(addr)
 	self.found++ // its new "."

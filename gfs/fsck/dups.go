@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// ref is one pointer to a block that has several.
+// ref is one of several pointers to the same block.
 type ref struct {
 	owner  uint64 // inode
 	parent uint64 // block that holds the pointer; 0 = found through a leaf or EA
@@ -19,18 +19,21 @@ type ref struct {
 	meta   bool
 }
 
-// clone is a data block that gets a copy of its own once the bitmaps are right.
+// clone is a reference to a shared data block. It gets its own copy of the block once the bitmaps
+// are correct.
 type clone struct {
 	ref
 	src uint64
 }
 
-// checkDups gives every block that was claimed twice to one owner: a dinode to itself, metadata to
-// whose tree it fits, data to the first claim. The others get a copy if it is file data, and lose
-// the reference if it is not.
+// checkDups assigns a single owner to every multiply claimed block. A dinode belongs to itself, a
+// metadata block goes to the inode whose tree it fits best, and a data block goes to the first
+// claim unless another fits better. The other claimants get a copy if the block is file data, and
+// otherwise lose their reference.
 //
-// What lies below a shared block is shared as well, by the same pointers. So claims are settled from
-// the top down: a block that only one pointer leads to waits until those above it have one owner.
+// The blocks below a shared block are shared too, through the same pointers. Claims are therefore
+// resolved from the top down. A block that only one pointer leads to is deferred until the blocks
+// above it have a single owner.
 func (c *checker) checkDups() error {
 	touched := map[uint64]bool{}
 	for len(c.dups) > 0 {
@@ -65,10 +68,10 @@ func (c *checker) checkDups() error {
 			delete(c.dups, a)
 			settled++
 			if len(list) > 1 && list[0].meta {
-				break // the claims below it are others now
+				break // the claims below this block have changed
 			}
 		}
-		if settled == 0 { // one pointer each: nothing is shared any more
+		if settled == 0 { // one pointer each, so nothing is still shared
 			clear(c.dups)
 		}
 	}
@@ -81,7 +84,8 @@ func (c *checker) checkDups() error {
 	return nil
 }
 
-// pointers counts the places that lead to a block. A leaf or an attribute block has one for each owner.
+// pointers returns the number of distinct pointers to a block. For a leaf or an attribute block, it
+// counts one pointer per owner.
 func pointers(list []ref) int {
 	type place struct {
 		parent, owner uint64
@@ -98,11 +102,12 @@ func pointers(list []ref) int {
 	return len(seen)
 }
 
-// settle gives a block to one of those that point to it.
+// settle assigns block a to one of the references in list and drops the others.
 func (c *checker) settle(a uint64, list []ref, dinode bool) error {
 	slices.SortStableFunc(list, func(x, y ref) int { return cmp.Compare(x.owner, y.owner) })
 	if was, ok := c.remade[a]; ok && len(list) > 1 {
-		// It was taken for a leaf without a header, and is somebody's data.
+		// The block was mistaken for a leaf that had lost its header, but it is file data. Restore
+		// its original content.
 		delete(c.remade, a)
 		leaf := func(r ref) bool { return r.parent == 0 }
 		for _, r := range list {
@@ -140,15 +145,16 @@ func (c *checker) settle(a uint64, list []ref, dinode bool) error {
 	switch {
 	case keep >= 0:
 		c.blocks.set(a, ondisk.Used)
-	case !dinode: // nobody wants it any more
+	case !dinode: // no reference is left
 		c.blocks.set(a, ondisk.Free)
 	}
 	return nil
 }
 
-// fit says how well a pointer goes with its surroundings. A file's blocks are allocated one behind the
-// other, so the right pointer has neighbours that lead close by, and the number of blocks that the
-// inode claims is there only with the tree that belongs to it.
+// fit returns a score for how likely r is the genuine pointer to block a. A file's blocks are
+// allocated consecutively, so the neighbors of a genuine pointer point to nearby blocks. For
+// metadata, the score also rises if the inode's block count matches its tree, which is only true
+// for the tree that belongs to the inode.
 func (c *checker) fit(a uint64, r ref) (int, error) {
 	if r.parent == 0 {
 		return 0, nil
@@ -172,7 +178,8 @@ func (c *checker) fit(a uint64, r ref) (int, error) {
 			score(be.Uint64(b[off:]))
 		}
 	}
-	if r.off == first && r.parent != r.owner { // the first of a block lies behind that
+	// The first child of an indirect block is allocated right after that block.
+	if r.off == first && r.parent != r.owner {
 		score(r.parent)
 	}
 	if !r.meta {
@@ -195,8 +202,8 @@ func (c *checker) fit(a uint64, r ref) (int, error) {
 	return best, nil
 }
 
-// dropRef takes a reference away; clonable says that the block's content may be
-// copied for it.
+// dropRef removes reference r to block a. If clonable is set, the owner of r may later get a copy
+// of the block's content.
 func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
 	if r.parent != 0 && !r.meta && clonable && !c.remakes(r.owner) {
 		c.problem("Block %d belongs to several files: inode %d gets a copy", a, r.owner)
@@ -205,7 +212,7 @@ func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
 		c.problem("Block %d belongs to several inodes: inode %d loses it", a, r.owner)
 	}
 	if r.parent == 0 {
-		// A leaf or an attribute block: the structure above is rebuilt or dropped.
+		// The block is a leaf or an attribute block, so rebuild or drop the structure above it.
 		return c.dropPart(r.owner, a)
 	}
 	b, err := c.block(r.parent)
@@ -216,7 +223,8 @@ func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
 	return c.put(r.parent, b)
 }
 
-// remakes tells whether an inode is a system file whose content the repair pass writes, wherever it has a hole.
+// remakes reports whether the inode is a system file whose holes the repair pass fills with
+// regenerated content.
 func (c *checker) remakes(addr uint64) bool {
 	ip := c.find(addr)
 	if ip == nil || !ip.system || ip.dir {
@@ -226,7 +234,8 @@ func (c *checker) remakes(addr uint64) bool {
 	return err != nil || quota.Num.Addr != addr
 }
 
-// dropPart removes what a leaf or an EA block was part of.
+// dropPart removes the structure that contains block a: the owner's hash table if a is a leaf, or
+// the owner's extended attributes if a is an EA block.
 func (c *checker) dropPart(owner, a uint64) error {
 	b, err := c.block(owner)
 	if err != nil {
@@ -239,7 +248,8 @@ func (c *checker) dropPart(owner, a uint64) error {
 	w := &walk{ip: ip, di: b, n: 1, visit: func(uint64, bool) {}}
 	isEA := false
 	if ip.Eattr != 0 {
-		_ = ip.EABlocks(func(x uint64, _ ondisk.MetaType) error { // readable: it was walked
+		// This cannot fail, because the blocks were walked before.
+		_ = ip.EABlocks(func(x uint64, _ ondisk.MetaType) error {
 			if x == a {
 				isEA = true
 			}
@@ -286,7 +296,7 @@ func (c *checker) dropPart(owner, a uint64) error {
 	return c.finish(w)
 }
 
-// refs calls f for every reference of an inode.
+// refs calls f for every block reference of the inode at addr.
 func (c *checker) refs(addr uint64, f func(a uint64, r ref)) error {
 	b, err := c.block(addr)
 	if err != nil {
@@ -344,7 +354,7 @@ func (c *checker) refs(addr uint64, f func(a uint64, r ref)) error {
 	})
 }
 
-// recount sets di_blocks of an inode to what its references add up to.
+// recount sets an inode's di_blocks to the number of blocks it references, plus the dinode.
 func (c *checker) recount(addr uint64) error {
 	n := uint64(1)
 	if err := c.refs(addr, func(uint64, ref) { n++ }); err != nil {

@@ -6,30 +6,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// file is what is remembered of an ordinary file with one link, which is what
-// nearly all inodes are: eight bytes instead of an inode's forty.
+// file is the compact record of an ordinary file with one link. Nearly all inodes are such files,
+// and a file takes 8 bytes of memory where an inode takes 40.
 //
-//	place   bits 0-25  block, counted from the first data block of the resource group
-//	        bits 26-29 type (DT...)
-//	        bit  30    its name has been seen
-//	        bit  31    it is an inode now: see checker.find
-//	formal  the formal number, less the base of the group
+//	place   bits 0-25   block, counted from the first data block of the resource group
+//	        bits 26-29  type (DT...)
+//	        bit 30      its directory entry has been seen
+//	        bit 31      it was promoted to an inode record: see checker.find
+//	formal  the formal inode number, minus the base of the group
 type file struct{ place, formal uint32 }
 
 const (
-	fileBlocks = 1 << 26 // more than any resource group has that mkfs makes
+	fileBlocks = 1 << 26 // larger than any resource group that mkfs creates
 	fileType   = 26
 	fileSeen   = 1 << 30
 	fileMoved  = 1 << 31
 )
 
-// files are those of one resource group, by address.
+// files holds the file records of one resource group, sorted by address.
 type files struct {
-	base uint64 // 1<<31 below the formal number of the first, modulo 1<<64
+	base uint64 // the first file's formal number minus 1<<31, modulo 1<<64
 	list []file
 }
 
-// add takes an inode in; false means that it does not fit.
+// add appends a file record. It returns false if the values do not fit the compact format.
 func (fl *files) add(rel uint64, formal uint64, typ uint16) bool {
 	if len(fl.list) == 0 {
 		fl.base = formal - 1<<31
@@ -45,7 +45,7 @@ func (fl *files) add(rel uint64, formal uint64, typ uint16) bool {
 func (f file) rel() uint64 { return uint64(f.place % fileBlocks) }
 func (f file) typ() uint16 { return uint16(f.place >> fileType & 15) }
 
-// file finds an ordinary file.
+// file returns the record and formal inode number of the ordinary file at addr, or nil.
 func (c *checker) file(addr uint64) (*file, uint64) {
 	if !c.valid(addr) || len(c.files) == 0 {
 		return nil, 0
@@ -58,8 +58,8 @@ func (c *checker) file(addr uint64) (*file, uint64) {
 	return &fl.list[i], fl.base + uint64(fl.list[i].formal)
 }
 
-// named notes the name of an ordinary file, if there is one and the entry fits it
-// in all; the rest is judge's.
+// named marks an ordinary file as seen if a directory entry with num and typ matches it exactly and
+// is its first entry. Otherwise it returns false, and the caller must use judge.
 func (c *checker) named(num ondisk.Inum, typ uint16) bool {
 	f, formal := c.file(num.Addr)
 	if f == nil || f.place&fileSeen != 0 || formal != num.Formal || f.typ() != typ {

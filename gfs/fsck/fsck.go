@@ -2,22 +2,24 @@
 //
 // The passes, in order:
 //
-//	          the superblock, rebuilt from the first resource group if need be
-//	rindex    the index of resource groups, rebuilt from their headers if need be
-//	journals  replay of what dead nodes left
-//	inodes    every dinode, its tree, attributes and hash table; who uses which block
-//	dups      blocks with two owners
-//	dirs      entries against inodes; link counts
-//	bitmaps   what the trees use against the bitmaps and counters
-//	repair    orphans to lost+found, damaged directories and journals rebuilt
-//	statfs    the counters of the whole filesystem
+//	          the superblock, rebuilt from the first resource group if necessary
+//	rindex    the resource group index, rebuilt from the group headers if necessary
+//	journals  replay of the journals of failed nodes
+//	inodes    every dinode with its tree, attributes and hash table; block ownership
+//	dups      multiply claimed blocks
+//	dirs      directory entries compared with inodes; link counts
+//	bitmaps   blocks in use compared with the bitmaps and counters
+//	repair    orphans moved to lost+found, damaged directories and journals rebuilt
+//	statfs    the filesystem-wide counters
 //
-// All of it works on an overlay in memory: a check replays the journals and repairs there, so that
-// it reports what is wrong once and nothing that a replay would mend (fsck.gfs2 -n does not replay,
-// and takes a dirty filesystem for a damaged one). A repair then puts what has changed on the
-// device at once, through a journal, so that one that is broken off, or fails, has changed nothing:
-// what was there stays until what takes its place is whole. Memory grows with what is in use and
-// with the damage, not with the size.
+// All passes work on an in-memory overlay. Even a read-only check replays the journals and makes
+// its repairs in the overlay, so it reports each problem once and reports nothing that a replay
+// would fix. (fsck.gfs2 -n does not replay, and so reports a dirty filesystem as damaged.)
+//
+// A repair then writes all changes to the device at once, through a journal. An interrupted or
+// failed repair therefore changes nothing, because the old structures remain until their
+// replacements are complete. Memory use grows with the space in use and with the amount of damage,
+// not with the size of the filesystem.
 package fsck
 
 import (
@@ -38,20 +40,20 @@ import (
 
 var be = binary.BigEndian
 
-// Config says how to check.
+// Config holds the options for Check.
 type Config struct {
-	Repair bool  // write to the device; else everything happens in memory
-	Now    int64 // seconds since 1970, for what has to be made anew
-	// Report is told every problem in a line of text; Info what is going on.
+	Repair bool  // write to the device; otherwise work only in memory
+	Now    int64 // Unix time in seconds, for recreated inodes
+	// Report receives one line of text for each problem. Info receives status messages.
 	Report func(text string)
 	Info   func(text string)
-	// Progress is told how far a pass has come.
+	// Progress receives the progress of the current pass.
 	Progress func(pass string, done, total uint64)
 }
 
-// Result is what a run found.
+// Result summarizes a check.
 type Result struct {
-	Problems int // things that were wrong
+	Problems int // problems found
 	Replayed int // journals that were dirty
 	Left     int // problems that cannot be repaired
 	Inodes   uint64
@@ -59,12 +61,12 @@ type Result struct {
 	Free     uint64
 }
 
-// Errors of Check, which then has written nothing.
+// Check returns these errors without having written anything.
 var (
-	// ErrNoFS is a device without a superblock that can be understood.
+	// ErrNoFS means that the device has no recognizable superblock.
 	ErrNoFS = errors.New("no GFS2 superblock")
-	// ErrShort is a device that ends within the filesystem: whatever lies behind its end is not
-	// seen, and not lost.
+	// ErrShort means that the device is smaller than the filesystem. The data beyond the end of the
+	// device is inaccessible, but it must not be treated as lost.
 	ErrShort = errors.New("the device is too short")
 )
 
@@ -76,41 +78,42 @@ type checker struct {
 	g   ondisk.Geometry
 	rgs []ondisk.Rindex
 	res Result
-	buf []byte // of eachBlock
+	buf []byte // buffer for eachBlock
 
 	blocks   *blockMap
 	lastRG   int
 	found    []ondisk.Rindex // the resource groups, while there is no rindex file
 	files    []files         // by resource group
-	inodes   []inode         // all others, by address
+	inodes   []inode         // all other inodes, sorted by address
 	extra    map[uint64]*inode
 	suspects []uint64
 	dups     map[uint64]bool
-	claimed  map[uint64]uint64 // di_blocks as it was, of inodes where it was made right
-	clean    []bool            // by resource group: bitmap all zero and header right for that
+	claimed  map[uint64]uint64 // original di_blocks of corrected inodes
+	clean    []bool            // by resource group: empty bitmap, matching header
 
 	salvage  map[uint64][]fs.Entry // directories to be rebuilt
-	journals int                   // how many there should be
-	maybe    map[uint64]name       // entries that were removed and are probably an inode's, by its address
-	remade   map[uint64][]byte     // what leaves without a header had in them
-	missing  map[int]bool          // journals to be made anew
-	broken   map[int]bool          // journals to be cleared
-	drop     map[uint64]bool       // dinodes of those
-	clones   []clone
-	maxIno   uint64
-	lacks    uint64 // blocks of the filesystem behind the end of the device
+	journals int                   // expected number of journals
+	// maybe holds removed entries that probably name an inode, by the address of that inode.
+	maybe   map[uint64]name
+	remade  map[uint64][]byte // original content of rebuilt headerless leaves
+	missing map[int]bool      // journals to be recreated
+	broken  map[int]bool      // journals to be cleared
+	drop    map[uint64]bool   // dinodes of the journals to be recreated
+	clones  []clone
+	maxIno  uint64
+	lacks   uint64 // filesystem blocks beyond the end of the device
 }
 
-// name is an entry of a directory.
+// name identifies a directory entry.
 type name struct {
 	dir  uint64
 	text string
 }
 
-// inode is what is remembered of a dinode that is no ordinary file (see file).
+// inode is the in-memory record of a dinode that is not an ordinary file (see file).
 type inode struct {
 	addr, formal uint64
-	parent       uint64 // directories: where the entry is; 0 = none seen
+	parent       uint64 // for a directory, its parent; 0 = none seen
 	nlink, found uint32
 	typ          uint16 // DT...
 	unlinked     bool
@@ -118,9 +121,9 @@ type inode struct {
 	system       bool
 }
 
-// Check checks the filesystem on dev. The error is that of the device or of a
-// superblock that cannot be used (ErrNoFS, and those of ondisk.ReadSuperblock);
-// problems of the filesystem are in the result.
+// Check checks the filesystem on dev. It returns an error if the device fails or the superblock is
+// unusable (ErrNoFS, or an error from ondisk.ReadSuperblock). Problems in the filesystem are
+// counted in the Result.
 func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) {
 	if cfg.Report == nil {
 		cfg.Report = func(string) {}
@@ -178,13 +181,13 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 	return c.res, nil
 }
 
-// problem reports something that is wrong and gets repaired.
+// problem reports a problem that the check repairs.
 func (c *checker) problem(format string, a ...any) {
 	c.res.Problems++
 	c.cfg.Report(fmt.Sprintf(format, a...))
 }
 
-// hopeless reports something that is wrong and stays so.
+// hopeless reports a problem that cannot be repaired.
 func (c *checker) hopeless(format string, a ...any) {
 	c.res.Left++
 	c.problem(format, a...)
@@ -198,7 +201,7 @@ func (c *checker) put(addr uint64, b []byte) error {
 	return nil
 }
 
-// block reads a block for change.
+// block returns a copy of a block, which the caller may modify.
 func (c *checker) block(addr uint64) ([]byte, error) {
 	b, err := c.f.Block(addr)
 	if err != nil {
@@ -207,8 +210,7 @@ func (c *checker) block(addr uint64) ([]byte, error) {
 	return append([]byte(nil), b...), nil
 }
 
-// valid tells whether a block can belong to an inode: it is data of a resource
-// group.
+// valid reports whether block a is a data block of a resource group and so can belong to an inode.
 func (c *checker) valid(a uint64) bool {
 	if r := &c.rgs[c.lastRG]; a >= r.Data0 && a < r.Data0+uint64(r.Data) {
 		return true
@@ -221,8 +223,8 @@ func (c *checker) valid(a uint64) bool {
 	return true
 }
 
-// find returns what is known of a dinode, nil if it is none. Whoever asks for an
-// ordinary file has a reason to: from then on it is an inode like others.
+// find returns the record of the dinode at addr, or nil if no such dinode is known. It promotes an
+// ordinary file to a full inode record, because the caller needs more than the compact record.
 func (c *checker) find(addr uint64) *inode {
 	i := sort.Search(len(c.inodes), func(k int) bool { return c.inodes[k].addr >= addr })
 	if i < len(c.inodes) && c.inodes[i].addr == addr {
@@ -239,14 +241,14 @@ func (c *checker) find(addr uint64) *inode {
 	return c.extra[addr]
 }
 
-// each calls f for every known dinode but ordinary files.
+// each calls f for every known dinode except ordinary files.
 func (c *checker) each(f func(ip *inode) error) error {
 	for i := range c.inodes {
 		if err := f(&c.inodes[i]); err != nil {
 			return err
 		}
 	}
-	// Those found through directories only, in the order of their addresses.
+	// Visit the inodes that were recorded outside the main scan, in address order.
 	var more []uint64
 	for a := range c.extra {
 		more = append(more, a)
@@ -260,7 +262,7 @@ func (c *checker) each(f func(ip *inode) error) error {
 	return nil
 }
 
-// checkJournals replays the dirty ones and notes those that are lost.
+// checkJournals replays the dirty journals and records which journals are unusable.
 func (c *checker) checkJournals() error {
 	n, err := c.countJournals()
 	if err != nil {
@@ -286,8 +288,9 @@ func (c *checker) checkJournals() error {
 	return c.loadRindex()
 }
 
-// clearJournal deals with a journal that cannot be recovered, for a reason. One that can be written gets
-// clean headers, once it is known that all its blocks are its own; another is made anew.
+// clearJournal handles a journal whose recovery failed with the error reason. A journal that can be
+// opened gets clean headers later, once the check has confirmed that no other inode owns its
+// blocks. Any other journal is recreated.
 func (c *checker) clearJournal(i int, reason error) error {
 	_, err := journal.Open(c.f, i)
 	switch {
@@ -299,7 +302,7 @@ func (c *checker) clearJournal(i int, reason error) error {
 		return err
 	case errors.Is(reason, journal.ErrBroken), errors.Is(reason, journal.ErrNoHead):
 		c.problem("Journal %d cannot be replayed (%v): what it held is lost, it will be cleared", i, reason)
-	default: // all of it is in place but for the counters, which are counted anew
+	default: // all was replayed except the counters, which are recomputed
 		c.res.Replayed++
 		c.cfg.Info(fmt.Sprintf("journal %d replayed, but for its counters: %v", i, reason))
 	}
@@ -307,13 +310,13 @@ func (c *checker) clearJournal(i int, reason error) error {
 	return nil
 }
 
-// dropJournal takes the entry of an unusable journal out of jindex; its inode is
-// not walked, so that its blocks become free.
+// dropJournal removes the entry of an unusable journal from jindex. The journal's inode is not
+// walked, so its blocks become free.
 func (c *checker) dropJournal(i int) error {
 	ed := c.editor()
 	ji, err := system(ed, c.f.Super.Master.Addr, "jindex")
 	if err != nil {
-		return nil // said elsewhere
+		return nil // reported elsewhere
 	}
 	e, err := ji.Lookup("journal" + strconv.Itoa(i))
 	if err != nil {
@@ -336,14 +339,15 @@ func system(s fs.Store, master uint64, name string) (*fs.Inode, error) {
 	return m.Open(name)
 }
 
-// countJournals goes by jindex and by per_node: either may have lost entries.
+// countJournals derives the number of journals from both jindex and per_node, because either
+// directory may have lost entries.
 func (c *checker) countJournals() (int, error) {
 	n := 0
 	for _, d := range []struct{ dir, prefix string }{{"jindex", "journal"}, {"per_node", "inum_range"}, {"per_node", "statfs_change"}, {"per_node", "quota_change"}} {
 		ip, err := c.f.System(d.dir)
 		if err != nil {
 			c.cfg.Info(fmt.Sprintf("system directory %s cannot be read: %v", d.dir, err))
-			continue // the passes say what is lost, and make it anew
+			continue // later passes report and recreate what is lost
 		}
 		err = ip.EachEntry(func(e fs.Entry) error {
 			if s, ok := cutPrefix(e.Name, d.prefix); ok {
@@ -367,8 +371,8 @@ func cutPrefix(s, p string) (string, bool) {
 	return "", false
 }
 
-// checkStatfs writes what the resource groups add up to, and zero for every
-// node's own part.
+// checkStatfs verifies the statfs counters. If they are wrong, it writes the totals of the resource
+// groups to the master statfs file and zeroes every node's statfs_change file.
 func (c *checker) checkStatfs() error {
 	sc, err := c.f.Statfs()
 	want := ondisk.StatfsChange{Total: c.res.Total, Free: c.res.Free, Dinodes: c.res.Inodes}
@@ -414,13 +418,13 @@ func (c *checker) checkStatfs() error {
 	return nil
 }
 
-// rebuildJournals makes lost journals and per-node files anew, all in one run.
+// rebuildJournals recreates all missing journals and per-node files.
 func (c *checker) rebuildJournals() error {
 	for i := range c.journals {
 		for _, p := range [][]string{{"jindex", "journal"}, {"per_node", "inum_range"}, {"per_node", "statfs_change"}, {"per_node", "quota_change"}} {
 			ip, err := c.f.System(p[0])
 			if err != nil {
-				continue // said before
+				continue // already reported
 			}
 			if _, err := ip.Lookup(p[1] + strconv.Itoa(i)); errors.Is(err, fs.ErrNotExist) {
 				if !c.missing[i] {
@@ -462,7 +466,8 @@ func (c *checker) rebuildJournals() error {
 	return nil
 }
 
-// place writes the blocks of tx where they belong: in memory, where nothing is torn.
+// place writes the blocks of tx in place. It needs no journal, because writes to the in-memory
+// overlay cannot be torn.
 func (c *checker) place(tx *fs.Tx) error {
 	c.res.Free += uint64(tx.FreeDelta)
 	c.res.Inodes += uint64(tx.DinodeDelta)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// checkInodes goes through the bitmaps for dinodes and walks each.
+// checkInodes scans the bitmaps for dinodes and walks each dinode.
 func (c *checker) checkInodes() error {
 	c.files = make([]files, len(c.rgs))
 	if err := c.scanAll(c.checkGroup); err != nil {
@@ -27,8 +27,9 @@ func (c *checker) checkInodes() error {
 		if err != nil {
 			return err
 		}
-		// A copy, as journals are full of them, carries the address of another inode. One whose
-		// own address was damaged is near it; any other is an inode only if an entry says so.
+		// Journals contain many copies of dinodes, and such a copy carries the address of another
+		// inode. A dinode whose own address field is damaged carries nearly the right address. Any
+		// other suspect counts as an inode only if a directory entry refers to it.
 		var d ondisk.Dinode
 		if err := d.Decode(b); err != nil {
 			return err
@@ -40,7 +41,8 @@ func (c *checker) checkInodes() error {
 			return err
 		}
 	}
-	// The two directories that everything hangs on, whatever the bitmap says.
+	// Everything depends on the master and root directories, so load them even if the bitmap does
+	// not show them.
 	for _, d := range []struct {
 		name string
 		num  ondisk.Inum
@@ -59,12 +61,12 @@ func (c *checker) checkInodes() error {
 	return nil
 }
 
-// systemFirst takes in what hangs below master and was not seen yet, because its bitmap is damaged:
-// the blocks of a journal must not look free when copies of inodes are found in them.
+// systemFirst records the inodes below master that the scan missed because their bitmap is damaged.
+// Otherwise the blocks of a journal would look free when copies of dinodes are found in them.
 func (c *checker) systemFirst() error {
 	master, err := c.f.Master()
 	if err != nil {
-		return nil // said elsewhere
+		return nil // reported elsewhere
 	}
 	for _, name := range []string{"", "jindex", "per_node"} {
 		dir := master
@@ -74,7 +76,7 @@ func (c *checker) systemFirst() error {
 			}
 		}
 		var list []fs.Entry
-		// What cannot be read is judged later.
+		// Unreadable entries are handled in a later pass.
 		_ = dir.EachEntry(func(e fs.Entry) error {
 			if e.Name != "." && e.Name != ".." {
 				list = append(list, e)
@@ -93,8 +95,8 @@ func (c *checker) systemFirst() error {
 	return nil
 }
 
-// checkGroup takes in what a scanner found in resource group i, and judges the
-// rest.
+// checkGroup merges the scanner's results for resource group i, and checks the dinodes that the
+// scanner did not accept.
 func (c *checker) checkGroup(i int, g *group) error {
 	r := &c.rgs[i]
 	if !g.sound {
@@ -118,7 +120,7 @@ func (c *checker) checkGroup(i int, g *group) error {
 			c.claim(a)
 		}
 	}
-	// Both lists are in the order of addresses, and so is what they become.
+	// Both lists are sorted by address. Merge them so that c.inodes stays sorted.
 	plain := g.plain
 	before := func(a uint64) {
 		k := sort.Search(len(plain), func(k int) bool { return plain[k].addr > a })
@@ -136,7 +138,7 @@ func (c *checker) checkGroup(i int, g *group) error {
 	return nil
 }
 
-// own marks a block as a dinode; an inode that claimed it before loses it.
+// own marks a block as a dinode. An inode that claimed the block earlier will lose it.
 func (c *checker) own(a uint64) {
 	if c.blocks.get(a) != ondisk.Free {
 		c.dups[a] = true
@@ -144,7 +146,7 @@ func (c *checker) own(a uint64) {
 	c.blocks.set(a, ondisk.DinodeSt)
 }
 
-// claim marks a block as used by an inode, or as wanted by several.
+// claim marks a block as used, or as multiply claimed if it is already in use.
 func (c *checker) claim(a uint64) {
 	if c.blocks.get(a) != ondisk.Free {
 		c.dups[a] = true
@@ -153,15 +155,15 @@ func (c *checker) claim(a uint64) {
 	c.blocks.set(a, ondisk.Used)
 }
 
-// dinodesIn appends the blocks that a bitmap shows as dinodes, linked or not, and
-// tells whether it shows nothing in use at all.
+// dinodesIn appends to list the blocks that the bitmap marks as dinodes, linked or unlinked. It
+// also reports whether the bitmap is entirely free.
 func dinodesIn(list []uint64, g ondisk.Geometry, bits []byte, r *ondisk.Rindex) ([]uint64, bool) {
 	zero := true
 	for k := range int(r.Length) {
 		off, n, first := g.BitmapSpan(k, r.Bitbytes)
 		m := bits[k<<g.Shift+off:][:n]
 		for j := 0; j < len(m); j++ {
-			// Most of most bitmaps is empty, or full of data: eight bytes at a time.
+			// Bitmaps mostly show free or data blocks, so skip eight bytes at a time.
 			for len(m)-j >= 8 {
 				w := be.Uint64(m[j:])
 				zero = zero && w == 0
@@ -186,17 +188,17 @@ func dinodesIn(list []uint64, g ondisk.Geometry, bits []byte, r *ondisk.Rindex) 
 	return list, zero
 }
 
-// groupFlags are those that a resource group can have.
+// groupFlags is the mask of valid resource group flags.
 const groupFlags = ondisk.RGJournal | ondisk.RGMeta | ondisk.RGData | ondisk.RGNoAlloc | ondisk.RGTrimmed
 
-// freeHeader tells whether a header says what an empty bitmap means.
+// freeHeader reports whether the header of resource group i is correct for an empty group.
 func (c *checker) freeHeader(i int, bits []byte) bool {
 	var h ondisk.Rgrp
 	r := &c.rgs[i]
 	return h.Decode(bits) == nil && h.Flags&^groupFlags == 0 && h.Free == r.Data && h.Dinodes == 0 && h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes && ondisk.RgrpCRCOK(bits)
 }
 
-// headerType is the type of block k of a resource group.
+// headerType returns the metadata type of block k of a resource group.
 func headerType(k int) ondisk.MetaType {
 	if k == 0 {
 		return ondisk.TypeRG
@@ -204,7 +206,8 @@ func headerType(k int) ondisk.MetaType {
 	return ondisk.TypeRB
 }
 
-// headerSound judges the header of block k of a resource group, counters aside.
+// headerSound reports whether block k of a resource group has a valid header. It ignores the
+// counters.
 func headerSound(b []byte, k int, r *ondisk.Rindex) bool {
 	var mh ondisk.MetaHeader
 	t := headerType(k)
@@ -215,12 +218,12 @@ func headerSound(b []byte, k int, r *ondisk.Rindex) bool {
 		return true
 	}
 	var h ondisk.Rgrp
-	// Old kernels left the three fields of the rindex zero.
+	// Old kernels left the three fields that mirror the rindex at zero.
 	return h.Decode(b) == nil && ondisk.RgrpCRCOK(b) && (h.Data0 == 0 || h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes)
 }
 
-// checkHeaders repairs the meta headers of a resource group's blocks in bits and
-// on disk. Counters are judged in the bitmaps pass.
+// checkHeaders repairs the metadata headers of a resource group's blocks, both in bits and on disk.
+// The bitmaps pass checks the counters.
 func (c *checker) checkHeaders(i int, bits []byte) error {
 	r := &c.rgs[i]
 	for k := range int(r.Length) {
@@ -253,10 +256,10 @@ func (c *checker) checkHeaders(i int, bits []byte) error {
 	return nil
 }
 
-// eachBlock reads the blocks of a sorted list, neighbours together, and gives
-// them to visit. The bytes are in buf and valid during the call.
+// eachBlock reads the blocks of a sorted list, combining neighbors into one read, and calls visit
+// for each block. The bytes are stored in buf and are valid only during the call.
 func eachBlock(f *fs.FS, buf *[]byte, list []uint64, visit func(a uint64, b []byte) error) error {
-	const window = 16 // blocks: what is read is looked at while it is in the CPU's cache
+	const window = 16 // blocks; small enough to be processed while in the CPU cache
 	g := f.Geometry()
 	if *buf == nil {
 		*buf = make([]byte, window<<g.Shift)
@@ -280,9 +283,10 @@ func eachBlock(f *fs.FS, buf *[]byte, list []uint64, visit func(a uint64, b []by
 	return nil
 }
 
-// recover takes in a dinode that the bitmap does not show as one, if it is one. With the formal number
-// of an entry it wins over a stray pointer that has claimed the block, and its own address may be
-// damaged.
+// recover records the block at addr as a dinode if it is one, although the bitmap does not mark it
+// so. If the caller passes the formal number from a directory entry, the dinode takes precedence
+// over a stray pointer that has claimed the block, and a damaged address field in the dinode is
+// tolerated.
 func (c *checker) recover(addr, formal uint64) (bool, error) {
 	if !c.valid(addr) || c.drop[addr] {
 		return false, nil
@@ -304,13 +308,13 @@ func (c *checker) recover(addr, formal uint64) (bool, error) {
 	return true, c.aside(addr, b)
 }
 
-// aside walks a dinode out of turn.
+// aside walks a dinode out of address order.
 func (c *checker) aside(addr uint64, b []byte) error {
 	n := len(c.inodes)
 	if err := c.walkInode(addr, b, false, true); err != nil || len(c.inodes) == n {
 		return err
 	}
-	ip := c.inodes[n] // the slice stays sorted: this one goes to the side
+	ip := c.inodes[n] // move it to c.extra, so that c.inodes stays sorted
 	c.inodes = c.inodes[:n]
 	c.extra[addr] = &ip
 	return nil
@@ -324,17 +328,17 @@ type walk struct {
 	change bool                      // di must be written
 	visit  func(a uint64, meta bool) // called for every block
 
-	acl     bool // an access list was found
-	aclLost bool // one is lost, or may be
+	acl     bool // an access ACL was found
+	aclLost bool // an ACL is lost, or may be
 }
 
-// walkInode judges the dinode in b and everything that it points to.
+// walkInode checks the dinode in b and everything that it points to.
 //
-// Two kinds of block marked as dinodes are put off until all others are walked:
-// one that carries another address (a copy in a journal, or a damaged one), and
-// one without links that is not marked as unlinked (the rest of a deleted one,
-// or a damaged count). They count only if nobody else has the block, and the
-// latter only if it has a name. sure says that this is settled.
+// Two kinds of block that are marked as dinodes are deferred until all others have been walked. The
+// first carries another address, so it is a copy in a journal or is damaged. The second has no
+// links but is not marked as unlinked, so it is the remains of a deleted inode or has a damaged
+// link count. Either kind counts as an inode only if no other inode uses the block, and the second
+// only if a directory entry refers to it. The caller sets sure once that has been established.
 func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 	if c.drop[addr] {
 		return nil
@@ -449,13 +453,13 @@ func (c *checker) walkAll(w *walk) error {
 	return nil
 }
 
-// soundFlags returns the flags that go with the rest of a dinode. The kernel withdraws
-// from a filesystem when it reads a file that says that it has a hash table.
+// soundFlags returns the dinode's flags without those that contradict its other fields. The kernel
+// withdraws from the filesystem if it reads a file that claims to have a hash table.
 func soundFlags(d *ondisk.Dinode) uint32 {
 	const known = ondisk.DIJdata | ondisk.DIExhash | ondisk.DIUnused | ondisk.DIEAIndirect | ondisk.DIDirectIO | ondisk.DIImmutable | ondisk.DIAppendOnly |
 		ondisk.DINoAtime | ondisk.DISync | ondisk.DISystem | ondisk.DITopDir | ondisk.DITruncInProg | ondisk.DIInheritDIO | ondisk.DIInheritJdata
 	fl := d.Flags
-	if fl&^known != 0 { // garbage: only what the passes can judge is kept
+	if fl&^known != 0 { // garbage, so keep only the flags that the passes can verify
 		fl &= ondisk.DIJdata | ondisk.DIExhash | ondisk.DIEAIndirect | ondisk.DISystem
 	}
 	if d.Mode&ondisk.ModeMask != ondisk.ModeDir {
@@ -467,8 +471,8 @@ func soundFlags(d *ondisk.Dinode) uint32 {
 	return fl
 }
 
-// walkTree visits what the pointers in b point to. It clears impossible ones and
-// tells whether it did.
+// walkTree visits the blocks that the pointers in b lead to. It clears invalid pointers and reports
+// whether it changed b.
 func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 	off := ondisk.MetaHeaderSize
 	if lvl == 0 {
@@ -533,8 +537,9 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 	return changed, nil
 }
 
-// level tells whether a block of pointers leads to such blocks for so many levels more. One that leads only
-// to others belongs to another file, or to another level: whatever it has must not be cleared in it.
+// level reports whether the indirect block b leads to further indirect blocks, down to a depth of
+// more levels. A block that leads only to other kinds of block belongs to another file or another
+// level of the tree, so its pointers must not be cleared.
 func (c *checker) level(b []byte, more int) (bool, error) {
 	some := false
 	for off := ondisk.MetaHeaderSize; off+8 <= len(b); off += 8 {
@@ -560,22 +565,22 @@ func (c *checker) level(b []byte, more int) (bool, error) {
 	return !some, nil
 }
 
-// walkDir judges the form of a directory: the hash table and its leaves, or the
-// entries in the dinode. A damaged one is emptied here, its entries kept in
-// memory, and filled again when the bitmaps are right.
+// walkDir checks the structure of a directory: the hash table and its leaves, or the entries in the
+// dinode. A damaged directory is emptied here. Its entries are kept in memory and added back once
+// the bitmaps are correct.
 func (c *checker) walkDir(w *walk) error {
 	ip := w.ip
 	if ip.Flags&ondisk.DIExhash == 0 {
 		return c.walkLinear(w)
 	}
-	// What walkTree cleared must be seen here.
+	// Write the dinode first, so that the reads below see the pointers that walkTree cleared.
 	if w.change {
 		if err := c.finish(w); err != nil {
 			return err
 		}
 	}
-	// The table's length stands in the dinode twice. Where the two disagree, the
-	// leaves tell which is right.
+	// The dinode records the table's length twice, as depth and as size. If the two disagree, the
+	// leaves show which is correct.
 	t, err := c.readHash(ip, false)
 	if err == nil && t.bad != "" {
 		t, err = c.readHash(ip, true)
@@ -620,17 +625,17 @@ func (c *checker) walkDir(w *walk) error {
 	return nil
 }
 
-// hashed is the content of a directory with a hash table. With bad, which says what
-// is wrong first, entries are those that could be read.
+// hashed is the content of a directory that has a hash table. If the directory is damaged, bad
+// describes a defect and entries holds only the entries that could be read.
 type hashed struct {
 	bad     string
-	n       uint32     // of entries
-	entries []fs.Entry // if asked for
+	n       uint32     // number of entries
+	entries []fs.Entry // only if requested
 	chain   []uint64   // its leaves
 }
 
-// readHash reads all leaves of a directory and judges them by its depth and size.
-// It keeps the entries only for who wants them: millions of names are much memory.
+// readHash reads all leaves of a directory and validates them against its depth and size. It
+// collects the entries only if keep is set, because millions of names take a lot of memory.
 func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
 	switch {
 	case ip.Depth == 0 || ip.Depth > ondisk.MaxDepth:
@@ -672,12 +677,12 @@ func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
 type hashReader struct {
 	c    *checker
 	ip   *fs.Inode
-	keep bool // the entries, too
+	keep bool // collect the entries
 	out  hashed
 	lost []leafRun // leaves without a header
 }
 
-// leafRun is a leaf, and the pointers to it in the hash table: n from first on.
+// leafRun is a leaf and the n consecutive hash table pointers to it, starting at index first.
 type leafRun struct {
 	addr  uint64
 	first int
@@ -695,8 +700,8 @@ func runsOf(table []uint64) (out []leafRun) {
 	return out
 }
 
-// leaf reads the leaf at a, which comes hop leaves after the one that l points to, and gives the
-// next one; 0: there is none.
+// leaf reads the leaf at block a, which is hop links down the chain that starts at l. It returns
+// the address of the next leaf, or 0 if there is none.
 func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error) {
 	b, err := r.c.f.Block(a)
 	if err != nil {
@@ -742,7 +747,8 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 		r.out.bad, whole = fmt.Sprintf("leaf %d has lost sight of %d entries", a, k), false
 	}
 	if !whole && fits {
-		// What belongs elsewhere is a copy, or has a name that is damaged: that is used if there is no other.
+		// An entry that hashes to another leaf is either a copy or has a damaged name. Remember the
+		// name, and use it if the inode turns out to have no other.
 		list := records(b, int(lf.Entries))
 		list = slices.DeleteFunc(list, func(e fs.Entry) bool {
 			in := inLeaf(r.ip, e.Name, l.first, l.n)
@@ -771,7 +777,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	if whole && n != lf.Entries {
 		r.c.problem("Directory %d: leaf %d has %d entries, says %d", r.ip.Num.Addr, a, n, lf.Entries)
 		lf.Entries = n
-		b = slices.Clone(b) // it is the cache's
+		b = slices.Clone(b) // b belongs to the cache
 		if err := lf.Encode(b); err != nil {
 			return 0, err
 		}
@@ -782,7 +788,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	return lf.Next, nil
 }
 
-// remake makes a leaf anew that has lost its header: the records may still be there.
+// remake rebuilds a leaf that has lost its header. The records in the leaf may still be intact.
 func (r *hashReader) remake(l leafRun) error {
 	b, err := r.c.block(l.addr)
 	if err != nil {
@@ -816,14 +822,14 @@ func (r *hashReader) remake(l leafRun) error {
 	return nil
 }
 
-// inLeaf tells whether a name belongs to the leaf that has n pointers from first on.
+// inLeaf reports whether name hashes to one of the n table pointers that start at index first.
 func inLeaf(ip *fs.Inode, name string, first, n int) bool {
 	i := int(uint64(ondisk.NameHash([]byte(name))) >> (32 - ip.Depth))
 	return i >= first && i < first+n
 }
 
-// remakeLeaf writes a leaf with the given entries, if they all belong there: then the rest of the directory
-// stays as it is.
+// remakeLeaf rewrites a leaf with the given entries, so that the rest of the directory can stay
+// unchanged. It returns false and writes nothing unless all the entries belong in that leaf.
 func (c *checker) remakeLeaf(ip *fs.Inode, a uint64, lf ondisk.Leaf, first int, list []fs.Entry) (bool, error) {
 	b := make([]byte, c.g.BlockSize)
 	lf.Entries = uint16(len(list))
@@ -888,9 +894,9 @@ func (c *checker) walkLinear(w *walk) error {
 	return nil
 }
 
-// emptyDir makes a directory an empty linear one and keeps its entries for
-// later. Blocks visited so far stay marked until the bitmaps pass; they are
-// unmarked here.
+// emptyDir turns a directory into an empty linear directory and saves its entries for the repair
+// pass. It unmarks the blocks of the directory's tree, which would otherwise still be marked as
+// used in the bitmaps pass.
 func (c *checker) emptyDir(w *walk, entries []fs.Entry) error {
 	ip := w.ip
 	if ip.Height > 0 {

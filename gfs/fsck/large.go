@@ -11,29 +11,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// large is a repair that does not fit into a journal. For as long as it takes, the journal lies elsewhere, in
-// blocks that are free before and after the repair, and is as long as it has to be:
+// large is a repair that does not fit in a journal. For the duration of the repair, the journal is
+// relocated to blocks that are free both before and after the repair, and is enlarged as needed.
+// The steps are:
 //
-//	the bitmaps show that place as in use      through the journal
-//	the journal's dinode leads there           one block
-//	the repair                                 through the journal
-//	the dinode leads to its old place again    one block
-//	the bitmaps show the other as free         through the journal
+//	mark the temporary blocks as used         through the journal
+//	point the journal's dinode at them        single block write
+//	write the repair                          through the journal
+//	point the dinode back at its old blocks   single block write
+//	mark the temporary blocks as free         through the journal
 //
-// A crash between two of these leaves blocks that are marked as in use and are not.
+// A crash between two steps leaves unused blocks that are marked as used.
 type large struct {
 	g      ondisk.Geometry
 	j      *journal.Journal
-	place  []fs.Change // the journal's new blocks
-	taken  []fs.Change // the bitmaps before the repair, with them in use
-	moved  []fs.Change // the journal's dinode there
-	repair []fs.Change // with the bitmaps that have them in use
-	back   []fs.Change // the dinode as it stays
-	heads  []fs.Change // the bitmaps as they stay
+	place  []fs.Change // the journal's temporary blocks
+	taken  []fs.Change // the bitmaps before the repair, with place marked as used
+	moved  []fs.Change // the journal's dinode, pointing at place
+	repair []fs.Change // the repair, with place still marked as used
+	back   []fs.Change // the journal's final dinode
+	heads  []fs.Change // the final bitmaps
 }
 
-// planLarge finds a place for a log with the changes. It writes nothing. The error is fs.ErrNoSpace where there
-// is none.
+// planLarge finds space for a temporary journal that can hold the changes. It writes nothing, and
+// returns fs.ErrNoSpace if there is not enough space.
 func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.Change) (*large, error) {
 	l := &large{g: before.Geometry(), j: j}
 	after, err := fs.Open(o)
@@ -49,7 +50,8 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 	}
 
 	blocks := uint64(journal.Room(l.g, changed))
-	blocks = max(blocks+blocks/8+64, ondisk.MinJournalMB<<20>>l.g.Shift) // there will be more bitmaps to write
+	// Leave a margin for the additional bitmap blocks.
+	blocks = max(blocks+blocks/8+64, ondisk.MinJournalMB<<20>>l.g.Shift)
 	if blocks > ondisk.MaxJournalMB<<20>>l.g.Shift {
 		return nil, fmt.Errorf("a log of %d blocks: %w", blocks, fs.ErrNoSpace)
 	}
@@ -69,7 +71,7 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 	l.place = s.changes(func(a uint64) bool { return a != inode })
 	l.moved = s.changes(func(a uint64) bool { return a == inode })
 
-	// Whatever the repair ends with is read now: the device will change below it.
+	// Read the final state of the repair now, because the device under the overlay will change.
 	if l.taken, err = marked(before, place); err != nil {
 		return nil, err
 	}
@@ -103,7 +105,8 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 	return l, nil
 }
 
-// put writes the repair, and first the new blocks that nothing refers to yet.
+// put writes the repair. The blocks in fresh, which nothing refers to yet, are written before the
+// repair's transaction.
 func (l *large) put(dev journal.Device, fresh []fs.Change) error {
 	if err := l.j.Put(dev, l.place, l.taken); err != nil {
 		return err
@@ -120,7 +123,7 @@ func (l *large) put(dev journal.Device, fresh []fs.Change) error {
 	return putThrough(dev, l.j.N, nil, l.heads)
 }
 
-// putThrough puts blocks through journal n, wherever that is now.
+// putThrough writes blocks through journal n. It reopens the journal to find its current location.
 func putThrough(dev journal.Device, n int, fresh, changed []fs.Change) error {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -133,7 +136,7 @@ func putThrough(dev journal.Device, n int, fresh, changed []fs.Change) error {
 	return j.Put(dev, fresh, changed)
 }
 
-// marked is the bitmaps of a filesystem with some of its free blocks in use.
+// marked returns the bitmap changes that mark the free blocks in place as used.
 func marked(f *fs.FS, place []uint64) ([]fs.Change, error) {
 	tx, err := f.Begin()
 	if err != nil {
@@ -147,8 +150,8 @@ func marked(f *fs.FS, place []uint64) ([]fs.Change, error) {
 	return tx.Changed(), nil
 }
 
-// freeInBoth finds n blocks that are free in two pictures of a filesystem, in resource groups whose headers are
-// sound in the first.
+// freeInBoth returns n blocks that are free both before and after the repair. It uses only resource
+// groups whose headers are valid before the repair.
 func freeInBoth(before, after *fs.FS, n uint64) ([]uint64, error) {
 	g := before.Geometry()
 	is, err := before.RGs()
@@ -193,7 +196,7 @@ func freeInBoth(before, after *fs.FS, n uint64) ([]uint64, error) {
 	return nil, fmt.Errorf("%d blocks for a log: %w", n, fs.ErrNoSpace)
 }
 
-// scratch is a fs.Store that keeps its changes, and takes blocks from a list.
+// scratch is an fs.Store that keeps its changes in memory and allocates blocks from a list.
 type scratch struct {
 	*fs.FS
 	dirty map[uint64][]byte
@@ -232,7 +235,7 @@ func (s *scratch) Alloc(bool) (uint64, error) {
 	return a, nil
 }
 
-// changes are the blocks that keep says, in order.
+// changes returns the modified blocks for which keep returns true, in address order.
 func (s *scratch) changes(keep func(a uint64) bool) (list []fs.Change) {
 	for a, b := range s.dirty {
 		if keep(a) {
@@ -243,7 +246,8 @@ func (s *scratch) changes(keep func(a uint64) bool) (list []fs.Change) {
 	return list
 }
 
-// moved gives the inode of a journal so many new blocks, as mkfs makes them, in place of its own.
+// moved replaces the blocks of a journal inode with the given number of new blocks, which it
+// formats as mkfs does.
 func (s *scratch) moved(was *fs.Inode, blocks uint64) error {
 	ip := &fs.Inode{S: s, Dinode: was.Dinode}
 	b, err := s.Dirty(ip.Num.Addr)
@@ -252,7 +256,7 @@ func (s *scratch) moved(was *fs.Inode, blocks uint64) error {
 	}
 	clear(b[ondisk.DinodeSize:])
 	ip.Height, ip.Size, ip.Blocks = 0, 0, 1
-	if _, err := ip.MapNew(blocks - 1); err != nil { // as high as it gets
+	if _, err := ip.MapNew(blocks - 1); err != nil { // grow the tree to its final height
 		return err
 	}
 	for n := range blocks {

@@ -10,11 +10,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// remakeTop makes the master or the root directory anew in its old block, of which
-// nothing is left, or only a dinode with unreadable entries (broken). false means that
-// the block is somebody else's. Master gets back the system inodes without which the next passes
-// cannot work, found by what is in them; the others follow when there are free
-// blocks (rebuildSystem). What hung on root gets names in lost+found.
+// remakeTop recreates the master or root directory in its old block. Either nothing is left of the
+// directory, or only a dinode with unreadable entries is left (broken). remakeTop returns false if
+// the block is used for something else.
+//
+// The system inodes that the next passes need are identified by their content and linked into
+// master again. The others follow once blocks can be allocated (see rebuildSystem). The former
+// children of root end up in lost+found.
 func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) {
 	name, flags := "root", uint32(0)
 	if master {
@@ -25,7 +27,7 @@ func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) 
 		return false, err
 	}
 	if !broken && ondisk.TypeOf(b) != ondisk.TypeNone || !c.inGroup(num.Addr) {
-		return false, nil // checkInodes says that the directory is lost
+		return false, nil // checkInodes reports the directory as lost
 	}
 	c.problem("The %s directory (inode %d) is lost: it is made anew", name, num.Addr)
 	ed := c.editor()
@@ -41,11 +43,12 @@ func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) 
 	return true, ed.flush()
 }
 
-// early are the names in master without which the passes before the repair know less: as many as fit into a
-// dinode of 512 bytes.
+// early lists the entries of master that the passes before the repair pass rely on. It holds only
+// as many names as fit in a 512-byte dinode.
 var early = []string{"jindex", "per_node", "rindex"}
 
-// nameSystem gives the early system inodes that are found their names in master again, and tells how many.
+// nameSystem searches for the system inodes in early that master no longer lists, and links them
+// into master again. It returns how many it linked.
 func (c *checker) nameSystem(master *fs.Inode) (int, error) {
 	var lost []string
 	for _, name := range early {
@@ -64,7 +67,7 @@ func (c *checker) nameSystem(master *fs.Inode) (int, error) {
 			continue
 		}
 		if err := master.AddEntry(name, d.Num, ondisk.DirentType(d.Mode)); errors.Is(err, fs.ErrReadOnly) {
-			break // full: the others follow when there are free blocks
+			break // master is full; the rest follow once blocks can be allocated
 		} else if err != nil {
 			return n, err
 		}
@@ -77,8 +80,8 @@ func (c *checker) nameSystem(master *fs.Inode) (int, error) {
 	return n, master.Put()
 }
 
-// inGroup tells whether a resource group has the block as data, before the rindex
-// was judged: that says so, or the headers do.
+// inGroup reports whether block a is a data block of a resource group. It runs before the rindex
+// has been validated, so it accepts either the rindex or the group headers as evidence.
 func (c *checker) inGroup(a uint64) bool {
 	if rgs, err := c.f.RGs(); err == nil {
 		if i, data := fs.FindRG(rgs, a); i >= 0 && data {
@@ -96,8 +99,8 @@ func (c *checker) inGroup(a uint64) bool {
 	return in
 }
 
-// eachDinode calls f for every block that a bitmap shows as a dinode, until f returns false. Once the resource
-// groups are known, those whose bitmap is lost are searched for inodes.
+// eachDinode calls f for every block that a bitmap marks as a dinode, until f returns false. Once
+// the resource groups are known, it also searches groups with a lost bitmap block by block.
 func (c *checker) eachDinode(f func(a uint64) bool) {
 	visit := func(r *ondisk.Rindex, bits []byte) bool {
 		list, _ := dinodesIn(nil, c.g, bits, r)
@@ -119,7 +122,7 @@ func (c *checker) eachDinode(f func(a uint64) bool) {
 		r := &c.rgs[i]
 		bits := make([]byte, int(r.Length)<<c.g.Shift)
 		if c.f.ReadBlocks(bits, r.Addr) != nil {
-			return // said at the end of the pass
+			return // reported at the end of the pass
 		}
 		lost := false
 		for k := range int(r.Length) {
@@ -139,8 +142,7 @@ func (c *checker) eachDinode(f func(a uint64) bool) {
 	}
 }
 
-// findSystem looks through the resource groups for the system inodes that a lost
-// master directory named.
+// findSystem searches the resource groups for the system inodes of a lost master directory.
 func (c *checker) findSystem(master ondisk.Inum) map[string]*fs.Inode {
 	out := map[string]*fs.Inode{}
 	c.eachDinode(func(a uint64) bool {
@@ -156,8 +158,8 @@ func (c *checker) findSystem(master ondisk.Inum) map[string]*fs.Inode {
 	return out
 }
 
-// kind tells by its content which system inode ip is: a name in master, or that of a
-// journal or of a file in per_node without its number. "" is none.
+// kind identifies a system inode by its content. It returns the inode's name in master, or the name
+// of a journal or per_node file without the number. It returns "" if the inode is not recognized.
 func (c *checker) kind(ip *fs.Inode) (string, error) {
 	if ip.IsDir() {
 		kind := ""
@@ -178,10 +180,10 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 	case ip.Stuffed() && ip.Size == ondisk.InumRangeSize:
 		return "inum_range", nil
 	case ip.Stuffed() && ip.Size == ondisk.StatfsChangeSize:
-		return "statfs_change", nil // and statfs
+		return "statfs_change", nil // or statfs, which has the same size
 	}
 	if ip.Flags&ondisk.DIJdata != 0 && ip.Size >= ondisk.RindexSize {
-		// The first entry of the rindex is that of a resource group.
+		// In an rindex file, the first entry points to a resource group header.
 		var r ondisk.Rindex
 		b := make([]byte, ondisk.RindexSize)
 		if _, err := ip.ReadAt(b, 0); err == nil && r.Decode(b) == nil && c.possible(r) {
@@ -205,8 +207,8 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// A journal in use may begin with a copy of any block; its data is not
-	// journaled itself, as that of rindex and quota is.
+	// A used journal may begin with a copy of any block. Unlike rindex and quota, a journal does
+	// not have the journaled data flag.
 	if ondisk.TypeOf(b) == ondisk.TypeQC {
 		return "quota_change", nil
 	}
@@ -216,12 +218,12 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 	return "", nil
 }
 
-// rejoin gives a system inode that master has lost its name again, if it is still
-// there; it has no other name then.
+// rejoin links a system inode into master again if master has lost the entry but the inode still
+// exists. Only inodes that have no other name are candidates.
 func (c *checker) rejoin(name string) (bool, error) {
 	want := name
 	if name == "statfs" {
-		want = "statfs_change" // as long; checkStatfs writes the content of all of them
+		want = "statfs_change" // same size; checkStatfs rewrites all of these files
 	}
 	var hit *inode
 	err := c.each(func(ip *inode) error {
@@ -232,7 +234,7 @@ func (c *checker) rejoin(name string) (bool, error) {
 		if err != nil {
 			return err
 		}
-		// mkfs makes statfs behind those of the nodes.
+		// For statfs take the last match, because mkfs creates it after the per-node files.
 		if kind, err := c.kind(d); err != nil || kind != want || hit != nil && name != "statfs" {
 			return err
 		}
@@ -267,8 +269,8 @@ func (c *checker) rejoin(name string) (bool, error) {
 	return true, c.setEntry(d, "..", master.Num)
 }
 
-// ordinary takes the mark of system inodes from one that goes to lost+found, and from
-// what is in it.
+// ordinary clears the system flag of an inode that moves to lost+found, and of everything below
+// that inode.
 func (c *checker) ordinary(ip *inode) error {
 	if !ip.system {
 		return nil
@@ -289,12 +291,12 @@ func (c *checker) ordinary(ip *inode) error {
 	})
 }
 
-// restoreRindex writes the resource groups that the check has worked with into the rindex file, if that has
-// lost any of them.
+// restoreRindex writes the resource groups that the check has used to the rindex file, if any of
+// them are missing from the file.
 func (c *checker) restoreRindex() error {
 	master, err := c.f.Master()
 	if err != nil {
-		return nil // said before
+		return nil // already reported
 	}
 	data := make([]byte, len(c.rgs)*ondisk.RindexSize)
 	for i := range c.rgs {

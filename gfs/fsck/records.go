@@ -8,14 +8,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// entryOf is a record without its place in the block.
+// entryOf converts an on-disk record to an fs.Entry, which has no position in a block.
 func entryOf(e *ondisk.Entry) fs.Entry {
 	return fs.Entry{Name: string(e.Name), Inum: e.Inum, Type: e.Type}
 }
 
-// records gives the entries of a damaged directory block that can still be told, also behind a record that
-// does not chain. The hash in a record says what its name was: a name that is wrong in one byte, or in its
-// length, is made right by it. want is how many the block should have.
+// records returns the entries that can be salvaged from a damaged directory block, including those
+// after a break in the record chain. It uses the hash in a record to correct a name that has one
+// wrong byte or a wrong length. want is the expected number of entries.
 func records(b []byte, want int) (list []fs.Entry) {
 	for off := ondisk.DirStart(b); off+ondisk.DirentSize <= len(b); {
 		e, ok := record(b, off)
@@ -45,8 +45,9 @@ func records(b []byte, want int) (list []fs.Entry) {
 	return list
 }
 
-// behind is where the record after a good one begins: where its length says, unless that is no record and one
-// begins before. The remains of removed entries lead to where the length says.
+// behind returns the offset of the record that follows the valid record e. It trusts e's length,
+// unless there is no valid record at that offset and one begins earlier. The remains of deleted
+// entries do not count, and are recognized because their chain ends exactly where e ends.
 func behind(b []byte, off int, e *ondisk.Entry) int {
 	next := off + int(e.RecLen)
 	if next == len(b) {
@@ -75,14 +76,15 @@ func behind(b []byte, off int, e *ondisk.Entry) int {
 	return next
 }
 
-// named tells whether a record with a name that goes with its hash begins at offset at.
+// named reports whether a record whose name matches its hash begins at offset at.
 func named(b []byte, at int) bool {
 	e, ok := record(b, at)
 	return ok && !e.Sentinel() && ondisk.NameHash(e.Name) == e.Hash
 }
 
-// hidden gives what looks like entries in the free space behind others: removed ones, or those that a record
-// with too great a length has swallowed. How many entries the block says that it has tells them apart.
+// hidden returns apparent entries in the unused space at the end of other records. They are either
+// deleted entries or live entries that are covered by a record whose length is too large. The
+// caller distinguishes the two cases by the block's entry count.
 func hidden(b []byte) (list []ondisk.Entry) {
 	for off := ondisk.DirStart(b); off+ondisk.DirentSize <= len(b); {
 		e, ok := record(b, off)
@@ -108,7 +110,7 @@ func hidden(b []byte) (list []ondisk.Entry) {
 	return list
 }
 
-// record reads one; ok tells that its lengths are possible.
+// record decodes the record at offset off. ok reports whether its lengths are valid.
 func record(b []byte, off int) (e ondisk.Entry, ok bool) {
 	if off+ondisk.DirentSize > len(b) {
 		return e, false
@@ -131,8 +133,9 @@ func record(b []byte, off int) (e ondisk.Entry, ok bool) {
 	return e, true
 }
 
-// resync finds where the next record begins: where the length says, if there is one, else at the first
-// place with a name that goes with its hash.
+// resync returns the offset of the record that follows a damaged record of length rec. It trusts
+// rec if a valid record begins there, and otherwise searches for the first name that matches its
+// hash.
 func resync(b []byte, off, rec int) int {
 	if at := off + rec; rec >= ondisk.DirentLen(1) && rec%8 == 0 && at <= len(b) {
 		if at == len(b) {
@@ -152,7 +155,7 @@ func resync(b []byte, off, rec int) int {
 	return len(b)
 }
 
-// nameIn finds the name of an unknown length that has the hash.
+// nameIn returns the prefix of b that has the given hash, or nil if there is none.
 func nameIn(b []byte, hash uint32) []byte {
 	sum := uint32(0)
 	for n := range min(len(b), ondisk.MaxName) {
@@ -163,14 +166,15 @@ func nameIn(b []byte, hash uint32) []byte {
 	return nil
 }
 
-// trueName is the name that has the hash and differs in one byte at most. Where there is none it is the
-// hash that is wrong.
+// trueName returns the name that has the given hash and differs from name in at most one byte. If
+// there is none, the hash must be the damaged part, and name is returned unchanged.
 func trueName(name []byte, hash uint32) []byte {
 	diff := ondisk.NameHash(name) ^ hash
 	if diff == 0 {
 		return name
 	}
-	// A checksum is linear: a byte that is changed by d changes it by that of d and the zeroes behind it.
+	// A CRC is linear. XORing one byte with d changes the CRC by the CRC of d followed by as many
+	// zeros as there are bytes after it.
 	var by [256]uint32
 	copy(by[:], crc32.IEEETable[:])
 	for i := len(name) - 1; i >= 0; i-- {
@@ -186,12 +190,13 @@ func trueName(name []byte, hash uint32) []byte {
 	return name
 }
 
-// nameable tells whether a program can open a file by the name.
+// nameable reports whether name is a valid filename: not empty, and without NUL or slash.
 func nameable(name []byte) bool {
 	return len(name) > 0 && bytes.IndexByte(name, 0) < 0 && bytes.IndexByte(name, '/') < 0
 }
 
-// near tells whether two numbers differ in one byte at most, as one that was damaged does.
+// near reports whether a and b differ in at most one byte, which suggests that one is a damaged
+// version of the other.
 func near(a, b uint64) bool {
 	for d := a ^ b; d != 0; d >>= 8 {
 		if d&0xff != 0 {

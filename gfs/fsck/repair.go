@@ -10,10 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// repair does what needs free blocks, now that the bitmaps can be trusted.
+// repair makes the repairs that allocate blocks. It runs after the bitmaps have been corrected.
 func (c *checker) repair() error {
-	// First the directories by which journals and system files are found: those that
-	// look empty now would get new ones.
+	// Refill the system directories first. While they look empty, the steps below would recreate
+	// the journals and system files in them.
 	for addr, entries := range c.salvage {
 		if ip := c.find(addr); ip != nil && ip.system {
 			if err := c.refill(addr, entries); err != nil {
@@ -22,14 +22,14 @@ func (c *checker) repair() error {
 			delete(c.salvage, addr)
 		}
 	}
-	// What several files had is copied before one of them, a system file, is written anew.
+	// Copy shared blocks before a system file that shares them is rewritten.
 	if err := c.cloneBlocks(); err != nil {
 		return err
 	}
 	if err := c.rebuildSystem(); err != nil {
 		return err
 	}
-	n, err := c.countJournals() // there may be more directories to count by than before
+	n, err := c.countJournals() // more system directories may be readable now
 	if err != nil {
 		return err
 	}
@@ -54,8 +54,8 @@ func (c *checker) repair() error {
 	return c.lostFound()
 }
 
-// mendJournals fills holes that the passes before have torn into journals whose
-// pointers were wrong. The journals are clean: what was in them is in place.
+// mendJournals fills the holes that earlier passes left in journals by clearing invalid pointers.
+// These journals are clean, because their content has already been written in place.
 func (c *checker) mendJournals() error {
 	for i := range c.journals {
 		if c.missing[i] {
@@ -64,7 +64,7 @@ func (c *checker) mendJournals() error {
 		j, err := journal.Open(c.f, i)
 		switch {
 		case err == nil && !c.broken[i], errors.Is(err, fs.ErrNotExist):
-			continue // one without an entry is made anew
+			continue // a journal without an entry is recreated later
 		case err == nil:
 			if err := j.Reset(c.dev); err != nil {
 				return err
@@ -106,8 +106,8 @@ func (c *checker) mendJournals() error {
 		if err := c.place(tx); err != nil {
 			return err
 		}
-		// fsck.gfs2 and older kernels look for the head by bisection: the sequence
-		// has to rise from block to block, also where the new blocks are.
+		// fsck.gfs2 and older kernels find the head by binary search, so the sequence number must
+		// increase from block to block, including in the new blocks.
 		if j, err = journal.Open(c.f, i); err != nil {
 			return err
 		}
@@ -119,10 +119,10 @@ func (c *checker) mendJournals() error {
 	return nil
 }
 
-// batch is how many changes are gathered before they are in place.
+// batch is the number of entries that are added in one transaction.
 const batch = 4096
 
-// refill puts the entries of a rebuilt directory back.
+// refill adds the salvaged entries back to a rebuilt directory.
 func (c *checker) refill(addr uint64, entries []fs.Entry) error {
 	for len(entries) > 0 {
 		tx, err := c.f.Begin()
@@ -151,7 +151,7 @@ func (c *checker) refill(addr uint64, entries []fs.Entry) error {
 	return nil
 }
 
-// cloneBlocks gives files that shared a block a copy.
+// cloneBlocks gives each file that lost a shared block its own copy of the block.
 func (c *checker) cloneBlocks() error {
 	for _, cl := range c.clones {
 		tx, err := c.f.Begin()
@@ -192,14 +192,14 @@ func (c *checker) cloneBlocks() error {
 	return nil
 }
 
-// checkQuotaChanges wants every block of the nodes' quota files to be there and to carry its header: without,
-// the kernel does not mount.
+// checkQuotaChanges ensures that every block of the per-node quota_change files exists and has a
+// valid header. The kernel refuses to mount otherwise.
 func (c *checker) checkQuotaChanges() error {
 	for i := range c.journals {
 		file := "quota_change" + strconv.Itoa(i)
 		ip, err := c.f.System("per_node", file)
 		if err != nil || ip.Stuffed() {
-			continue // said before
+			continue // already reported
 		}
 		var lost []uint64
 		for n := range ip.Size >> c.g.Shift {
@@ -256,10 +256,9 @@ func (c *checker) checkQuotaChanges() error {
 	return nil
 }
 
-// checkInum wants the counter of formal inode numbers to be there. Its value is
-// not judged: the kernel (6.1) numbers inodes by the generation of
-// their resource group instead, so numbers above it are common, and so are equal
-// ones.
+// checkInum ensures that the counter of formal inode numbers exists. It does not validate the
+// value, because the kernel (6.1) numbers inodes by the generation of their resource group instead.
+// Numbers above the counter are therefore common, and so are duplicates.
 func (c *checker) checkInum() error {
 	ip, err := c.f.System("inum")
 	switch {
@@ -285,7 +284,7 @@ func (c *checker) checkInum() error {
 	return c.put(ip.Num.Addr, b)
 }
 
-// lostFound gives every inode without a name one.
+// lostFound links every orphaned inode into lost+found, unless its old name can be restored.
 func (c *checker) lostFound() error {
 	var lost []*inode
 	top := map[uint64]bool{c.f.Super.Master.Addr: true, c.f.Super.Root.Addr: true}
@@ -378,8 +377,8 @@ func (c *checker) lostFound() error {
 	return nil
 }
 
-// renamed gives inodes the names back that their entries had before a number in them was damaged, and
-// returns the others.
+// renamed restores the names of orphaned inodes whose entries were removed because of a damaged
+// field. It returns the inodes that are still orphaned.
 func (c *checker) renamed(lost []*inode) (rest []*inode, err error) {
 	for _, ip := range lost {
 		at, ok := c.maybe[ip.addr]
@@ -433,8 +432,8 @@ func kindName(ip *inode) string {
 	return "file"
 }
 
-// openLostFound finds or makes lost+found in the root directory; nil when there
-// is no space.
+// openLostFound returns lost+found in the root directory, creating it if necessary. It returns nil
+// if there is no space.
 func (c *checker) openLostFound(root *inode) (*inode, error) {
 	d, err := fs.ReadInode(c.f, root.addr)
 	if err != nil {
@@ -485,14 +484,14 @@ func (c *checker) openLostFound(root *inode) (*inode, error) {
 	return ip, nil
 }
 
-// checkLinks compares link counts with the names found.
+// checkLinks sets each link count to the number of entries that were found.
 func (c *checker) checkLinks() error {
 	return c.each(func(ip *inode) error {
 		if ip.unlinked || ip.nlink == ip.found || ip.found == 0 {
 			return nil
 		}
-		// Directories that were made in the repair pass carry the right count
-		// already but for children added since.
+		// Reread the count from the dinode. A directory that the repair pass created already has
+		// the right count, unless children were added since.
 		b, err := c.block(ip.addr)
 		if err != nil {
 			return err

@@ -9,9 +9,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// checkRindex trusts, in this order: the rindex where entry and header agree;
-// an entry that is possible by itself (the header is rebuilt); a header that is
-// possible by itself and that the rindex lacks (found by a scan).
+// checkRindex validates and repairs the resource group index. It trusts, in this order:
+//   - an rindex entry that agrees with its group header;
+//   - an entry that is plausible on its own (the header is rebuilt);
+//   - a plausible header that is missing from the rindex (found by a scan).
 func (c *checker) checkRindex() error {
 	rgs, err := c.f.RGs()
 	if err != nil && !damaged(err) {
@@ -36,7 +37,8 @@ func (c *checker) checkRindex() error {
 		return err
 	}
 	for i := range good {
-		// A hole between two groups that could hold one: the entry is lost.
+		// If a gap between two groups is large enough for a group and contains a header, an entry
+		// has been lost.
 		if i+1 < len(good) {
 			next := good[i+1].Addr
 			if e := good[i].Data0 + uint64(good[i].Data); next-e >= 16 && c.headerIn(e, next) {
@@ -71,8 +73,9 @@ func (c *checker) checkRindex() error {
 	return c.findMaster()
 }
 
-// findMaster looks once more for the master and the root directory, and for what master should name: before
-// the resource groups were known not all of them could be searched.
+// findMaster searches again for the master and root directories and for the system inodes that
+// belong in master. The first search could not cover all resource groups, because they were not yet
+// known.
 func (c *checker) findMaster() error {
 	ed := c.editor()
 	master, err := fs.ReadInode(ed, c.f.Super.Master.Addr)
@@ -86,7 +89,7 @@ func (c *checker) findMaster() error {
 	switch {
 	case err == nil:
 		if n, err = c.nameSystem(master); damaged(err) {
-			return nil // its entries are damaged: it is rebuilt from them
+			return nil // master's entries are damaged; it is rebuilt later
 		} else if err != nil {
 			return err
 		}
@@ -102,14 +105,15 @@ func (c *checker) findMaster() error {
 		return nil
 	}
 
-	// The rindex may be there, too.
+	// The search may have recovered the rindex file too, so check it again.
 	c.f.Believe(nil)
 	c.found, c.rgs = nil, nil
 	return c.checkRindex()
 }
 
-// possible judges an entry without looking at the disk. One that is right in everything but the end
-// of the device is no damage: the device has become shorter, and c.lacks says by how many blocks.
+// possible reports whether an rindex entry is plausible, without reading the disk. An entry that is
+// valid but extends beyond the device is not damaged. It means that the device has shrunk, and
+// possible records the number of missing blocks in c.lacks.
 func (c *checker) possible(r ondisk.Rindex) bool {
 	end := r.Data0 + uint64(r.Data)
 	if r.Addr <= c.g.SBBlock() || r.Data == 0 || r.Data%ondisk.NBBY != 0 || r.Bitbytes != r.Data/ondisk.NBBY ||
@@ -123,7 +127,7 @@ func (c *checker) possible(r ondisk.Rindex) bool {
 	return true
 }
 
-// whole is ErrShort if there are groups beyond the end of the device.
+// whole returns ErrShort if any resource group extends beyond the end of the device.
 func (c *checker) whole() error {
 	if c.lacks == 0 {
 		return nil
@@ -133,8 +137,8 @@ func (c *checker) whole() error {
 		ErrShort, have+c.lacks<<c.g.Shift, have, c.lacks<<c.g.Shift)
 }
 
-// header reads block a as a resource group's header and makes the rindex entry
-// that goes with it. A copy in a journal says that it belongs elsewhere.
+// header decodes b, read from block a, as a resource group header and returns the matching rindex
+// entry. It rejects a copy in a journal, whose fields refer to another location.
 func (c *checker) header(b []byte, a uint64) (ondisk.Rindex, bool) {
 	var h ondisk.Rgrp
 	if ondisk.CheckMeta(b, ondisk.TypeRG) != nil || h.Decode(b) != nil || !ondisk.RgrpCRCOK(b) || h.Data0 <= a || h.Data0-a > 1<<20 {
@@ -144,7 +148,7 @@ func (c *checker) header(b []byte, a uint64) (ondisk.Rindex, bool) {
 	return r, c.possible(r)
 }
 
-// headerIn looks for a header in the first blocks of a gap.
+// headerIn reports whether one of the first blocks of a gap is a resource group header.
 func (c *checker) headerIn(from, to uint64) bool {
 	for a := from; a < min(to, from+8); a++ {
 		if b, err := c.f.Block(a); err == nil {
@@ -156,8 +160,8 @@ func (c *checker) headerIn(from, to uint64) bool {
 	return false
 }
 
-// scan reads the device for headers that are where they say, and adds those
-// that known does not cover.
+// scan searches the device for resource group headers whose fields match their location. It returns
+// known together with the groups that were missing from it.
 func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 	out := append([]ondisk.Rindex(nil), known...)
 	const window = 1 << 20
@@ -167,7 +171,7 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 			a = out[i].Data0 + uint64(out[i].Data)
 			continue
 		}
-		// Up to the next known one: its own header is not to be found again.
+		// Read only up to the next known group, so that its header is not found again.
 		n := min(uint64(window)>>c.g.Shift, c.f.Blocks()-a)
 		if i := sort.Search(len(out), func(x int) bool { return out[x].Addr > a }); i < len(out) {
 			n = min(n, out[i].Addr-a)
@@ -181,7 +185,7 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 			if !ok {
 				continue
 			}
-			// Found ones may not run into what is known already.
+			// A newly found group must not overlap a known group.
 			if i := sort.Search(len(out), func(x int) bool { return out[x].Addr > r.Addr }); i < len(out) && r.Data0+uint64(r.Data) > out[i].Addr {
 				continue
 			}
@@ -197,15 +201,18 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 	return c.between(out), nil
 }
 
-// between adds the groups whose entry and header are both lost: where there is room for some between two
-// others, or before the first. They are as long as their neighbours; what is left over is one if anything of
-// a filesystem stands there, as mkfs gives journals groups of their own.
+// between adds the groups that have lost both their rindex entry and their header. It fills gaps
+// between known groups, and before the first, with groups of the same size as the known ones. Any
+// remainder becomes a group if it contains filesystem metadata, because mkfs gives journals their
+// own groups.
 func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
-	var like ondisk.Rindex // one that has another right behind it
+	var like ondisk.Rindex // a group that is directly followed by another
 	for i := 1; i < len(rgs); i++ {
 		if r := rgs[i-1]; r.Data0+uint64(r.Data) <= rgs[i].Addr && rgs[i].Addr-r.Data0-uint64(r.Data) < ondisk.NBBY {
 			like = r
-			like.Data0 = rgs[i].Addr // its end, with the blocks that are no whole byte of a bitmap
+			// Data0 is reused for the end of the group, including the trailing blocks that do not
+			// fill a bitmap byte.
+			like.Data0 = rgs[i].Addr
 			break
 		}
 	}
@@ -213,7 +220,7 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 	var out []ondisk.Rindex
 	end := c.g.SBBlock() + 1
 	for _, r := range rgs {
-		// From behind: what stands before the first may be a stripe's.
+		// Fill the gap backward, because the space before the first group may be stripe alignment.
 		first := len(out)
 		add := func(at, length, data uint64) bool {
 			x := ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data), Bitbytes: uint32(data / ondisk.NBBY)}
@@ -238,7 +245,8 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 	return out
 }
 
-// inhabited tells whether an inode or a journal's header stands in its place between two blocks.
+// inhabited reports whether the blocks [from, to) include a dinode or log header that carries its
+// own address.
 func (c *checker) inhabited(from, to uint64) bool {
 	for a := from; a < to; a++ {
 		b, err := c.f.Block(a)
@@ -261,8 +269,8 @@ func (c *checker) inhabited(from, to uint64) bool {
 	return false
 }
 
-// writeRindex puts entries into the blocks that the rindex file has. Every
-// filesystem has room for all its entries there unless the dinode is lost too.
+// writeRindex writes the entries to the existing blocks of the rindex file. Those blocks always
+// have space for all entries, unless the dinode is lost too.
 func (c *checker) writeRindex(rgs []ondisk.Rindex) error {
 	c.f.Drop()
 	ip, err := c.f.System("rindex")
@@ -291,7 +299,8 @@ func (c *checker) writeRindex(rgs []ondisk.Rindex) error {
 		copy(di[ondisk.DinodeSize:], data)
 		return c.put(ip.Num.Addr, di)
 	}
-	// Where a pointer is wrong the block is another's.
+	// Verify every block before overwriting it, because a damaged pointer may lead to another
+	// file's block.
 	var blocks []uint64
 	for n := uint64(0); n*uint64(c.g.BlockSize) < ip.Size; n++ {
 		a, err := ip.Map(n)
@@ -317,9 +326,10 @@ func (c *checker) writeRindex(rgs []ondisk.Rindex) error {
 	return c.put(ip.Num.Addr, di)
 }
 
-// listed tells whether the block of the rindex file at byte at of it has an entry for a resource group.
+// listed reports whether b, the block at byte offset at of the rindex file, has an entry for r.
 func listed(b []byte, at uint64, r ondisk.Rindex) bool {
-	first := (at+ondisk.RindexSize-1)/ondisk.RindexSize*ondisk.RindexSize - at // the first that begins here
+	// first is the offset of the first entry that begins in this block.
+	first := (at+ondisk.RindexSize-1)/ondisk.RindexSize*ondisk.RindexSize - at
 	for off := int(first); off+ondisk.RindexSize <= len(b); off += ondisk.RindexSize {
 		var e ondisk.Rindex
 		if e.Decode(b[off:]) == nil && e.Addr == r.Addr && e.Data0 == r.Data0 {
@@ -329,14 +339,14 @@ func listed(b []byte, at uint64, r ondisk.Rindex) bool {
 	return false
 }
 
-// loadRindex reads the repaired index and rebuilds headers that do not agree
-// with it; their counters come right in the bitmaps pass.
+// loadRindex loads the repaired index. Later passes rebuild the headers that disagree with it, and
+// the bitmaps pass corrects their counters.
 func (c *checker) loadRindex() error {
 	c.f.Drop()
 	c.f.Believe(nil)
 	rgs, err := c.f.RGs()
 	if c.found != nil && (err != nil || len(rgs) < len(c.found) || slices.ContainsFunc(rgs, func(r ondisk.Rindex) bool { return !c.possible(r) })) {
-		rgs, err = c.found, nil // no journal had it either
+		rgs, err = c.found, nil // journal replay did not restore the file either
 	} else {
 		c.found = nil
 	}
@@ -344,7 +354,7 @@ func (c *checker) loadRindex() error {
 		return err
 	}
 	c.rgs = append([]ondisk.Rindex(nil), rgs...)
-	c.f.Believe(c.rgs) // also if the passes find that the file is none
+	c.f.Believe(c.rgs) // even if later passes reject the rindex file
 	c.lastRG = 0
 	if c.blocks == nil {
 		c.blocks = newBlockMap(c.f.Blocks() + 1)

@@ -12,23 +12,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// group is what a scanner found out about a resource group. Nearly all inodes
-// of a filesystem are files with nothing wrong and at most one level of
-// pointers: those are judged here, side by side. What a scanner is not sure of
-// is the checker's, which reads it again and takes one at a time.
+// group holds a scanner's results for one resource group. Nearly all inodes are undamaged files
+// with at most one level of pointers, and the scanners validate those in parallel. A scanner leaves
+// any other inode to the checker, which rereads such inodes one at a time.
 type group struct {
 	first uint64 // its first data block
 	bits  []byte // header and bitmap blocks
-	sound bool   // their headers are as they should be
-	zero  bool   // the bitmap says that nothing is in use
+	sound bool   // the headers of those blocks are valid
+	zero  bool   // the bitmap is entirely free
 	files files
-	plain []inode  // those that are no ordinary files: with several links
-	runs  []run    // blocks of both but their dinodes
-	rest  []uint64 // the other dinodes
-	top   uint64   // highest formal number of the plain ones
+	plain []inode  // valid inodes that files cannot hold, such as hard links
+	runs  []run    // blocks used by files and plain, excluding dinodes
+	rest  []uint64 // dinodes left to the checker
+	top   uint64   // highest formal number in files and plain
 }
 
-// reset makes g ready for another resource group; it keeps its memory.
+// reset prepares g for another resource group and reuses its memory.
 func (g *group) reset(first uint64, bytes int) {
 	*g = group{first: first, bits: slices.Grow(g.bits[:0], bytes)[:bytes], files: files{list: g.files.list[:0]}, plain: g.plain[:0], runs: g.runs[:0], rest: g.rest[:0]}
 }
@@ -36,8 +35,8 @@ func (g *group) reset(first uint64, bytes int) {
 // run is a range of blocks.
 type run struct{ start, n uint64 }
 
-// scanAll gives f every resource group in order. Only a few are in memory at a
-// time, whatever the size of the filesystem.
+// scanAll scans the resource groups in parallel and calls f for each of them in order. Only a few
+// groups are in memory at a time, regardless of the size of the filesystem.
 func (c *checker) scanAll(f func(i int, g *group) error) error {
 	workers := runtime.GOMAXPROCS(0)
 	eg, ctx := errgroup.WithContext(c.ctx)
@@ -64,7 +63,7 @@ func (c *checker) scanAll(f func(i int, g *group) error) error {
 	})
 	for range workers {
 		eg.Go(func() error {
-			// fs.FS is for one goroutine: each has its own, with its own cache.
+			// fs.FS is not safe for concurrent use, so each worker has its own, with its own cache.
 			own, err := fs.Open(c.dev)
 			if err != nil {
 				return err
@@ -98,15 +97,15 @@ func (c *checker) scanAll(f func(i int, g *group) error) error {
 }
 
 type scanner struct {
-	used *sync.Pool // of groups that the checker is done with
+	used *sync.Pool // groups that the checker has finished with
 	f    *fs.FS
 	g    ondisk.Geometry
 	rgs  []ondisk.Rindex
 	last int // resource group of the last valid block
 	buf  []byte
 	ea   []byte   // an attribute block
-	ip   fs.Inode // the one at hand
-	at   []uint64 // dinodes of the group at hand
+	ip   fs.Inode // the current inode
+	at   []uint64 // dinodes of the current group
 }
 
 func (s *scanner) scan(r *ondisk.Rindex) (*group, error) {
@@ -135,7 +134,7 @@ func (s *scanner) scan(r *ondisk.Rindex) (*group, error) {
 	return out, err
 }
 
-// valid is checker.valid for one goroutine.
+// valid is like checker.valid, but uses the scanner's own state.
 func (s *scanner) valid(a uint64) bool {
 	if r := &s.rgs[s.last]; a >= r.Data0 && a < r.Data0+uint64(r.Data) {
 		return true
@@ -148,8 +147,8 @@ func (s *scanner) valid(a uint64) bool {
 	return true
 }
 
-// plain takes an inode in if nothing at all is to be said about it; every
-// condition is one that walkInode would report or treat apart.
+// plain records an inode in out and returns true if the inode needs no further checking. Each
+// condition that it rejects is one that walkInode reports or handles specially.
 func (s *scanner) plain(out *group, addr uint64, b []byte) bool {
 	ip := &s.ip
 	if ondisk.CheckMeta(b, ondisk.TypeDI) != nil || ip.Decode(b) != nil {
@@ -201,10 +200,11 @@ func (s *scanner) plain(out *group, addr uint64, b []byte) bool {
 	return true
 }
 
-// attributes visits the blocks of extended attributes, each once.
+// attributes calls add once for each extended attribute block, and reports whether all of the
+// blocks are valid.
 func (s *scanner) attributes(ip *fs.Inode, add func(a uint64) bool) bool {
 	if ip.Flags&ondisk.DIEAIndirect == 0 {
-		// Nearly always one block with all values in it.
+		// In the common case, a single block holds all the values.
 		if s.ea == nil {
 			s.ea = make([]byte, s.g.BlockSize)
 		}

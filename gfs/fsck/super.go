@@ -10,11 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// openSuper opens the filesystem. A superblock that is damaged, or that names
-// directories which are none, is made right from what the device holds: its other
-// fields, the first resource group for the block size, and a search for the
-// master and root directories along the resource groups. Without a resource group
-// there is no filesystem, and nothing is written.
+// openSuper opens the filesystem. If the superblock is damaged or does not point to valid master
+// and root directories, openSuper rebuilds it. It keeps the intact fields, derives the block size
+// from the first resource group, and searches the resource groups for the two directories. If it
+// finds no resource group, it concludes that there is no filesystem to rebuild and writes nothing.
 func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS, error) {
 	f, err := fs.Open(dev)
 	switch {
@@ -23,13 +22,13 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 	case err == nil:
 	case errors.Is(err, ondisk.ErrMagic), errors.Is(err, ondisk.ErrType), errors.Is(err, ondisk.ErrSB):
 	default:
-		return nil, err // newer, older, or unreadable
+		return nil, err // format too new or too old, or a read error
 	}
 	old, cause := f, err
 	g, first, ok := findFirstRG(dev)
 	if !ok {
 		if cause == nil {
-			return old, nil // the passes say what is missing
+			return old, nil // the passes report what is missing
 		}
 		if !errors.Is(cause, ondisk.ErrSB) {
 			cause = fmt.Errorf("%w: %w", ErrNoFS, cause)
@@ -49,7 +48,7 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 	}
 	sb.MetaHeader, sb.MultihostFormat = ondisk.Meta(ondisk.TypeSB), ondisk.FormatMulti
 	if sb.FSFormat != ondisk.Format1801 {
-		sb.FSFormat = ondisk.Format1802 // reads all that 1801 has
+		sb.FSFormat = ondisk.Format1802 // a superset of format 1801
 	}
 	sb.BlockSize, sb.BlockShift = uint32(g.BlockSize), uint32(g.Shift)
 	if p := ondisk.CString(sb.LockProto[:]); p != "lock_dlm" && p != "lock_nolock" {
@@ -64,7 +63,8 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 		_, err := dev.WriteAt(b, ondisk.SBOffset)
 		return err
 	}
-	// In memory first: what is found decides whether this is a filesystem.
+	// Try the new superblock in memory first. The search below decides whether the device holds a
+	// filesystem at all.
 	probe, err := fs.With(dev, sb)
 	if err != nil {
 		return nil, err
@@ -98,8 +98,8 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 	return fs.Open(dev)
 }
 
-// topDir tells whether num is a directory that is its own parent, as only master
-// and root are; master has the rindex.
+// topDir reports whether num is a directory that is its own parent, which is true only of master
+// and root. If master is set, the directory must also contain the rindex.
 func topDir(f *fs.FS, num ondisk.Inum, master bool) bool {
 	ip, err := fs.ReadInode(f, num.Addr)
 	if err != nil || !ip.IsDir() || ip.Num != num {
@@ -113,13 +113,14 @@ func topDir(f *fs.FS, num ondisk.Inum, master bool) bool {
 	return !master || err == nil
 }
 
-// findFirstRG looks behind the superblock for a resource group that is where it
-// says it is in blocks of some size: that tells the block size. A device whose beginning
-// holds no block of GFS2 at all is not read to where the second group may be.
+// findFirstRG searches after the superblock for a resource group header whose fields match its
+// location for some block size. It returns the geometry for that size and the header's block. If
+// the start of the device contains no GFS2 block at all, it does not read on to where the second
+// group might be.
 func findFirstRG(dev journal.Device) (ondisk.Geometry, uint64, bool) {
 	const (
-		window  = 16 << 20 // a stripe unit may lie before the first group
-		largest = 2 << 30  // the size of a group
+		window  = 16 << 20 // the first group may be offset by a stripe unit
+		largest = 2 << 30  // the maximum size of a group
 	)
 	buf := make([]byte, window)
 	ours := false
@@ -146,8 +147,8 @@ func findFirstRG(dev journal.Device) (ondisk.Geometry, uint64, bool) {
 	return ondisk.Geometry{}, 0, false
 }
 
-// groupAt finds the block size with which the header b of a resource group is in its place, byte at of the
-// device, and the block where that is.
+// groupAt returns the geometry for which the resource group header b belongs at byte offset at of
+// the device, and the corresponding block number.
 func groupAt(b []byte, at int64) (ondisk.Geometry, uint64, bool) {
 	var h ondisk.Rgrp
 	if h.Decode(b) != nil || !ondisk.RgrpCRCOK(b) {
@@ -163,9 +164,9 @@ func groupAt(b []byte, at int64) (ondisk.Geometry, uint64, bool) {
 	return ondisk.Geometry{}, 0, false
 }
 
-// eachGroup reads the resource groups from the one at block a on, each from where the
-// header before it says that it is, until f returns false or a header is damaged. bits
-// are a group's header blocks.
+// eachGroup calls do for each resource group, starting at block a and following each header's Skip
+// field to the next group. It stops when do returns false or a header is damaged. bits holds the
+// group's header and bitmap blocks.
 func eachGroup(f *fs.FS, a uint64, do func(r *ondisk.Rindex, bits []byte) bool) {
 	g := f.Geometry()
 	for {
@@ -183,8 +184,8 @@ func eachGroup(f *fs.FS, a uint64, do func(r *ondisk.Rindex, bits []byte) bool) 
 	}
 }
 
-// findTop searches the resource groups from the one at block a on for the two
-// directories that are their own parents.
+// findTop searches the resource groups, starting at block a, for the two directories that are their
+// own parents.
 func findTop(f *fs.FS, a uint64) (master, root ondisk.Inum) {
 	look := func(at uint64) {
 		ip, err := fs.ReadInode(f, at)
@@ -205,7 +206,8 @@ func findTop(f *fs.FS, a uint64) (master, root ondisk.Inum) {
 		}
 		return master.Addr == 0 || root.Addr == 0
 	})
-	// The headers before the first group that was found are overwritten, its inodes may be whole.
+	// Any headers before the first group found were overwritten, but the inodes there may be
+	// intact.
 	for at := f.Geometry().SBBlock() + 1; at < a && (master.Addr == 0 || root.Addr == 0); at++ {
 		look(at)
 	}
@@ -218,8 +220,9 @@ func findTop(f *fs.FS, a uint64) (master, root ondisk.Inum) {
 	return master, root
 }
 
-// lostTop finds out where the master or the root directory was by the ".." of those that were in it: most of
-// the directories whose parent is gone, zero if there is none.
+// lostTop infers the former location of the master or root directory from the ".." entries of its
+// subdirectories. It returns the missing parent that the most directories refer to, or zero if
+// there is none.
 func lostTop(f *fs.FS, a uint64, master bool) (top ondisk.Inum) {
 	votes := map[ondisk.Inum]int{}
 	ask := func(at uint64) {

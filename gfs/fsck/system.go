@@ -11,11 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// mend repairs the parts of a dinode without which nothing else in it is read: its
-// header, its number, and the height of a directory that has no hash table. It
-// does so only where the rest says that there is an inode: its own address, or
-// the formal number that the entry formal belongs to, and a possible mode. It
-// tells whether b has changed.
+// mend repairs the dinode fields that must be valid before the rest can be read: the header, and
+// the height of a directory without a hash table. It reports whether it changed b.
+//
+// mend acts only if the other fields show that b is an inode. The mode must be valid, and the
+// dinode must carry either its own address or the formal number from its directory entry.
 func (c *checker) mend(addr, formal uint64, b []byte) (bool, error) {
 	var d ondisk.Dinode
 	if err := d.Decode(b); err != nil {
@@ -41,8 +41,9 @@ func (c *checker) mend(addr, formal uint64, b []byte) (bool, error) {
 	return true, d.Encode(b)
 }
 
-// checkSystem mends the inodes that every later pass reads: master, root, and what
-// hangs below master. There the entries are believed, for mkfs wrote them once.
+// checkSystem repairs the inodes that every later pass reads: master, root, and everything below
+// master. It trusts the directory entries below master, because mkfs wrote them once and they do
+// not change.
 func (c *checker) checkSystem() error {
 	queue := []fs.Entry{{Inum: c.f.Super.Master, Type: ondisk.DTDir}, {Inum: c.f.Super.Root, Type: ondisk.DTDir}}
 	seen := map[uint64]bool{}
@@ -78,7 +79,8 @@ func (c *checker) checkSystem() error {
 			return err
 		}
 		if ondisk.CheckMeta(b, ondisk.TypeDI) != nil {
-			// Lost. Other inodes than these two are made anew when there are free blocks.
+			// The dinode is lost. Master and root are recreated now, and other inodes once blocks
+			// can be allocated.
 			if num == c.f.Super.Master || num == c.f.Super.Root {
 				made, err := c.remakeTop(num, num == c.f.Super.Master, false)
 				if err != nil {
@@ -109,7 +111,7 @@ func (c *checker) checkSystem() error {
 		if err != nil || !ip.IsDir() {
 			continue
 		}
-		// Damage in between costs what lies behind it; the directory is judged later.
+		// Entries after a damaged record are skipped. A later pass checks the directory.
 		err = ip.EachEntry(func(e fs.Entry) error {
 			if e.Name != "." && e.Name != ".." {
 				queue = append(queue, e)
@@ -128,7 +130,8 @@ func (c *checker) checkSystem() error {
 	return nil
 }
 
-// mendSystem mends what a system inode says of itself. It had mode when it was read.
+// mendSystem corrects the fields of a system dinode and reports whether it needs to be written.
+// mode is the dinode's mode as read from the disk.
 func (c *checker) mendSystem(entry fs.Entry, d *ondisk.Dinode, mode uint32) (changed bool) {
 	num := entry.Inum
 	if one := (d.Num.Addr == num.Addr) != (d.Num.Formal == num.Formal); one {
@@ -166,7 +169,7 @@ func (c *checker) mendSystem(entry fs.Entry, d *ondisk.Dinode, mode uint32) (cha
 	return changed
 }
 
-// smallFile is the size of a system file that never changes it, 0 for others.
+// smallFile returns the size of a fixed-size system file, or 0 for any other name.
 func smallFile(name string) uint64 {
 	switch strings.TrimRight(name, "0123456789") {
 	case "inum":
@@ -179,9 +182,9 @@ func smallFile(name string) uint64 {
 	return 0
 }
 
-// rebuildSystem makes what is missing below master anew: the small files with
-// their first content, which later passes correct, and the two directories of the
-// journals, which rebuildJournals fills. The rindex has to be there by now.
+// rebuildSystem recreates whatever is missing from master. The small files get their initial
+// content, which later passes correct. The jindex and per_node directories are filled by
+// rebuildJournals. The resource groups must be known by now.
 func (c *checker) rebuildSystem() error {
 	if err := c.restoreRindex(); err != nil {
 		return err
@@ -194,7 +197,7 @@ func (c *checker) rebuildSystem() error {
 		{"inum", ondisk.ModeRegular | 0o600, 8}, {"statfs", ondisk.ModeRegular | 0o600, ondisk.StatfsChangeSize}, {"quota", ondisk.ModeRegular | 0o600, 2 * ondisk.QuotaSize},
 		{"jindex", ondisk.ModeDir | 0o700, 0}, {"per_node", ondisk.ModeDir | 0o700, 0},
 	} {
-		// Read anew each time: an entry more may give it a hash table.
+		// Reread master each time, because adding an entry may convert it to a hash table.
 		if _, err := c.f.System(s.name); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -220,10 +223,10 @@ func (c *checker) rebuildSystem() error {
 	return nil
 }
 
-// adopt gives system files that have lost their entry in jindex or per_node, or that
-// whole directory, a name there again: the first that is free, in the order of their
-// addresses, in which mkfs numbers them. What is left over or missing is
-// rebuildJournals' and lostFound's.
+// adopt links system files back into jindex or per_node after their entries, or the whole
+// directory, were lost. It visits the files in address order, in which mkfs numbers them, and gives
+// each the first free name. rebuildJournals recreates files that are still missing, and lostFound
+// handles any that are left over.
 func (c *checker) adopt(dir string) error {
 	next := map[string]int{}
 	return c.each(func(ip *inode) error {
@@ -284,13 +287,14 @@ func (c *checker) adopt(dir string) error {
 		if h, err := j.Head(); err == nil && h.Clean() {
 			return nil
 		}
-		// Everything was repaired without what it holds: a replay now would undo that.
+		// The repair was made without this journal's content, so a replay now would undo the
+		// repair.
 		c.problem("Journal %d was not replayed, for nobody knew of it: it is cleared", n)
 		return j.Reset(c.dev)
 	})
 }
 
-// makeSystem makes a directory or a file with the given content in master.
+// makeSystem creates a directory, or a file with the given content, in master.
 func (c *checker) makeSystem(name string, mode uint32, content []byte) error {
 	tx, err := c.f.Begin()
 	if err != nil {
