@@ -1,12 +1,11 @@
-// Package journal reads, replays and writes GFS2 journals of a filesystem that
-// nobody has mounted. It finds the head of a journal, replays what a dead node
-// left (as the kernel's recovery does), and commits a gfs/fs.Tx through a
-// journal, so that a change of many blocks is on disk whole or not at all.
+// Package journal reads, replays and writes the journals of an unmounted GFS2 filesystem. It finds
+// the head of a journal, replays the transactions of a failed node (as kernel recovery does), and
+// commits a gfs/fs.Tx through a journal so that a multi-block change is atomic.
 //
 //	log   | LD list | block | block ... | LD | ... | LH |   LH: header, ends a transaction
-//	           ^ lh_tail: first block not yet in place  ^ head
+//	        ^ lh_tail: first block not yet in place  ^ head
 //
-// It takes no cluster locks: node/locks orders recovery among live nodes.
+// The package takes no cluster locks. node/locks coordinates recovery among live nodes.
 package journal
 
 import (
@@ -23,8 +22,7 @@ import (
 
 var be = binary.BigEndian
 
-// Device is a device that can be written. Flush returning nil makes every write
-// before it durable.
+// Device is a writable device. When Flush returns nil, every earlier write is durable.
 type Device interface {
 	fs.Reader
 	io.WriterAt
@@ -54,7 +52,7 @@ type run struct {
 	n    uint32
 }
 
-// Open maps journal n.
+// Open opens journal n and maps its blocks.
 func Open(f *fs.FS, n int) (*Journal, error) {
 	ip, err := f.Journal(n)
 	if err != nil {
@@ -83,13 +81,13 @@ func Open(f *fs.FS, n int) (*Journal, error) {
 	return j, nil
 }
 
-// Blocks is the length of the journal in blocks.
+// Blocks returns the length of the journal in blocks.
 func (j *Journal) Blocks() uint32 { return j.n }
 
-// Inode is the journal's inode.
+// Inode returns the journal's inode.
 func (j *Journal) Inode() *fs.Inode { return j.ip }
 
-// Addr is the filesystem block of journal block b.
+// Addr returns the filesystem block that holds journal block b.
 func (j *Journal) Addr(b uint32) uint64 {
 	lo, hi := 0, len(j.runs)
 	for hi-lo > 1 {
@@ -109,13 +107,13 @@ func (j *Journal) next(b uint32, k uint32) uint32 {
 // Head is the newest header of a journal.
 type Head struct{ ondisk.LogHeader }
 
-// Clean tells that nothing has to be replayed.
+// Clean reports whether the journal needs no replay.
 func (h Head) Clean() bool { return h.Flags&ondisk.LHUnmount != 0 }
 
 const scanBytes = 1 << 20
 
-// Head finds the newest header by reading the whole journal: every block that
-// carries valid checksums counts, whatever the others hold.
+// Head returns the newest header. It reads the whole journal and considers every header with valid
+// checksums, regardless of what the other blocks contain.
 func (j *Journal) Head() (Head, error) {
 	g := j.f.Geometry()
 	buf := make([]byte, scanBytes)
@@ -130,7 +128,8 @@ func (j *Journal) Head() (Head, error) {
 			}
 			for i := range k {
 				b := p[uint64(i)<<g.Shift : uint64(i+1)<<g.Shift]
-				// The sequence first: in a journal in use nearly all headers are old.
+				// Compare the sequence number before the checksums, because nearly all headers in a
+				// used journal are old.
 				if ondisk.TypeOf(b) != ondisk.TypeLH || found && be.Uint64(b[24:]) <= best.Sequence {
 					continue
 				}
@@ -151,24 +150,23 @@ func (j *Journal) Head() (Head, error) {
 	return best, nil
 }
 
-// Stats is what a replay did.
+// Stats summarizes a replay.
 type Stats struct {
 	Found    int // journaled blocks in the log
 	Replayed int // blocks written
-	Revoked  int // blocks that a later revoke forbids
+	Revoked  int // blocks skipped because of a later revoke
 	Revokes  int
 }
 
-// Replay gives every block that the log holds, and that no later revoke forbids,
-// to apply, oldest first. It does not write the journal. data is valid during
-// the call.
+// Replay calls apply for every block in the log that was not revoked later, oldest first. It does
+// not write to the journal. data is valid only during the call.
 func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (Stats, error) {
 	var st Stats
 	if h.Tail >= j.n || h.Blkno >= j.n {
 		return st, fmt.Errorf("journal %d: %w: tail %d, head %d of %d blocks", j.N, ErrBroken, h.Tail, h.Blkno, j.n)
 	}
 	g := j.f.Geometry()
-	// Positions count from the tail, so that the wrap is not seen below.
+	// Positions are relative to the tail, so the code below need not handle wraparound.
 	revoked := map[uint64]uint32{}
 	err := j.each(h, func(pos uint32, b []byte, ld *ondisk.LogDescriptor) error {
 		if ld.LDType != ondisk.LDRevoke {
@@ -268,7 +266,7 @@ func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescri
 	return nil
 }
 
-// read reads a journal block past the cache; the slice is the caller's.
+// read reads a journal block, bypassing the cache. The caller owns the returned slice.
 func (j *Journal) read(b uint32) ([]byte, error) {
 	p := make([]byte, j.f.Geometry().BlockSize)
 	return p, j.f.ReadBlocks(p, j.Addr(b))
@@ -291,8 +289,8 @@ func (j *Journal) header(dev Device, seq uint64, b, tail, flags uint32) (Head, e
 	return h, put(dev, j.f.Geometry(), h.Addr, p)
 }
 
-// MarkClean writes the header that says that everything before it is in place.
-// The caller has flushed that.
+// MarkClean writes a header that marks the journal as clean. The caller must already have written
+// all logged blocks in place and flushed them.
 func (j *Journal) MarkClean(dev Device, h Head, flags uint32) (Head, error) {
 	b := j.next(h.Blkno, 1)
 	nh, err := j.header(dev, h.Sequence+1, b, b, flags|ondisk.LHUnmount|ondisk.LHUserspace)
@@ -305,8 +303,8 @@ func (j *Journal) MarkClean(dev Device, h Head, flags uint32) (Head, error) {
 	return nh, nil
 }
 
-// Reset writes a fresh, clean header into every block, as mkfs does. It is for
-// journals whose content is lost.
+// Reset writes a new, clean header to every block, as mkfs does. Use it for a journal whose content
+// is lost.
 func (j *Journal) Reset(dev Device) error {
 	g := j.f.Geometry()
 	buf := make([]byte, 0, scanBytes)
@@ -326,9 +324,9 @@ func (j *Journal) Reset(dev Device) error {
 	return dev.Flush()
 }
 
-// FormatBlock fills a block of a new journal: a header that says that the
-// journal was left clean. Every block carries one, so that the head can be
-// found by bisection wherever it is looked for.
+// FormatBlock formats b as a block of a new journal, which is a header that marks the journal as
+// clean. Every block carries a header so that a binary search for the head works wherever it
+// probes.
 func FormatBlock(b []byte, jinode, addr uint64, blkno uint32, seq uint64) {
 	clear(b)
 	ondisk.PutMeta(b, ondisk.TypeLH)
@@ -347,11 +345,11 @@ func put(dev Device, g ondisk.Geometry, addr uint64, p []byte) error {
 	return nil
 }
 
-// Recover replays journal n of the filesystem on dev if it is dirty, folds the
-// statfs changes of its head into the master statfs file, and marks it clean.
-// A crash at any point leaves a journal that Recover replays again, to the same
-// result: the fold is a transaction of its own, whose header carries no more
-// local changes.
+// Recover replays journal n of the filesystem on dev if it is dirty, adds the statfs changes in its
+// head to the master statfs file, and marks the journal clean.
+//
+// After a crash at any point, running Recover again produces the same result. The statfs update is
+// a separate transaction whose header carries no local changes, so it is not applied twice.
 func Recover(dev Device, f *fs.FS, n int) (Stats, bool, error) {
 	j, err := Open(f, n)
 	if err != nil {
@@ -380,8 +378,8 @@ func Recover(dev Device, f *fs.FS, n int) (Stats, bool, error) {
 			h = nh
 		case !errors.Is(err, ErrTooBig):
 			return st, true, err
-			// A log without room for two blocks: as the kernel does, without the
-			// transaction.
+			// The log has no space for two more blocks, so update statfs without a transaction, as
+			// the kernel does.
 		}
 		if err := PutAll(dev, g, fold); err != nil {
 			return st, true, err
@@ -395,8 +393,8 @@ func Recover(dev Device, f *fs.FS, n int) (Stats, bool, error) {
 	return st, true, err
 }
 
-// foldStatfs returns the changed blocks: the head's local counters added to the
-// master file, the node's own file zero.
+// foldStatfs returns the block changes that add the head's local counters to the master statfs file
+// and zero the node's own statfs_change file.
 func foldStatfs(f *fs.FS, n int, h Head) ([]fs.Change, error) {
 	if h.LocalTotal == 0 && h.LocalFree == 0 && h.LocalDinodes == 0 {
 		return nil, nil
@@ -455,10 +453,9 @@ func RecoverAll(dev Device, f *fs.FS) (int, error) {
 	return dirty, nil
 }
 
-// Commit puts the changes of tx on disk: first the blocks that nothing refers
-// to yet, then the others through journal n, which must be clean. After a crash
-// at any point the filesystem is either as before or, once the journal has been
-// replayed, as after.
+// Commit writes the changes of tx to disk. It first writes the blocks that nothing refers to yet,
+// and then writes the others through journal n, which must be clean. After a crash at any point,
+// the filesystem is either unchanged or fully updated once the journal has been replayed.
 func Commit(dev Device, tx *fs.Tx, n int) error {
 	j, err := Open(tx.FS, n)
 	if err != nil {
@@ -467,7 +464,7 @@ func Commit(dev Device, tx *fs.Tx, n int) error {
 	return j.Put(dev, tx.Fresh(), tx.Changed())
 }
 
-// Put is Commit for blocks that come from elsewhere.
+// Put is like Commit, but takes lists of blocks instead of a Tx.
 func (j *Journal) Put(dev Device, fresh, changed []fs.Change) error {
 	g := j.f.Geometry()
 	h, err := j.Head()
@@ -498,17 +495,17 @@ func (j *Journal) Put(dev Device, fresh, changed []fs.Change) error {
 	return err
 }
 
-// Owns tells whether a block belongs to the log.
+// Owns reports whether the filesystem block addr is part of the log.
 func (j *Journal) Owns(addr uint64) bool {
 	return slices.ContainsFunc(j.runs, func(r run) bool { return addr >= r.addr && addr < r.addr+uint64(r.n) })
 }
 
-// Like tells whether another picture of the filesystem has the log in the same place.
+// Like reports whether o, opened from another view of the filesystem, occupies the same blocks.
 func (j *Journal) Like(o *Journal) bool { return slices.Equal(j.runs, o.runs) }
 
-// commit writes changes into the log behind head h, and a header that makes them
-// count. The log before h stays whole until then. One flush serves the log and
-// whatever was written before: the header makes both count.
+// commit appends the changes to the log after head h and then writes the header that commits them.
+// The log up to h stays intact until then. A single flush before the header covers both the log
+// blocks and any earlier writes, because the header commits both.
 func (j *Journal) commit(dev Device, h Head, cs []fs.Change) (Head, error) {
 	first := j.next(h.Blkno, 1)
 	room := j.n - 1
@@ -532,7 +529,8 @@ func (j *Journal) commit(dev Device, h Head, cs []fs.Change) (Head, error) {
 	return nh, nil
 }
 
-// PutAll writes blocks where they belong, past the journals and adjacent ones together. It does not flush.
+// PutAll writes blocks in place, bypassing the journals and merging adjacent blocks into one write.
+// It does not flush.
 func PutAll(dev Device, g ondisk.Geometry, cs []fs.Change) error {
 	for i := 0; i < len(cs); {
 		k := i + 1
@@ -554,8 +552,8 @@ func PutAll(dev Device, g ondisk.Geometry, cs []fs.Change) error {
 	return nil
 }
 
-// Room is how many blocks a journal needs for a transaction of these blocks, with the commit header and the
-// clean one.
+// Room returns the number of journal blocks that a transaction of cs needs, including the commit
+// header and the clean header.
 func Room(g ondisk.Geometry, cs []fs.Change) uint32 {
 	data := 0
 	for _, c := range cs {
@@ -567,9 +565,9 @@ func Room(g ondisk.Geometry, cs []fs.Change) uint32 {
 	return uint32(2 + len(cs) + lists(len(cs)-data, ondisk.LDMetadata) + lists(data, ondisk.LDJdata))
 }
 
-// writeLog writes descriptors and blocks into at most room journal blocks from
-// at on, and returns the block after them. Two blocks of the room are kept for
-// the commit header and the clean one.
+// writeLog writes descriptors and blocks to at most room journal blocks, starting at block at, and
+// returns the next free block. It reserves two of those blocks for the commit header and the clean
+// header.
 func (j *Journal) writeLog(dev Device, at, room uint32, cs []fs.Change) (uint32, error) {
 	g := j.f.Geometry()
 	var meta, data []fs.Change
