@@ -7,14 +7,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Entry is an entry of a directory.
+// Entry is a directory entry.
 type Entry struct {
 	Name string
 	Inum ondisk.Inum
 	Type uint16 // DT...
 }
 
-// leafAt is the pointer idx of the hash table.
+// leafAt returns the leaf pointer at index idx of the hash table.
 func (ip *Inode) leafAt(idx uint64) (uint64, error) {
 	var p [8]byte
 	if n, err := ip.ReadAt(p[:], int64(idx*8)); n < 8 {
@@ -57,11 +57,12 @@ func (ip *Inode) leaf(addr uint64) ([]byte, ondisk.Leaf, error) {
 	return b, lf, lf.Decode(b)
 }
 
-// maxChain bounds lf_next chains, so that a loop on disk is none in memory.
+// maxChain limits the length of lf_next chains, so that a cycle on disk cannot cause an infinite
+// loop.
 const maxChain = 1 << 20
 
-// EachLeaf calls f once for every leaf of an exhash directory in the order of
-// the hash table, chained ones after the one that the table names.
+// EachLeaf calls f once for every leaf of an exhash directory, in hash table order. Chained leaves
+// follow the leaf that the table points to.
 func (ip *Inode) EachLeaf(f func(addr uint64, b []byte, lf *ondisk.Leaf) error) error {
 	table, err := ip.HashTable()
 	if err != nil {
@@ -123,7 +124,7 @@ func (ip *Inode) EachEntry(f func(Entry) error) error {
 	return block(b)
 }
 
-// Lookup finds an entry; ErrNotExist when there is none.
+// Lookup returns the entry with the given name, or an error that wraps ErrNotExist.
 func (ip *Inode) Lookup(name string) (Entry, error) {
 	_, e, err := ip.find([]byte(name))
 	if err != nil {
@@ -172,7 +173,7 @@ func (ip *Inode) find(name []byte) (uint64, ondisk.Entry, error) {
 	return 0, ondisk.Entry{}, ErrNotExist
 }
 
-// Open reads the inode of an entry.
+// Open looks up name and returns its inode.
 func (ip *Inode) Open(name string) (*Inode, error) {
 	e, err := ip.Lookup(name)
 	if err != nil {
@@ -181,8 +182,8 @@ func (ip *Inode) Open(name string) (*Inode, error) {
 	return ReadInode(ip.S, e.Inum.Addr)
 }
 
-// AddEntry puts an entry into the directory; the caller knows that the name is
-// not there yet. The link counts are the caller's too.
+// AddEntry adds an entry to the directory. The caller must ensure that the name does not exist yet,
+// and must update the link counts.
 func (ip *Inode) AddEntry(name string, ino ondisk.Inum, typ uint16) error {
 	if len(name) == 0 || len(name) > ondisk.MaxName {
 		return fmt.Errorf("add to directory %d: name of %d bytes", ip.Num.Addr, len(name))
@@ -248,7 +249,8 @@ func (ip *Inode) addToLeaf(addr uint64, name []byte, ino ondisk.Inum, typ uint16
 	return true, lf, ip.Put()
 }
 
-// addToChain is for hash tables of the greatest depth: leaves are chained.
+// addToChain adds an entry to a chain of leaves. It is used once the hash table has reached its
+// maximum depth.
 func (ip *Inode) addToChain(addr uint64, name []byte, ino ondisk.Inum, typ uint16) error {
 	for n := 0; n < maxChain; n++ {
 		done, lf, err := ip.addToLeaf(addr, name, ino, typ)
@@ -288,8 +290,8 @@ func (ip *Inode) newLeaf(depth uint16) (uint64, error) {
 	return a, lf.Encode(b)
 }
 
-// hashed turns a linear directory into a hashed one: its entries go to one leaf
-// of depth 0, which owns every pointer of the smallest table.
+// hashed converts a linear directory to a hashed directory. The entries move to a single leaf of
+// depth 0, and every pointer of the minimum-size table points to that leaf.
 func (ip *Inode) hashed() error {
 	g := ip.S.Geometry()
 	addr, err := ip.newLeaf(0)
@@ -318,8 +320,8 @@ func (ip *Inode) hashed() error {
 	return ip.Put()
 }
 
-// moveEntries gives the entries of one directory block whose hash is chosen to an
-// empty leaf, in their order, and returns how many. In from they stay.
+// moveEntries copies the entries of a directory block whose hash satisfies chosen to an empty leaf,
+// preserving their order. It returns their offsets in from, and does not remove them there.
 func moveEntries(from, leaf []byte, chosen func(hash uint32) bool) ([]int, error) {
 	var offs []int
 	var full error
@@ -342,8 +344,8 @@ func moveEntries(from, leaf []byte, chosen func(hash uint32) bool) ([]int, error
 	return offs, err
 }
 
-// split gives a leaf one more bit of the hash. Names with a zero there, and the
-// lower half of the leaf's pointers, go to a new leaf.
+// split splits a leaf on the next bit of the hash. A new leaf takes the names that have a zero in
+// that bit, and the lower half of the leaf's pointers.
 func (ip *Inode) split(hash uint32, addr uint64) error {
 	_, lf, err := ip.leaf(addr)
 	if err != nil {
@@ -354,8 +356,8 @@ func (ip *Inode) split(hash uint32, addr uint64) error {
 	if err != nil {
 		return err
 	}
-	// All names of the old leaf share the bits above the new one: with a zero
-	// behind them they give the first pointer that changes.
+	// All names in the old leaf share the bits above the new bit. That prefix followed by a zero
+	// selects the first pointer that changes.
 	prefix := uint64(hash) >> (32 - lf.Depth) &^ 1
 	ptrs := make([]byte, 8<<(ip.Depth-lf.Depth))
 	for i := 0; i < len(ptrs); i += 8 {
@@ -386,9 +388,8 @@ func (ip *Inode) split(hash uint32, addr uint64) error {
 	return lf.Encode(old)
 }
 
-// double gives the hash table twice as many pointers, each one twice. It is
-// written from its end, a block's worth at a time: so the file's new blocks lie
-// where mkfs.gfs2 has them.
+// double doubles the hash table by duplicating each pointer. It writes the table backward, one
+// block's worth at a time, so that the new blocks are allocated where mkfs.gfs2 allocates them.
 func (ip *Inode) double() error {
 	old, err := ip.HashTable()
 	if err != nil {
@@ -408,7 +409,7 @@ func (ip *Inode) double() error {
 	return ip.Put()
 }
 
-// RemoveEntry takes an entry out of the directory.
+// RemoveEntry removes an entry from the directory.
 func (ip *Inode) RemoveEntry(name string) error {
 	addr, e, err := ip.find([]byte(name))
 	if err != nil {

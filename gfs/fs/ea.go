@@ -6,9 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// EABlocks calls f for every block that the inode's extended attributes take:
-// the indirect block first where there is one, EA blocks, then the data blocks
-// of each.
+// EABlocks calls f for every block that the inode's extended attributes occupy. It visits the
+// indirect block first, if there is one, and then each EA block followed by its data blocks.
 func (ip *Inode) EABlocks(f func(addr uint64, t ondisk.MetaType) error) error {
 	return ip.eas(f, func(uint64, *ondisk.EA) error { return nil })
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Reader is the device under a filesystem. Offsets and lengths are bytes and
-// multiples of the filesystem's block size, but for the superblock's first read
-// (512 bytes at 64 KiB).
+// Reader is the device that holds a filesystem. Offsets and lengths are in bytes and are multiples
+// of the filesystem's block size, except for the first read of the superblock (512 bytes at 64
+// KiB).
 type Reader interface {
 	io.ReaderAt
 	Size() int64
 }
 
-// FS is a filesystem opened for reading. It is a Store whose changing half
-// answers ErrReadOnly. It is not safe for concurrent use.
+// FS is a filesystem opened for reading. It is a Store whose modifying methods return ErrReadOnly.
+// It is not safe for concurrent use.
 type FS struct {
 	dev   Reader
 	Super ondisk.Superblock
 	geom  ondisk.Geometry
 
-	// A small direct-mapped cache: metadata walks come back to the same few
-	// blocks (dinodes of directories, indirect blocks).
+	// cache is a small direct-mapped cache. Metadata walks keep returning to the same few blocks,
+	// such as directory dinodes and indirect blocks.
 	cache [cacheSlots]cached
 
 	rgs      []ondisk.Rindex // sorted by address; nil until read
-	believed []ondisk.Rindex // what RGs answers whatever the file says
+	believed []ondisk.Rindex // if not nil, overrides the rindex file
 }
 
 const cacheSlots = 256
@@ -40,8 +40,8 @@ type cached struct {
 	b    []byte
 }
 
-// Open reads and judges the superblock. Errors of ondisk.ReadSuperblock (GFS1,
-// a newer format, damage) come back with %w.
+// Open reads and validates the superblock. It wraps the errors of ondisk.ReadSuperblock (GFS1, a
+// newer format, damage).
 func Open(dev Reader) (*FS, error) {
 	b := make([]byte, 512)
 	if _, err := dev.ReadAt(b, ondisk.SBOffset); err != nil {
@@ -54,7 +54,7 @@ func Open(dev Reader) (*FS, error) {
 	return &FS{dev: dev, Super: sb, geom: g}, nil
 }
 
-// With opens a filesystem whose superblock on the device is not to be believed.
+// With opens a filesystem using sb instead of the superblock on the device.
 func With(dev Reader, sb ondisk.Superblock) (*FS, error) {
 	g, err := ondisk.NewGeometry(int(sb.BlockSize))
 	return &FS{dev: dev, Super: sb, geom: g}, err
@@ -63,13 +63,13 @@ func With(dev Reader, sb ondisk.Superblock) (*FS, error) {
 // Geometry implements Store.
 func (f *FS) Geometry() ondisk.Geometry { return f.geom }
 
-// Device is what Open was given.
+// Device returns the device that was passed to Open.
 func (f *FS) Device() Reader { return f.dev }
 
-// Blocks is how many whole blocks the device has.
+// Blocks returns the number of whole blocks on the device.
 func (f *FS) Blocks() uint64 { return uint64(f.dev.Size()) >> f.geom.Shift }
 
-// Block implements Store. The bytes are the cache's and must not be changed.
+// Block implements Store. The returned slice belongs to the cache and must not be modified.
 func (f *FS) Block(addr uint64) ([]byte, error) {
 	if addr >= f.Blocks() {
 		return nil, fmt.Errorf("read block %d: %w: the device has %d", addr, ErrRange, f.Blocks())
@@ -78,7 +78,7 @@ func (f *FS) Block(addr uint64) ([]byte, error) {
 	if c.b != nil && c.addr == addr {
 		return c.b, nil
 	}
-	b := make([]byte, f.geom.BlockSize) // a new one: callers may still hold the old
+	b := make([]byte, f.geom.BlockSize) // a new buffer, because callers may still hold the old one
 	if _, err := f.dev.ReadAt(b, int64(addr<<f.geom.Shift)); err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read block %d: %w", addr, err)
 	}
@@ -86,7 +86,7 @@ func (f *FS) Block(addr uint64) ([]byte, error) {
 	return b, nil
 }
 
-// ReadBlocks reads n adjacent blocks past the cache into p.
+// ReadBlocks fills p with consecutive blocks starting at addr, bypassing the cache.
 func (f *FS) ReadBlocks(p []byte, addr uint64) error {
 	n := uint64(len(p)) >> f.geom.Shift
 	if addr+n > f.Blocks() || addr+n < addr {
@@ -98,32 +98,32 @@ func (f *FS) ReadBlocks(p []byte, addr uint64) error {
 	return nil
 }
 
-// Drop forgets cached blocks, after the device has been written.
+// Drop invalidates the cache. Call it after writing to the device.
 func (f *FS) Drop() {
 	clear(f.cache[:])
 	f.rgs = nil
 }
 
-// Dirty implements Store: a filesystem without a transaction is read-only.
+// Dirty implements Store. It returns ErrReadOnly, because changes require a Tx.
 func (f *FS) Dirty(uint64) ([]byte, error) { return nil, ErrReadOnly }
 
-// NewBlock implements Store, as Dirty.
+// NewBlock implements Store. It returns ErrReadOnly.
 func (f *FS) NewBlock(uint64) ([]byte, error) { return nil, ErrReadOnly }
 
-// Alloc implements Store, as Dirty.
+// Alloc implements Store. It returns ErrReadOnly.
 func (f *FS) Alloc(bool) (uint64, error) { return 0, ErrReadOnly }
 
-// Free implements Store, as Dirty.
+// Free implements Store. It returns ErrReadOnly.
 func (f *FS) Free(uint64) error { return ErrReadOnly }
 
-// Master reads the master directory, which the superblock names.
+// Master reads the master directory, which the superblock points to.
 func (f *FS) Master() (*Inode, error) { return ReadInode(f, f.Super.Master.Addr) }
 
-// Root reads the root directory, which the superblock names.
+// Root reads the root directory, which the superblock points to.
 func (f *FS) Root() (*Inode, error) { return ReadInode(f, f.Super.Root.Addr) }
 
-// System reads an inode below the master directory: System("jindex"),
-// System("per_node", "statfs_change0").
+// System reads an inode below the master directory, such as System("jindex") or System("per_node",
+// "statfs_change0").
 func (f *FS) System(path ...string) (*Inode, error) { return system(f, f.Super.Master.Addr, path) }
 
 func system(s Store, master uint64, path []string) (*Inode, error) {
@@ -137,7 +137,7 @@ func system(s Store, master uint64, path []string) (*Inode, error) {
 	return ip, err
 }
 
-// Journals counts the journals: the entries journal0, journal1, ... of jindex.
+// Journals returns the number of consecutive entries journal0, journal1, ... in jindex.
 func (f *FS) Journals() (int, error) { return journals(f, f.Super.Master.Addr) }
 
 func journals(s Store, master uint64) (int, error) {
@@ -161,7 +161,7 @@ func journals(s Store, master uint64) (int, error) {
 // Journal reads the inode of journal n.
 func (f *FS) Journal(n int) (*Inode, error) { return f.System("jindex", "journal"+strconv.Itoa(n)) }
 
-// RGs reads the rindex file, in the order of addresses. The slice is the FS's.
+// RGs returns the entries of the rindex file, sorted by address. The slice belongs to the FS.
 func (f *FS) RGs() ([]ondisk.Rindex, error) {
 	if f.believed != nil {
 		return f.believed, nil
@@ -176,8 +176,9 @@ func (f *FS) RGs() ([]ondisk.Rindex, error) {
 	return f.rgs, nil
 }
 
-// Believe makes RGs answer with rgs instead of what the rindex file says, for who
-// has found the resource groups and is about to make that file anew. nil ends it.
+// Believe makes RGs return rgs instead of the content of the rindex file. It is for a caller that
+// has located the resource groups and is about to recreate that file. Passing nil removes the
+// override.
 func (f *FS) Believe(rgs []ondisk.Rindex) { f.believed = rgs }
 
 func readRindex(s Store, master uint64) ([]ondisk.Rindex, error) {
@@ -189,7 +190,7 @@ func readRindex(s Store, master uint64) ([]ondisk.Rindex, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read rindex: %w", err)
 	}
-	// gfs2_grow may have died half-way: a partial entry at the end is none.
+	// Ignore a partial entry at the end, which an interrupted gfs2_grow may have left.
 	rgs := make([]ondisk.Rindex, len(b)/ondisk.RindexSize)
 	for i := range rgs {
 		if err := rgs[i].Decode(b[i*ondisk.RindexSize:]); err != nil {
@@ -203,8 +204,8 @@ func readRindex(s Store, master uint64) ([]ondisk.Rindex, error) {
 	return rgs, nil
 }
 
-// FindRG returns the index of the resource group that holds block addr as data,
-// or as one of its header blocks (data false); -1 for blocks of none.
+// FindRG returns the index of the resource group that contains block addr, or -1 if no group does.
+// data is true for a data block and false for a header or bitmap block.
 func FindRG(rgs []ondisk.Rindex, addr uint64) (i int, data bool) {
 	i = sort.Search(len(rgs), func(k int) bool { return rgs[k].Addr > addr }) - 1
 	if i < 0 {
@@ -220,7 +221,7 @@ func FindRG(rgs []ondisk.Rindex, addr uint64) (i int, data bool) {
 	return -1, false
 }
 
-// End is the block behind the last resource group.
+// End returns the first block after the last resource group.
 func End(rgs []ondisk.Rindex) (last uint64) {
 	for _, r := range rgs {
 		last = max(last, r.Data0+uint64(r.Data))
@@ -228,7 +229,7 @@ func End(rgs []ondisk.Rindex) (last uint64) {
 	return last
 }
 
-// State reads what the bitmap says of a block.
+// State returns the state of a block according to its bitmap.
 func (f *FS) State(addr uint64) (ondisk.BlockState, error) {
 	rgs, err := f.RGs()
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 
 var be = binary.BigEndian
 
-// Inode is an inode of a Store. Its fields are those of the dinode; a change to
-// them is on its way to disk after Put.
+// Inode is an inode in a Store. Its fields are those of the dinode. Changes to the fields reach the
+// Store only when Put is called.
 type Inode struct {
 	S Store
 	ondisk.Dinode
@@ -41,8 +41,8 @@ func ReadInode(s Store, addr uint64) (*Inode, error) {
 	return ip, nil
 }
 
-// NewInode writes a fresh dinode into block addr. A directory gets "." and ".."
-// (parent zero = itself). now is in seconds since 1970.
+// NewInode initializes a dinode in block num.Addr. A directory gets "." and ".." entries, and a
+// zero parent makes it its own parent. now is the Unix time in seconds.
 func NewInode(s Store, num ondisk.Inum, mode, flags uint32, parent ondisk.Inum, now int64) (*Inode, error) {
 	b, err := s.NewBlock(num.Addr)
 	if err != nil {
@@ -81,16 +81,17 @@ func (ip *Inode) Put() error {
 	return ip.Encode(b)
 }
 
-// IsDir tells whether ip is a directory.
+// IsDir reports whether ip is a directory.
 func (ip *Inode) IsDir() bool { return ip.Mode&ondisk.ModeMask == ondisk.ModeDir }
 
-// Exhash tells whether ip is a directory with a hash table.
+// Exhash reports whether ip is a directory with a hash table.
 func (ip *Inode) Exhash() bool { return ip.IsDir() && ip.Flags&ondisk.DIExhash != 0 }
 
-// Stuffed tells that the content lies behind the dinode.
+// Stuffed reports whether the content is stored in the dinode's own block.
 func (ip *Inode) Stuffed() bool { return ip.Height == 0 }
 
-// Unit is the payload of one data block: directories keep a header in each.
+// Unit returns the number of payload bytes in one data block. It is smaller for directories, whose
+// data blocks each have a header.
 func (ip *Inode) Unit() uint64 {
 	if ip.IsDir() {
 		return uint64(ip.S.Geometry().JBSize)
@@ -98,8 +99,8 @@ func (ip *Inode) Unit() uint64 {
 	return uint64(ip.S.Geometry().BlockSize)
 }
 
-// take allocates a block of the inode's tree. System files are journaled, so
-// even their data counts as metadata.
+// take allocates a block for the inode's tree. System files are journaled, so even their data
+// counts as metadata.
 func (ip *Inode) take() (uint64, error) {
 	a, err := ip.S.Alloc(false)
 	if err != nil {
@@ -110,8 +111,8 @@ func (ip *Inode) take() (uint64, error) {
 	return a, nil
 }
 
-// raise makes the tree h levels high. A level is inserted under the dinode; it
-// needs a block only when there is something to move down.
+// raise grows the tree to height h. Each new level is inserted directly below the dinode, and needs
+// a block only if the dinode has pointers to move down.
 func (ip *Inode) raise(h int) error {
 	for int(ip.Height) < h {
 		b, err := ip.S.Dirty(ip.Num.Addr)
@@ -145,7 +146,7 @@ func (ip *Inode) raise(h int) error {
 	return nil
 }
 
-// unstuff moves the content behind the dinode into the first data block.
+// unstuff moves stuffed content from the dinode's block to the first data block.
 func (ip *Inode) unstuff() error {
 	b, err := ip.S.Dirty(ip.Num.Addr)
 	if err != nil {
@@ -174,12 +175,10 @@ func (ip *Inode) unstuff() error {
 	return nil
 }
 
-// Map returns the block that holds data block n of an inode that is not
-// stuffed; 0 is a hole.
+// Map returns the filesystem block that holds data block n of an unstuffed inode, or 0 for a hole.
 func (ip *Inode) Map(n uint64) (uint64, error) { return ip.walk(n, false) }
 
-// MapNew is Map that allocates the block and the pointer blocks above it where
-// they are missing.
+// MapNew is like Map, but allocates the block and the indirect blocks above it if they are missing.
 func (ip *Inode) MapNew(n uint64) (uint64, error) {
 	if err := ip.raise(ip.S.Geometry().HeightBlocks(n + 1)); err != nil {
 		return 0, err
@@ -246,8 +245,8 @@ func (ip *Inode) walk(n uint64, create bool) (uint64, error) {
 	return 0, nil
 }
 
-// WriteAt puts p at byte off of a file or of a directory's hash table, and
-// grows it. The dinode is not Put.
+// WriteAt writes p at byte offset off of a file or a directory's hash table, extending it if
+// necessary. The caller must call Put afterward.
 func (ip *Inode) WriteAt(p []byte, off int64) (int, error) {
 	g := ip.S.Geometry()
 	at, done := uint64(off), 0
@@ -281,7 +280,7 @@ func (ip *Inode) WriteAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// ReadAt reads file content or a directory's hash table; holes read as zeroes.
+// ReadAt reads file content or a directory's hash table. Holes read as zeros.
 func (ip *Inode) ReadAt(p []byte, off int64) (int, error) {
 	if off < 0 || uint64(off) >= ip.Size {
 		return 0, io.EOF
@@ -325,7 +324,8 @@ func (ip *Inode) ReadAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// ReadAll reads the whole content of a small file; the error names the limit.
+// ReadAll returns the whole content of a small file. It fails if the file is larger than limit
+// bytes.
 func (ip *Inode) ReadAll(limit uint64) ([]byte, error) {
 	if ip.Size > limit {
 		return nil, fmt.Errorf("inode %d: %w: %d bytes, at most %d expected", ip.Num.Addr, ErrCorrupt, ip.Size, limit)
@@ -341,11 +341,10 @@ func (ip *Inode) ReadAll(limit uint64) ([]byte, error) {
 	return b, err
 }
 
-// EachBlock calls f for every block of the inode but the dinode, pointer blocks
-// before what they point to: level 1 is just under the dinode, data says that
-// the block is of the lowest level. f may stop the walk with an error. Pointers
-// to blocks that cannot be read or that are no indirect blocks end that branch
-// after f saw them.
+// EachBlock calls f for every block of the inode except the dinode, visiting indirect blocks before
+// their children. Level 1 is directly below the dinode, and data is true at the lowest level. An
+// error from f stops the walk. If a pointer leads to an unreadable or invalid indirect block, f
+// still sees that block, but the branch below it is skipped.
 func (ip *Inode) EachBlock(f func(addr uint64, level int, data bool) error) error {
 	if ip.Stuffed() {
 		return nil

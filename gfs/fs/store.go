@@ -1,10 +1,9 @@
-// Package fs reads GFS2 filesystems and changes them in memory: superblock,
-// resource groups, inodes as trees of blocks, directories, extended attributes.
-// Changes are gathered in a Tx, which gfs/journal makes atomic on disk.
+// Package fs reads GFS2 filesystems and modifies them in memory. It handles the superblock,
+// resource groups, inodes and their block trees, directories and extended attributes. Changes are
+// collected in a Tx, which gfs/journal writes to disk atomically.
 //
-// It takes no locks: the caller owns the filesystem (it is not mounted
-// anywhere) or only reads. gfs/mkfs, journal, grow, edit, tool and fsck build
-// on it; it imports gfs/ondisk only.
+// The package takes no locks. The caller must either have exclusive use of the filesystem (no node
+// has it mounted) or only read it.
 package fs
 
 import (
@@ -24,18 +23,18 @@ var (
 	ErrRange    = errors.New("block number outside the filesystem")
 )
 
-// Store is where the blocks of a tree live. Block returns the content of a
-// block: the store's own bytes, valid until the next call, and to be changed
-// only through Dirty. A read-only store answers ErrReadOnly to the rest.
+// Store holds the blocks of an inode's tree. Block returns the content of a block. The slice
+// belongs to the store, is valid until the next call, and may be modified only through Dirty. A
+// read-only store returns ErrReadOnly from the modifying methods.
 type Store interface {
 	Geometry() ondisk.Geometry
 	Block(addr uint64) ([]byte, error)
-	// Dirty returns the content of a block for change.
+	// Dirty returns the content of a block for modification.
 	Dirty(addr uint64) ([]byte, error)
 	// NewBlock returns a zeroed block for a newly allocated address.
 	NewBlock(addr uint64) ([]byte, error)
-	// Alloc takes a free block; dinode says for what.
+	// Alloc allocates a free block, and marks it as a dinode if dinode is set.
 	Alloc(dinode bool) (uint64, error)
-	// Free gives a block back.
+	// Free releases a block.
 	Free(addr uint64) error
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Tx gathers changes of an FS in memory. It is a Store: reads see the changes.
-// Nothing is written until the caller does so, with the blocks of Fresh and
-// Changed (gfs/journal.Commit does it atomically).
+// Tx collects changes to an FS in memory. It is a Store whose reads see those changes. A Tx writes
+// nothing itself. The caller writes the blocks from Fresh and Changed, which gfs/journal.Commit
+// does atomically.
 type Tx struct {
 	FS    *FS
 	dirty map[uint64][]byte
-	fresh map[uint64]bool // allocated in this Tx: nobody refers to them on disk
+	fresh map[uint64]bool // allocated in this Tx, so nothing on disk refers to them
 	rgs   []ondisk.Rindex
 	used  map[int]*rgState
-	next  int // first resource group worth looking at
+	next  int // first resource group that may have free blocks
 
-	// What the allocations add up to; the caller puts it into statfs.
+	// FreeDelta, DinodeDelta and TotalDelta are the net changes to the counters. The caller applies
+	// them to statfs.
 	FreeDelta, DinodeDelta, TotalDelta int64
 }
 
@@ -29,7 +30,7 @@ type rgState struct {
 	hint uint64
 }
 
-// Begin starts gathering changes.
+// Begin starts a transaction.
 func (f *FS) Begin() (*Tx, error) {
 	rgs, err := f.RGs()
 	if err != nil {
@@ -89,7 +90,7 @@ func (t *Tx) rg(i int) (*rgState, error) {
 	return st, nil
 }
 
-// setState changes the bitmap, and the counters of header and transaction.
+// setState updates the bitmap and the counters in the group header and in the transaction.
 func (t *Tx) setState(i int, st *rgState, n uint64, to ondisk.BlockState) error {
 	g := t.FS.geom
 	from := g.GetState(st.bits, n)
@@ -117,7 +118,7 @@ func (t *Tx) setState(i int, st *rgState, n uint64, to ondisk.BlockState) error 
 	return nil
 }
 
-// Alloc implements Store: the first free block of the filesystem.
+// Alloc implements Store. It allocates the first free block of the filesystem.
 func (t *Tx) Alloc(dinode bool) (uint64, error) {
 	to := ondisk.Used
 	if dinode {
@@ -141,7 +142,7 @@ func (t *Tx) Alloc(dinode bool) (uint64, error) {
 			t.fresh[a] = true
 			return a, t.setState(t.next, st, n, to)
 		}
-		// The header promises blocks that the bitmap does not have: fsck's case.
+		// The header counts free blocks that the bitmap does not have. Only fsck can fix that.
 		if st.hint == 0 {
 			return 0, fmt.Errorf("resource group at block %d: %w: %d free blocks in the header, none in the bitmap", r.Addr, ErrCorrupt, st.hdr.Free)
 		}
@@ -149,8 +150,8 @@ func (t *Tx) Alloc(dinode bool) (uint64, error) {
 	return 0, ErrNoSpace
 }
 
-// AllocRun takes n adjacent free blocks as data and returns the first. It looks
-// through all resource groups.
+// AllocRun allocates n consecutive free blocks as data and returns the first. It searches all
+// resource groups.
 func (t *Tx) AllocRun(n uint64) (uint64, error) {
 	for i := range t.rgs {
 		if uint64(t.rgs[i].Data) < n {
@@ -185,7 +186,7 @@ func (t *Tx) AllocRun(n uint64) (uint64, error) {
 	return 0, ErrNoSpace
 }
 
-// FreeBlocks is the number of free blocks by the headers of all resource groups.
+// FreeBlocks returns the number of free blocks according to the resource group headers.
 func (t *Tx) FreeBlocks() (uint64, error) {
 	n := uint64(0)
 	for i := range t.rgs {
@@ -206,7 +207,7 @@ func (t *Tx) FreeBlocks() (uint64, error) {
 	return n, nil
 }
 
-// SetState changes what the bitmap says of a block.
+// SetState sets the state of a block in its bitmap.
 func (t *Tx) SetState(addr uint64, to ondisk.BlockState) error {
 	i, data := FindRG(t.rgs, addr)
 	if i < 0 || !data {
@@ -229,15 +230,15 @@ func (t *Tx) Free(addr uint64) error {
 	return t.SetState(addr, ondisk.Free)
 }
 
-// Master reads the master directory as the Tx sees it.
+// Master reads the master directory, including the changes in t.
 func (t *Tx) Master() (*Inode, error) { return ReadInode(t, t.FS.Super.Master.Addr) }
 
-// System is FS.System as the Tx sees it.
+// System is like FS.System, but includes the changes in t.
 func (t *Tx) System(path ...string) (*Inode, error) {
 	return system(t, t.FS.Super.Master.Addr, path)
 }
 
-// AddStatfs folds the deltas gathered so far into the master statfs file.
+// AddStatfs adds the deltas collected so far to the master statfs file.
 func (t *Tx) AddStatfs() error {
 	ip, err := t.System("statfs")
 	if err != nil {
@@ -264,7 +265,7 @@ func (t *Tx) AddStatfs() error {
 	return ip.Put()
 }
 
-// NextInum takes n formal inode numbers from the master inum file.
+// NextInum reserves n formal inode numbers in the master inum file and returns the first.
 func (t *Tx) NextInum(n uint64) (uint64, error) {
 	ip, err := t.System("inum")
 	if err != nil {
@@ -285,11 +286,11 @@ func (t *Tx) NextInum(n uint64) (uint64, error) {
 	return first, ip.Put()
 }
 
-// Fresh returns, sorted, the changed blocks that nothing on disk refers to yet:
-// they may be written at any time.
+// Fresh returns the changed blocks that nothing on disk refers to yet, sorted by address. They can
+// safely be written at any time.
 func (t *Tx) Fresh() []Change { return t.changes(true) }
 
-// Changed returns, sorted, the changed blocks that Fresh does not.
+// Changed returns the changed blocks that Fresh does not return, sorted by address.
 func (t *Tx) Changed() []Change { return t.changes(false) }
 
 // Change is a block and its new content.
@@ -314,9 +315,9 @@ func (t *Tx) changes(fresh bool) []Change {
 	return out
 }
 
-// AllocExtent takes up to n adjacent free blocks as data: the first run of n
-// where there is one, else the first free run at all. It returns where it
-// starts and how long it is.
+// AllocExtent allocates up to n consecutive free blocks as data, and returns the start and length
+// of the extent. It takes the first run of n blocks if there is one, and otherwise the first free
+// run of any length.
 func (t *Tx) AllocExtent(n uint64) (uint64, uint64, error) {
 	a, err := t.AllocRun(n)
 	if !errors.Is(err, ErrNoSpace) {
@@ -349,7 +350,7 @@ func (t *Tx) AllocExtent(n uint64) (uint64, uint64, error) {
 	return first, got, nil
 }
 
-// EditRgrp changes the header of the resource group at block addr.
+// EditRgrp modifies the header of the resource group at block addr.
 func (t *Tx) EditRgrp(addr uint64, change func(h *ondisk.Rgrp)) error {
 	for i := range t.rgs {
 		if t.rgs[i].Addr != addr {
