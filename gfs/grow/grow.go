@@ -1,8 +1,10 @@
-// Package grow makes a filesystem larger and adds journals to it. On a mounted
-// one the kernel does it (online_linux.go). On an unmounted one both are atomic: all that is new is written into space that nothing refers to
-// yet, and one transaction of gfs/journal makes it part of the filesystem. A
-// crash at any write leaves the old filesystem, or a committed journal whose
-// replay gives the new one.
+// Package grow extends a filesystem and adds journals to it. A mounted filesystem is changed
+// through the kernel (see online_linux.go).
+//
+// On an unmounted filesystem both operations are atomic. All new structures are written to space
+// that nothing refers to yet, and one gfs/journal transaction then links them into the filesystem.
+// A crash at any write leaves either the old filesystem or a committed journal whose replay
+// produces the new one.
 package grow
 
 import (
@@ -22,16 +24,16 @@ var (
 	ErrSpace  = errors.New("insufficient space on the device")
 )
 
-// Room is what Grow will take; sizes are in blocks.
+// Room describes the space that Grow will add. Sizes are in blocks.
 type Room struct {
 	BlockSize int
 	FSBlocks  uint64 // end of the last resource group
 	DevBlocks uint64
-	RGs       []ondisk.Rindex // the new ones
+	RGs       []ondisk.Rindex // the new resource groups
 	Added     uint64          // data blocks
 }
 
-// Plan looks how far the filesystem can grow. ErrNoRoom when it cannot.
+// Plan computes how far the filesystem can grow. It returns ErrNoRoom if it cannot grow.
 func Plan(f *fs.FS, align mkfs.Align) (Room, error) {
 	rgs, err := f.RGs()
 	if err != nil {
@@ -47,7 +49,7 @@ func plan(f *fs.FS, rgs []ondisk.Rindex, align mkfs.Align) (Room, error) {
 		p.FSBlocks = max(p.FSBlocks, r.Data0+uint64(r.Data))
 	}
 	at := align.Addr(p.FSBlocks)
-	// A resource group smaller than the least that mkfs makes is not worth it.
+	// Do not add a resource group that is smaller than the minimum size of mkfs.
 	if p.DevBlocks <= at || p.DevBlocks-at < uint64(ondisk.MinRGMB<<20)>>g.Shift {
 		return p, ErrNoRoom
 	}
@@ -108,10 +110,9 @@ func writeRGs(dev journal.Device, f *fs.FS, rgs []ondisk.Rindex) error {
 	return nil
 }
 
-// link puts as many of rgs as it can into the rindex file in one transaction
-// and returns how many: all of them, unless the filesystem is full. Then those
-// come first for which the file has room (mkfs leaves some), and their space
-// serves the rest.
+// link appends entries for rgs to the rindex file in one transaction and returns how many it added.
+// It adds all of them unless the filesystem is full. In that case it adds only the first, for which
+// mkfs leaves space in the file, and the new group then provides the blocks for the rest.
 func link(dev journal.Device, f *fs.FS, rgs []ondisk.Rindex) (int, error) {
 	for n := len(rgs); ; n = 1 {
 		err := linkN(dev, f, rgs[:n], n == len(rgs) && n > 1)
@@ -135,7 +136,7 @@ func linkN(dev journal.Device, f *fs.FS, rgs []ondisk.Rindex, spare bool) error 
 	if err != nil {
 		return err
 	}
-	// An interrupted gfs2_grow may have left a part of an entry.
+	// An interrupted gfs2_grow may have left a partial entry.
 	ip.Size -= ip.Size % ondisk.RindexSize
 	size := ip.Size
 	e := make([]byte, ondisk.RindexSize)
@@ -150,7 +151,8 @@ func linkN(dev journal.Device, f *fs.FS, rgs []ondisk.Rindex, spare bool) error 
 		tx.FreeDelta += int64(r.Data)
 		size += ondisk.RindexSize
 	}
-	if spare { // room for one more, as mkfs leaves it: a full filesystem can still grow
+	// Reserve space for one more entry, as mkfs does, so that a full filesystem can still grow.
+	if spare {
 		clear(e)
 		if _, err := ip.WriteAt(e, int64(ip.Size)); err != nil && !errors.Is(err, fs.ErrNoSpace) {
 			return err
@@ -179,18 +181,18 @@ func setSkip(tx *fs.Tx, next uint64) error {
 	return tx.EditRgrp(last.Addr, func(h *ondisk.Rgrp) { h.Skip = uint32(next - last.Addr) })
 }
 
-// JournalPlan is what AddJournals will do.
+// JournalPlan describes the journals that AddJournals will add.
 type JournalPlan struct {
 	Old, New  int // journals before and after
-	MB        int // of each new journal
+	MB        int // size of each new journal
 	QuotaMB   int
 	Need      uint64 // blocks
 	Free      uint64
 	BlockSize int
 }
 
-// PlanJournals looks whether n journals of mb megabytes fit. ErrSpace when they
-// do not; the plan says what is missing.
+// PlanJournals checks whether n journals of mb megabytes fit. If they do not, it returns ErrSpace
+// and a plan that shows the needed and free blocks.
 func PlanJournals(f *fs.FS, n, mb, quotaMB int) (JournalPlan, error) {
 	g := f.Geometry()
 	p := JournalPlan{MB: mb, QuotaMB: quotaMB, BlockSize: g.BlockSize}
@@ -213,7 +215,7 @@ func PlanJournals(f *fs.FS, n, mb, quotaMB int) (JournalPlan, error) {
 	return p, nil
 }
 
-// need is how many blocks n journals take with their files in per_node.
+// need returns the number of blocks that n journals and their per_node files require.
 func need(g ondisk.Geometry, n, mb, quotaMB int) uint64 {
 	tree := func(bytes uint64) uint64 {
 		data := bytes >> g.Shift
@@ -223,12 +225,12 @@ func need(g ondisk.Geometry, n, mb, quotaMB int) uint64 {
 		}
 		return all
 	}
-	// Two stuffed files, and what the two directories may need to grow.
+	// Add two blocks for the stuffed files, and a margin for growing the two directories.
 	return uint64(n) * (tree(uint64(mb)<<20) + tree(uint64(quotaMB)<<20) + 2 + 16)
 }
 
-// AddJournals adds the journals of p. All old journals must be clean. now is in
-// seconds since 1970. progress, if not nil, is told how many are written.
+// AddJournals adds the journals of p. All existing journals must be clean. now is the Unix time in
+// seconds. If progress is not nil, it is called after each journal is written.
 func AddJournals(dev journal.Device, f *fs.FS, p JournalPlan, now int64, progress func(done, total int)) error {
 	tx, err := f.Begin()
 	if err != nil {
@@ -263,7 +265,8 @@ type builder struct {
 	now int64
 }
 
-// add makes the four files of a journal. With missing, those that exist stay.
+// add creates the four files of a journal. If missing is set, it keeps the files that already
+// exist.
 func (b *builder) add(jindex, perNode *fs.Inode, j int, p JournalPlan, missing bool) error {
 	n := strconv.Itoa(j)
 	create := func(dir *fs.Inode, name string, flags uint32) (*fs.Inode, error) {
@@ -332,13 +335,13 @@ func (b *builder) create(dir *fs.Inode, name string, flags uint32) (*fs.Inode, e
 
 const writeBytes = 4 << 20
 
-// fill gives an empty inode size bytes of adjacent blocks, as far as the free
-// space allows, and writes format's content into them right away: nothing
-// refers to them yet, and a journal may be larger than memory should hold.
+// fill allocates size bytes to an empty inode, as contiguously as the free space allows, and
+// initializes each block with format. It writes the blocks immediately, because a journal may be
+// too large to keep in memory. That is safe because nothing refers to the blocks yet.
 func (b *builder) fill(ip *fs.Inode, size uint64, format func(blk []byte, addr uint64, i uint32)) error {
 	g := b.tx.Geometry()
 	blocks := size >> g.Shift
-	// Pointer blocks first, level by level, like mkfs.
+	// Allocate the indirect blocks first, level by level, as mkfs does.
 	levels := g.TreeBlocks(blocks)
 	addrs := make([][]uint64, len(levels))
 	for i, n := range levels {
@@ -357,7 +360,8 @@ func (b *builder) fill(ip *fs.Inode, size uint64, format func(blk []byte, addr u
 		}
 		ip.Blocks += n
 	}
-	pointer := func(level int, i, to uint64) error { // pointer i of a level; level 0 is the dinode
+	// pointer sets pointer i of a level. Level 0 is the dinode.
+	pointer := func(level int, i, to uint64) error {
 		at, off := ip.Num.Addr, uint64(ondisk.DinodeSize)+8*i
 		if level > 0 {
 			at, off = addrs[level-1][i/uint64(g.InPtrs)], ondisk.MetaHeaderSize+8*(i%uint64(g.InPtrs))
@@ -409,10 +413,10 @@ func (b *builder) fill(ip *fs.Inode, size uint64, format func(blk []byte, addr u
 	return ip.Put()
 }
 
-// Restore makes the missing ones of journal j's four system files anew, as fsck
-// does after their loss. It returns the blocks and dinodes that it took. With logged, the
-// change goes through the first clean journal; else blocks are written in an
-// order that leaves the files unreferenced until the end.
+// Restore recreates those of journal j's four system files that are missing, which fsck needs after
+// they were lost. It returns the number of blocks and dinodes that it allocated. If logged is set,
+// the change goes through the first clean journal. Otherwise the blocks are written in an order
+// that leaves the files unreferenced until the end.
 func Restore(dev journal.Device, f *fs.FS, j, mb, quotaMB int, now int64, logged bool) (blocks, dinodes uint64, err error) {
 	tx, err := f.Begin()
 	if err != nil {

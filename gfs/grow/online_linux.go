@@ -18,9 +18,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// OpenMeta opens the system files of the filesystem that is mounted at point. Their
-// mount is in nobody's tree and ends with the process, however that ends. dir is
-// the path to them until done is called.
+// OpenMeta mounts the system files of the filesystem that is mounted at point. The mount is
+// detached, so it appears in no directory tree and disappears when the process exits for any
+// reason. dir is the path to the system files until done is called.
 func OpenMeta(point string) (dir string, done func() error, err error) {
 	bad := func(err error) (string, func() error, error) {
 		return "", nil, fmt.Errorf("open the system files of %s: %w", point, err)
@@ -43,16 +43,16 @@ func OpenMeta(point string) (dir string, done func() error, err error) {
 	return fmt.Sprintf("/proc/self/fd/%d", fd), func() error { return unix.Close(fd) }, nil
 }
 
-// A mounted filesystem is changed through the kernel: a mount of type gfs2meta
-// shows its system files, and every write to them is journaled and locked against
-// the other nodes. What is new is written whole before a name or the length of
-// rindex makes it part of the filesystem.
+// A mounted filesystem is changed through the kernel. A mount of type gfs2meta exposes the system
+// files, and the kernel journals every write to them and locks it against the other nodes. New
+// structures are written completely before a directory entry or the length of rindex makes them
+// part of the filesystem.
 //
-// Existing files in per_node must not be looked up: this node's kernel holds their
-// locks as long as it has the filesystem mounted, and the caller would wait for ever.
+// Never look up an existing file in per_node. This node's kernel holds the locks of those files
+// while the filesystem is mounted, so the caller would block indefinitely.
 
-// PlanOnline is Plan for a mounted filesystem whose system files are at meta. f is
-// for its geometry and the device's size only.
+// PlanOnline is like Plan for a mounted filesystem whose system files are at meta. It uses f only
+// for the geometry and the device size.
 func PlanOnline(meta string, f *fs.FS, align mkfs.Align) (Room, error) {
 	b, err := os.ReadFile(filepath.Join(meta, "rindex"))
 	if err != nil {
@@ -67,7 +67,7 @@ func PlanOnline(meta string, f *fs.FS, align mkfs.Align) (Room, error) {
 	return plan(f, rgs, align)
 }
 
-// Online adds the resource groups of p.
+// Online adds the resource groups of p to a mounted filesystem.
 func Online(meta string, dev journal.Device, f *fs.FS, p Room) (err error) {
 	if err := writeRGs(dev, f, p.RGs); err != nil {
 		return err
@@ -84,7 +84,7 @@ func Online(meta string, dev journal.Device, f *fs.FS, p Room) (err error) {
 	if err != nil {
 		return err
 	}
-	// An interrupted gfs2_grow may have left a part of an entry.
+	// An interrupted gfs2_grow may have left a partial entry.
 	size := st.Size() - st.Size()%ondisk.RindexSize
 	b := make([]byte, len(p.RGs)*ondisk.RindexSize)
 	for i, r := range p.RGs {
@@ -92,8 +92,8 @@ func Online(meta string, dev journal.Device, f *fs.FS, p Room) (err error) {
 			return err
 		}
 	}
-	// The first entry alone: mkfs leaves room for it, and where the filesystem is
-	// full its blocks serve the others.
+	// Write the first entry separately. mkfs leaves space for it, and on a full filesystem the new
+	// group provides the blocks for the other entries.
 	for _, part := range [][]byte{b[:ondisk.RindexSize], b[ondisk.RindexSize:]} {
 		n, err := ri.WriteAt(part, size)
 		if err == nil {
@@ -105,18 +105,19 @@ func Online(meta string, dev journal.Device, f *fs.FS, p Room) (err error) {
 		}
 		size += int64(n)
 	}
-	// Room for the next first entry. Without it the next growth may want a free block.
+	// Reserve space for one more entry, so that the next grow does not need a free block.
 	_ = unix.Fallocate(int(ri.Fd()), unix.FALLOC_FL_KEEP_SIZE, size, ondisk.RindexSize)
 	return nil
 }
 
-// newInode is the name of a file until it is whole; gfs2-utils takes the same, and
-// each of the two removes what the other may have left. fsck does not mind it.
+// newInode is the temporary name of a file until it is complete. gfs2-utils uses the same name, so
+// each tool removes a file that the other has left behind. fsck does not treat the file as an
+// error.
 const newInode = "new_inode"
 
-// AddJournalsOnline adds n journals of mb megabytes to the filesystem whose system
-// files are at meta. ErrSpace when they do not fit; then nothing has changed but
-// for the journals that the plan counts as old.
+// AddJournalsOnline adds n journals of mb megabytes to the filesystem whose system files are at
+// meta. It returns ErrSpace if they do not fit. The filesystem is then unchanged, except for any
+// complete journals that were already added, which p.New includes.
 func AddJournalsOnline(meta string, f *fs.FS, n, mb, quotaMB int, progress func(done, total int)) (p JournalPlan, err error) {
 	g := f.Geometry()
 	p = JournalPlan{MB: mb, QuotaMB: quotaMB, BlockSize: g.BlockSize}
@@ -125,7 +126,7 @@ func AddJournalsOnline(meta string, f *fs.FS, n, mb, quotaMB int, progress func(
 		return p, err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	// On lock_dlm this lock is the cluster's.
+	// With lock_dlm, this lock is cluster-wide.
 	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return p, fmt.Errorf("somebody else adds journals now: %w", err)
 	}
@@ -165,8 +166,8 @@ func AddJournalsOnline(meta string, f *fs.FS, n, mb, quotaMB int, progress func(
 	return p, nil
 }
 
-// addOnline makes the four files of journal j under names of their own and moves
-// the journal in last: a mount takes what it finds in jindex.
+// addOnline creates the four files of journal j under temporary names and then renames them. The
+// journal is renamed last, because a mounting node may use any journal that it finds in jindex.
 func addOnline(meta string, g ondisk.Geometry, j, mb, quotaMB int) (err error) {
 	num := strconv.Itoa(j)
 	files := []struct {
@@ -211,8 +212,8 @@ func addOnline(meta string, g ondisk.Geometry, j, mb, quotaMB int) (err error) {
 	return nil
 }
 
-// writeSystem writes a file of size bytes and makes it durable: zeroes, or blocks
-// that format fills and that are told where they lie.
+// writeSystem writes a file of size bytes and makes it durable. If format is nil, the file contains
+// zeros. Otherwise format fills each block and receives the block's address on the device.
 func writeSystem(path string, g ondisk.Geometry, size int64, jdata bool, format func(b []byte, jinode, addr uint64, i uint32)) (err error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -264,11 +265,11 @@ func writeSystem(path string, g ondisk.Geometry, size int64, jdata bool, format 
 	return f.Sync()
 }
 
-// extent is a part of a file and where it lies on the device, in bytes.
+// extent maps a range of a file to its location on the device, in bytes.
 type extent struct{ logical, physical, length int64 }
 
-// extents asks the kernel where size bytes of f lie (FS_IOC_FIEMAP, linux/fiemap.h);
-// a hole is an error.
+// extents returns the extents of the first size bytes of f (FS_IOC_FIEMAP, linux/fiemap.h). A hole
+// is an error.
 func extents(f *os.File, size int64) ([]extent, error) {
 	const (
 		fiemap  = 0xC020660B // _IOWR('f', 11, struct fiemap)
