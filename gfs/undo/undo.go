@@ -1,13 +1,14 @@
-// Package undo keeps what a repair overwrites in a file, and takes the whole repair back.
+// Package undo saves the data that a repair overwrites in an undo file, and can roll back the whole
+// repair from that file.
 //
-// The file (docs/formats/undo.md), numbers big-endian, sums crc32c:
+// In the file (docs/formats/undo.md), numbers are big-endian and checksums are crc32c:
 //
-//	"BHUNDO" 0 1 | u64 size of the device | UUID of the filesystem, 16 bytes | u32 sum of all before
-//	for each flush of the device: u64 length of the pieces | u32 their sum | the pieces,
-//	  each: u64 offset | u32 length | what was there
+//	"BHUNDO" 0 1 | u64 device size | filesystem UUID, 16 bytes | u32 checksum of the above
+//	for each flush of the device: u64 length of the pieces | u32 their checksum | the pieces,
+//	  each: u64 offset | u32 length | the old content
 //
-// The pieces of a flush are durable before the device is written. So only the last ones can be
-// torn, and then nothing was written there yet.
+// The pieces of a flush are durable before the device is written. Only the last set of pieces can
+// therefore be torn, and in that case the device has not been written for that flush.
 package undo
 
 import (
@@ -42,7 +43,7 @@ var (
 	ErrDevice = errors.New("it belongs to another device")
 )
 
-// Device is what is repaired.
+// Device is the device being repaired.
 type Device interface {
 	io.ReaderAt
 	io.WriterAt
@@ -50,17 +51,17 @@ type Device interface {
 	Flush() error
 }
 
-// Recorder is a device that keeps what is overwritten. What is written stays in memory until Flush,
-// which makes the old content durable first. Its methods must not overlap.
+// Recorder is a device that saves the data it overwrites. Writes stay in memory until Flush, which
+// first makes the old content durable in the undo file. A Recorder is not safe for concurrent use.
 type Recorder struct {
 	*disk.Overlay
 	dev  Device
 	f    *os.File
-	kept map[int64]bool // pieces, by offset
+	kept map[int64]bool // saved pieces, by offset
 }
 
-// Record begins a new file at path. One that exists is not touched: it may be the only way back
-// from an earlier repair.
+// Record creates an undo file at path. It fails if the file exists, because that file may be the
+// only way to roll back an earlier repair.
 func Record(dev Device, path string) (*Recorder, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
@@ -83,7 +84,7 @@ func Record(dev Device, path string) (*Recorder, error) {
 	return &Recorder{Overlay: disk.NewOverlay(dev), dev: dev, f: f, kept: map[int64]bool{}}, nil
 }
 
-// uuid is that of the filesystem, as far as its superblock can be read.
+// uuid returns the filesystem's UUID, or zero if the superblock cannot be read.
 func uuid(r io.ReaderAt) (id [16]byte) {
 	b := make([]byte, 512)
 	var sb ondisk.Superblock
@@ -93,7 +94,8 @@ func uuid(r io.ReaderAt) (id [16]byte) {
 	return sb.UUID
 }
 
-// Flush writes what has come since the last one.
+// Flush saves the old content of all ranges written since the last Flush, and then writes the new
+// content to the device and flushes it.
 func (r *Recorder) Flush() error {
 	type piece struct {
 		off  int64
@@ -135,16 +137,17 @@ func (r *Recorder) Flush() error {
 	return nil
 }
 
-// Close ends the file; the device stays open. What was written since the last Flush is dropped.
+// Close closes the undo file but not the device. Writes since the last Flush are discarded.
 func (r *Recorder) Close() error { return r.f.Close() }
 
-// Kept is how many bytes of the device the file holds.
+// Kept returns the number of bytes of old content in the undo file.
 func (r *Recorder) Kept() int64 {
 	return min(int64(len(r.kept))*4096, r.dev.Size())
 }
 
-// Restore puts everything back that the file at path holds, and gives the number of bytes. The file
-// is read through before anything is written, and it stays: a Restore that was broken off is made again.
+// Restore writes everything in the undo file at path back to the device and returns the number of
+// bytes. It validates the whole file before it writes anything. It keeps the file, so an
+// interrupted Restore can be run again.
 func Restore(dev Device, path string) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -167,7 +170,7 @@ func Restore(dev Device, path string) (int64, error) {
 	return n, nil
 }
 
-// read gives every piece to f, and the sum of their lengths.
+// read calls f for every piece in the file and returns their total length.
 func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total int64, err error) {
 	st, err := file.Stat()
 	if err != nil {
