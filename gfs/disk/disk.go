@@ -1,9 +1,9 @@
-// Package disk opens what a GFS2 filesystem lies on: a file, a block device or
-// a block.Device (a LUN of our own initiator), all behind one small interface
-// that mkfs, fsck, grow and the other tools take. It also holds the overlay
+// Package disk opens the storage that holds a GFS2 filesystem: a file, a block device or a
+// block.Device (a LUN accessed with the built-in initiator). All three implement one small
+// interface, which mkfs, fsck, grow and the other tools use. The package also provides the overlay
 // that lets fsck -n repair in memory only.
 //
-// It knows nothing of GFS2.
+// The package does not interpret the GFS2 format.
 package disk
 
 import (
@@ -19,45 +19,44 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/rawdev"
 )
 
-// Device is random access to bytes with explicit durability. Offsets and
-// lengths are multiples of Topology().Logical. Calls may overlap; ranges of
-// concurrent writes may not. Flush returning nil makes every write that
-// returned before it durable.
+// Device provides random access to bytes with explicit durability. Offsets and lengths are
+// multiples of Topology().Logical. Methods may be called concurrently, but concurrent writes must
+// not overlap. When Flush returns nil, every write that returned before it is durable.
 type Device interface {
 	io.ReaderAt
 	io.WriterAt
 	Size() int64 // bytes
 	Topology() Topology
 	Flush() error
-	// Discard tells the device that nobody needs the range. ErrNoDiscard
-	// means that it cannot; the data is unchanged then.
+	// Discard notifies the device that the range is no longer needed. If the device does not
+	// support discard, it returns ErrNoDiscard and leaves the data unchanged.
 	Discard(off, n int64) error
 	Close() error
 }
 
-// Topology is what a device says about its I/O, in bytes; 0 = unknown.
+// Topology holds the I/O sizes that a device reports, in bytes. Zero means unknown.
 type Topology struct {
 	Block             bool // a device, not a file
 	Logical, Physical int
 	MinIO, OptIO      int
 }
 
-// Errors of Open and Discard.
+// Errors returned by Open and Discard.
 var (
 	ErrNoDiscard = errors.New("device does not support discard")
 	ErrKind      = errors.New("neither a block device nor a regular file")
 	ErrTooSmall  = errors.New("device is too small")
 )
 
-// File is a regular file or a block device of the host.
+// File is a regular file or a local block device.
 type File struct {
 	f    *os.File
 	size int64
 	topo Topology
 }
 
-// Open opens path, for writing exclusively: a block device that is mounted or held by
-// another driver answers EBUSY, and so does a file that clusterd serves.
+// Open opens path. If write is set, the open is exclusive. It then fails with EBUSY for a block
+// device that is mounted or held by another driver, and for a file that clusterd exports.
 func Open(path string, write bool) (*File, error) {
 	fl := os.O_RDONLY
 	if write {
@@ -81,10 +80,10 @@ func Open(path string, write bool) (*File, error) {
 	return d, nil
 }
 
-// OpenMounted opens the device of a filesystem that is mounted at point: for
-// reading, or for writes where the filesystem does not reach yet. What the kernel
-// has written is on the device then, and nothing older in the device's page cache,
-// past which filesystems write.
+// OpenMounted opens the device of a filesystem that is mounted at point, either for reading or for
+// writing beyond the current end of the filesystem. It first syncs the filesystem so that the
+// kernel's writes are on the device. It also drops the device's page cache, which may be stale
+// because filesystems bypass it.
 func OpenMounted(path, point string, write bool) (*File, error) {
 	m, err := os.Open(point)
 	if err != nil {
@@ -92,7 +91,8 @@ func OpenMounted(path, point string, write bool) (*File, error) {
 	}
 	err = unix.Syncfs(int(m.Fd()))
 	if !write {
-		err = nil // after a withdraw nothing can be synced, and what is there wants to be seen
+		// A withdrawn filesystem cannot be synced, but it must still be possible to inspect it.
+		err = nil
 	}
 	if err := errors.Join(err, m.Close()); err != nil {
 		return nil, fmt.Errorf("sync %s: %w", point, err)
@@ -156,7 +156,7 @@ func (d *File) Topology() Topology                       { return d.topo }
 func (d *File) Flush() error                             { return d.f.Sync() }
 func (d *File) Close() error                             { return d.f.Close() }
 
-// Discard discards on block devices; files keep their allocation.
+// Discard discards a range of a block device. For a regular file it returns ErrNoDiscard.
 func (d *File) Discard(off, n int64) error {
 	if !d.topo.Block {
 		return ErrNoDiscard
@@ -165,13 +165,13 @@ func (d *File) Discard(off, n int64) error {
 	return ioctlDiscard(d.f.Fd(), &rng)
 }
 
-// LUN adapts a block.Device. The context bounds every call.
+// LUN adapts a block.Device to Device. Its context applies to every call.
 type LUN struct {
 	ctx context.Context
 	d   block.Device
 }
 
-// FromBlock wraps d; Close closes it.
+// FromBlock wraps d in a LUN. Closing the LUN closes d.
 func FromBlock(ctx context.Context, d block.Device) *LUN { return &LUN{ctx, d} }
 
 func (l *LUN) ReadAt(p []byte, off int64) (int, error) {

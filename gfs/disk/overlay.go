@@ -10,9 +10,9 @@ import (
 	"sync"
 )
 
-// Overlay is a device whose writes stay in memory: reads see them over the base,
-// and the base is never written. fsck -n repairs such a device. Calls may
-// overlap.
+// Overlay is a device that keeps its writes in memory. Reads return the written data on top of the
+// base, and the base is never written. fsck -n makes its repairs on an Overlay. It is safe for
+// concurrent use.
 type Overlay struct {
 	base Base
 	mu   struct {
@@ -21,7 +21,7 @@ type Overlay struct {
 	}
 }
 
-// Base is what an Overlay reads.
+// Base is the device underneath an Overlay.
 type Base interface {
 	io.ReaderAt
 	Size() int64
@@ -29,7 +29,7 @@ type Base interface {
 
 const overlayPage = 4096
 
-// NewOverlay lays an empty overlay over base.
+// NewOverlay returns an empty overlay on top of base.
 func NewOverlay(base Base) *Overlay {
 	o := &Overlay{base: base}
 	o.mu.pages = map[int64]*[overlayPage]byte{}
@@ -41,19 +41,19 @@ func (o *Overlay) Flush() error       { return nil }
 func (o *Overlay) Close() error       { return nil }
 func (o *Overlay) Topology() Topology { return Topology{} }
 
-// Discard reports that it is not done: the base may not support it either.
+// Discard always returns ErrNoDiscard. The base might not support discard either.
 func (o *Overlay) Discard(int64, int64) error { return ErrNoDiscard }
 
-// Pages is how many pages of 4096 bytes have been written.
+// Pages returns the number of 4096-byte pages that have been written.
 func (o *Overlay) Pages() int {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
 	return len(o.mu.pages)
 }
 
-// Changed gives f every page of 4096 bytes that differs from the base, in order: where it is, what
-// the base has there, and what was written. Both are valid during the call; a device may end within
-// the last page.
+// Changed calls f for every 4096-byte page that differs from the base, in order. It passes the
+// offset, the content of the base and the written content. Both slices are valid only during the
+// call. The last page is shorter if the device ends within it.
 func (o *Overlay) Changed(f func(off int64, before, after []byte) error) error {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -75,7 +75,7 @@ func (o *Overlay) Changed(f func(off int64, before, after []byte) error) error {
 	return nil
 }
 
-// Reset forgets what was written.
+// Reset discards all writes.
 func (o *Overlay) Reset() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 // Content is what Probe found on a device.
 type Content struct {
 	Table bool   // a partition table, not a filesystem
-	Type  string // the name that blkid gives it
+	Type  string // the name that blkid uses
 }
 
 type sign struct {
@@ -16,12 +16,12 @@ type sign struct {
 	magic string
 }
 
-// signatures are the marks of what must not be overwritten unasked, in the
-// order in which they are believed: a filesystem's before the boot sector mark
-// that several of them share with a partition table.
+// signatures lists the magic bytes of content that must not be overwritten without confirmation, in
+// order of precedence. Filesystem signatures take precedence over the boot sector signature, which
+// several filesystems share with a partition table.
 var signatures = []struct {
 	name  string
-	signs []sign // any of them
+	signs []sign // any one of them is a match
 }{
 	{"gfs2", []sign{{65536, "\x01\x16\x19\x70\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x64\x00\x00\x00\x00\x00\x00\x07"}}},
 	{"gfs", []sign{{65536, "\x01\x16\x19\x70\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x64\x00\x00\x00\x00\x00\x00\x05"}}},
@@ -49,8 +49,8 @@ var signatures = []struct {
 	{"VMFS_volume_member", []sign{{1048576, "\x0d\xd0\x01\xc0"}}},
 }
 
-// Probe looks for a filesystem, a volume manager's mark or a partition table.
-// A zero Content means that it knows none; the error is the device's.
+// Probe looks for a filesystem, a volume manager signature or a partition table. It returns a zero
+// Content if it recognizes nothing, and an error only if the device cannot be read.
 func Probe(d Device) (Content, error) {
 	found, err := Signatures(d, d.Size())
 	if len(found) == 0 {
@@ -63,8 +63,7 @@ func hasAt(b []byte, off int64, magic string) bool {
 	return int64(len(b)) >= off+int64(len(magic)) && string(b[off:off+int64(len(magic))]) == magic
 }
 
-// probeExt tells ext2, 3 and 4 apart by the features that only the later ones
-// have.
+// probeExt distinguishes ext2, ext3 and ext4 by the features that only the later versions have.
 func probeExt(b []byte) string {
 	if !hasAt(b, 1024+56, "\x53\xef") {
 		return ""
@@ -82,8 +81,8 @@ func probeExt(b []byte) string {
 	return "ext2"
 }
 
-// probeMBR wants the mark and at least one entry that could be a partition: the
-// mark alone is on every boot sector.
+// probeMBR reports whether b starts with an MBR partition table. It requires at least one plausible
+// partition entry, because every boot sector has the signature.
 func probeMBR(b []byte) bool {
 	if !hasAt(b, 510, "\x55\xaa") {
 		return false

@@ -6,7 +6,8 @@ import (
 	"io"
 )
 
-// RAIDMember is the type of a member of an md array. The types of firmware RAID end in "_raid_member" too.
+// RAIDMember is the content type of a member of an md array. The firmware RAID types also end in
+// "_raid_member".
 const RAIDMember = "linux_raid_member"
 
 const (
@@ -14,15 +15,15 @@ const (
 	gptMagic = "EFI PART"
 )
 
-// Signature is one occurrence of the magic bytes by which programs recognize a device's content.
+// Signature is one occurrence of the magic bytes that identify a device's content.
 type Signature struct {
 	Content
-	Offset int64 // Offset is the position of the magic bytes on the device.
-	Length int64 // Length is their number.
+	Offset int64 // position of the magic bytes on the device
+	Length int64 // number of magic bytes
 }
 
-// Signatures returns all signatures on a device of the given size, the most credible one first.
-// The device appears empty once each of them is overwritten with zeros.
+// Signatures returns all signatures on a device of the given size, the most credible one first. The
+// device appears empty once all of them are overwritten with zeros.
 func Signatures(d io.ReaderAt, size int64) ([]Signature, error) {
 	found, err := RAIDSignatures(d, size)
 	if err != nil {
@@ -74,7 +75,8 @@ func Signatures(d io.ReaderAt, size int64) ([]Signature, error) {
 
 const zfsLabel = 256 << 10
 
-// RAIDSignatures returns the superblocks that make a device a member of a software or firmware RAID array.
+// RAIDSignatures returns the superblocks that make a device a member of a software or firmware RAID
+// array.
 func RAIDSignatures(d io.ReaderAt, size int64) (found []Signature, err error) {
 	const imsmMagic, ddfMagic = "Intel Raid ISM Cfg Sig. ", "\xde\x11\xde\x11"
 	size &^= 511
@@ -105,8 +107,8 @@ func RAIDSignatures(d io.ReaderAt, size int64) (found []Signature, err error) {
 	return found, nil
 }
 
-// FilesystemSize returns the type and the size in bytes that an ext2, ext3, ext4, XFS or Btrfs superblock at the start
-// of d records. The size is 0 for any other content.
+// FilesystemSize returns the type and the size in bytes recorded in an ext2, ext3, ext4, XFS or
+// Btrfs superblock at the start of d. The size is 0 for any other content.
 func FilesystemSize(d io.ReaderAt, size int64) (kind string, bytes uint64, err error) {
 	const btrfsAt = 64 << 10
 	head, err := readWindow(d, 0, min(size, btrfsAt+4096))
@@ -118,7 +120,7 @@ func FilesystemSize(d io.ReaderAt, size int64) (kind string, bytes uint64, err e
 	case kind != "":
 		super := b[1024:]
 		blocks := uint64(le.Uint32(super[4:]))
-		if le.Uint32(super[96:])&0x80 != 0 { // the feature 64bit
+		if le.Uint32(super[96:])&0x80 != 0 { // the 64bit feature
 			blocks |= uint64(le.Uint32(super[336:])) << 32
 		}
 		return kind, blocks << 10 << le.Uint32(super[24:]), nil
