@@ -11,20 +11,20 @@ import (
 
 var be = binary.BigEndian
 
-// image is the filesystem under construction: which blocks of each resource
-// group are taken, and the content of all that cannot be computed from their
-// place. Journals and quota_change files can, so they are kept as runs.
+// image is the filesystem under construction. It records which blocks of each resource group are
+// allocated, and the content of every block that cannot be computed from its location. The content
+// of journals and quota_change files can be computed, so they are stored only as block ranges.
 //
-// Nothing is ever freed while a filesystem is made, so the taken blocks of a
-// resource group are always its first ones.
+// No block is freed while a filesystem is being created, so the allocated blocks of a resource
+// group are always its first blocks.
 type image struct {
 	l       *Layout
-	used    []uint64   // taken blocks of each resource group
+	used    []uint64   // number of allocated blocks in each resource group
 	dinodes [][]uint64 // blocks of dinodes, relative to data0
-	cursor  int        // first resource group with room
+	cursor  int        // first resource group with free blocks
 	blocks  map[uint64][]byte
 	qc      []run
-	formal  uint64 // last formal inode number given out
+	formal  uint64 // last formal inode number assigned
 
 	master, root *fs.Inode
 	nDinodes     uint64
@@ -33,7 +33,7 @@ type image struct {
 // run is a range of blocks.
 type run struct{ start, n uint64 }
 
-// image is a fs.Store.
+// The following methods implement fs.Store.
 
 func (im *image) Geometry() ondisk.Geometry { return im.l.Geom }
 
@@ -72,7 +72,7 @@ func (im *image) Alloc(dinode bool) (uint64, error) {
 	return 0, ErrNoFit
 }
 
-// build makes all of the filesystem in memory but for the superblock.
+// build constructs the whole filesystem in memory, except for the superblock.
 func build(l *Layout) (*image, error) {
 	im := &image{
 		l: l, used: make([]uint64, len(l.RGs)), dinodes: make([][]uint64, len(l.RGs)),
@@ -111,7 +111,7 @@ func build(l *Layout) (*image, error) {
 	return im, nil
 }
 
-// newInode takes a block and a formal number.
+// newInode allocates a block and a formal inode number, and initializes the dinode.
 func (im *image) newInode(mode, flags uint32, parent ondisk.Inum) (*fs.Inode, error) {
 	addr, err := im.Alloc(true)
 	if err != nil {
@@ -121,8 +121,8 @@ func (im *image) newInode(mode, flags uint32, parent ondisk.Inum) (*fs.Inode, er
 	return fs.NewInode(im, ondisk.Inum{Formal: im.formal, Addr: addr}, mode, flags, parent, im.l.Now)
 }
 
-// journal fills a journal's own resource group: dinode, pointer blocks level by
-// level, data.
+// journal lays out a journal in its dedicated resource group: first the dinode, then the indirect
+// blocks level by level, then the data.
 func (im *image) journal(rgi int) (ondisk.Inum, error) {
 	l, g := im.l, im.l.Geom
 	rg := &l.RGs[rgi]
@@ -136,7 +136,7 @@ func (im *image) journal(rgi int) (ondisk.Inum, error) {
 	levels := g.TreeBlocks(l.JBlocks)
 	ip.Height = uint16(len(levels) + 1)
 	ip.Size = l.JBlocks << g.Shift
-	// parents of the level being placed: blocks and where their pointers start
+	// parents holds the blocks that point to the current level. Their pointers start at offset off.
 	parents, off, per := [][]byte{im.blocks[rg.Data0]}, ondisk.DinodeSize, g.DinodePtrs
 	next := rg.Data0 + 1
 	for lvl, n := range append(levels, l.JBlocks) {
@@ -165,8 +165,8 @@ func (im *image) journal(rgi int) (ondisk.Inum, error) {
 	return ip.Num, ip.Put()
 }
 
-// journalData is the first data block of the journal in resource group rgi, and
-// journalEnd the block behind its last.
+// journalData returns the first data block of the journal in resource group rgi. journalEnd returns
+// the block after its last.
 func (l *Layout) journalData(rgi int) uint64 {
 	at := l.RGs[rgi].Data0 + 1
 	for _, n := range l.Geom.TreeBlocks(l.JBlocks) {
@@ -186,8 +186,8 @@ func (im *image) makeRoot() (err error) {
 	return err
 }
 
-// create makes an inode and its entry in dir. The block of the inode is taken
-// first, then those that the directory may need.
+// create creates an inode and its entry in dir. It allocates the inode's block before any blocks
+// that the directory needs.
 func (im *image) create(dir *fs.Inode, name string, mode, flags uint32) (*fs.Inode, error) {
 	ip, err := im.newInode(mode, flags, dir.Num)
 	if err != nil {
@@ -232,7 +232,7 @@ func (im *image) makePerNode() error {
 	return nil
 }
 
-// makeSmall makes a stuffed system file of zeroes.
+// makeSmall creates a stuffed, zero-filled system file.
 func (im *image) makeSmall(dir *fs.Inode, name string, size uint64, payload ondisk.Format) error {
 	ip, err := im.create(dir, name, ondisk.ModeRegular|0o600, ondisk.DISystem|ondisk.DIJdata)
 	if err != nil {
@@ -281,8 +281,8 @@ func (im *image) makeRindex() error {
 			return err
 		}
 	}
-	// mkfs.gfs2 leaves room for one entry more, so that gfs2_grow on a full
-	// filesystem need not allocate: the blocks are there, the size excludes it.
+	// Like mkfs.gfs2, reserve space for one more entry, so that gfs2_grow on a full filesystem need
+	// not allocate. The blocks are allocated, but the file size excludes the spare entry.
 	size := ip.Size
 	if _, err := ip.WriteAt(make([]byte, ondisk.RindexSize), int64(size)); err != nil {
 		return err
@@ -297,7 +297,8 @@ func (im *image) makeQuota() error {
 		return err
 	}
 	ip.PayloadFormat = uint32(ondisk.FormatQU)
-	q := ondisk.Quota{Value: 1} // the root directory's block, once for user 0, once for group 0
+	// Charge the root directory's block once to user 0 and once to group 0.
+	q := ondisk.Quota{Value: 1}
 	var e [ondisk.QuotaSize]byte
 	if err := q.Encode(e[:]); err != nil {
 		return err
@@ -310,8 +311,7 @@ func (im *image) makeQuota() error {
 	return ip.Put()
 }
 
-// fillCounters writes the master inum and statfs files, which depend on all
-// that was allocated.
+// fillCounters writes the master inum and statfs files, which depend on all earlier allocations.
 func (im *image) fillCounters() error {
 	var total, used uint64
 	for i := range im.l.RGs {

@@ -1,12 +1,13 @@
-// Package mkfs makes GFS2 filesystems. For the same input the result has the
-// geometry of mkfs.gfs2 3.5: every resource group, inode and pointer block at
-// the same place. It differs in how it gets there: the whole of the metadata is
-// built in memory (a few blocks, whatever the size), and the device is written
-// once, in address order, in large requests; the superblock comes last, after
-// a flush, so that an interrupted run leaves no filesystem rather than half of
+// Package mkfs creates GFS2 filesystems. For the same input, the result has the same geometry as
+// that of mkfs.gfs2 3.5, with every resource group, inode and indirect block at the same location.
+//
+// The method is different. All metadata is built in memory (only a few blocks, regardless of the
+// size), and the device is written once, in address order, with large requests. The superblock is
+// written last, after a flush, so an interrupted run leaves no filesystem rather than a partial
 // one.
 //
-// Plan decides and does no I/O; Make writes. Neither reads a clock.
+// Plan computes the layout and does no I/O, and Make writes it. The clock is read only to default
+// Config.Now.
 package mkfs
 
 import (
@@ -20,10 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Device is where a filesystem is made. Offsets and lengths are bytes and
-// multiples of 512. WriteAt may be called from several goroutines at once on
-// ranges that do not overlap; a nil error of Flush means that every write that
-// returned before it is durable.
+// Device is the device on which a filesystem is created. Offsets and lengths are in bytes and are
+// multiples of 512. WriteAt may be called concurrently for ranges that do not overlap. When Flush
+// returns nil, every write that returned before it is durable.
 type Device interface {
 	io.ReaderAt
 	io.WriterAt
@@ -34,7 +34,7 @@ type Device interface {
 // Stage is a step of Make.
 type Stage int
 
-// The steps come in this order.
+// The stages run in this order.
 const (
 	StageJournals Stage = iota
 	StageRGs
@@ -42,10 +42,11 @@ const (
 	StageSuper
 )
 
-// Progress is told how far a stage has come; done == total once at its end.
+// Progress receives the progress of a stage. It is called with done == total once, when the stage
+// completes.
 type Progress func(s Stage, done, total uint64)
 
-// Result is what was made.
+// Result describes the filesystem that Make created.
 type Result struct {
 	Layout *Layout
 	Super  ondisk.Superblock
@@ -53,12 +54,14 @@ type Result struct {
 }
 
 const (
-	chunk   = 1 << 20 // bytes in one write: larger ones leave the processor's cache
-	writers = 2       // requests in flight: one would idle while the next is filled
+	chunk = 1 << 20 // bytes per write; larger writes do not fit in the CPU cache
+	// writers is the number of requests in flight. With only one, the device would be idle while
+	// the next buffer is filled.
+	writers = 2
 )
 
-// Make writes the filesystem of l to dev and returns when it is durable. After
-// an error, or when ctx ends, the device holds no superblock.
+// Make writes the filesystem described by l to dev and returns when it is durable. If Make fails or
+// ctx is canceled, the device is left without a superblock.
 func Make(ctx context.Context, dev Device, l *Layout, progress Progress) (Result, error) {
 	if progress == nil {
 		progress = func(Stage, uint64, uint64) {}
@@ -76,7 +79,7 @@ func Make(ctx context.Context, dev Device, l *Layout, progress Progress) (Result
 		return Result{}, err
 	}
 
-	// Whatever was there stops being a filesystem before any of it is touched.
+	// Erase the old superblock first, so that a partly overwritten filesystem is never recognized.
 	head := make([]byte, (l.Geom.SBBlock()+1)<<l.Geom.Shift)
 	if _, err := dev.WriteAt(head, 0); err != nil {
 		return Result{}, fmt.Errorf("clear the old superblock: %w", err)
@@ -109,8 +112,8 @@ func Make(ctx context.Context, dev Device, l *Layout, progress Progress) (Result
 	return res, nil
 }
 
-// emit gives every block that is in use to w, in address order, together with
-// the bitmap blocks and the up to three blocks between resource groups.
+// emit passes every used block to w in address order, together with the bitmap blocks and the gaps
+// of up to three blocks between resource groups.
 func (im *image) emit(w *batch, progress Progress) error {
 	l, g := im.l, im.l.Geom
 	qc := im.qc
@@ -211,8 +214,8 @@ func (im *image) emitBitmap(w *batch, i int) error {
 	return nil
 }
 
-// batch gathers blocks that follow one another into large writes. The caller
-// fills one buffer while the others are being written.
+// batch merges consecutive blocks into large writes. The caller fills one buffer while the others
+// are being written.
 type batch struct {
 	dev    Device
 	g      ondisk.Geometry
@@ -252,14 +255,15 @@ func (w *batch) write() error {
 	return nil
 }
 
-// next returns a zeroed block that will be written at addr. Addresses only rise.
+// next returns a zeroed block that will be written at addr. Addresses must increase from call to
+// call.
 func (w *batch) next(addr uint64) ([]byte, error) {
 	b, err := w.room(addr)
 	clear(b)
 	return b, err
 }
 
-// room is next for a caller who writes every byte of the block.
+// room is like next, but does not zero the block. The caller must fill every byte.
 func (w *batch) room(addr uint64) ([]byte, error) {
 	bs := w.g.BlockSize
 	if w.cur != nil && (len(w.cur)+bs > chunk || w.start+uint64(len(w.cur)/bs) != addr) {
@@ -292,7 +296,7 @@ func (w *batch) send() error {
 	}
 }
 
-// close writes what is left and waits for all writes.
+// close writes the remaining blocks and waits for all writes to complete.
 func (w *batch) close() error {
 	var err error
 	if len(w.cur) > 0 {

@@ -13,28 +13,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Config is what the caller chose. A zero field takes the default.
+// Config holds the caller's options. A zero field selects the default.
 type Config struct {
 	BlockSize int    // bytes; 0 = from the topology, else 4096
 	Blocks    uint64 // size of the filesystem in blocks; 0 = the whole device
 	Journals  int    // default 1
 	JournalMB int    // 8..1024; 0 = by the size of the device
 	RGMB      int    // 32..2048; default 256
-	QuotaMB   int    // 1..64: each quota_change file; default 1
+	QuotaMB   int    // 1..64; size of each quota_change file; default 1
 	LockProto string // default lock_dlm
 	LockTable string
 	UUID      [16]byte // default random
 	Format    uint32   // 1801 or 1802; default 1802
 
 	NoAlign       bool
-	SUnit, SWidth uint64 // bytes; both or none
+	SUnit, SWidth uint64 // bytes; set both or neither
 
-	Now  int64         // seconds since 1970: all inode times; default today's
+	Now  int64         // Unix time in seconds, for all inodes; default now
 	Rand func() uint32 // start sequence of each journal; nil = 0
 }
 
-// Topology is what a device says about its preferred I/O, in bytes; zero =
-// unknown. A file has none.
+// Topology holds a device's preferred I/O sizes, in bytes. Zero means unknown, and all values are
+// zero for a file.
 type Topology struct {
 	Logical, Physical int
 	MinIO, OptIO      int
@@ -45,12 +45,12 @@ const (
 	DefaultBlock   = 4096
 	DefaultRGMB    = 256
 	DefaultQuotaMB = 1
-	// GrowRGMB is the target that gfs2_grow uses.
+	// GrowRGMB is the target resource group size that gfs2_grow uses.
 	GrowRGMB = 2048
 )
 
-// Error is an input that mkfs refuses. Its text is mkfs.gfs2's where that has
-// one; Hint says what to type instead.
+// Error describes an input that mkfs rejects. Msg matches the message of mkfs.gfs2 if there is one.
+// Hint suggests what to type instead.
 type Error struct {
 	Msg  string
 	Hint string
@@ -62,10 +62,10 @@ func refuse(hint, format string, a ...any) error {
 	return &Error{Msg: fmt.Sprintf(format, a...), Hint: hint}
 }
 
-// ErrNoFit is a device too small for what was asked.
+// ErrNoFit means that the device is too small for the requested filesystem.
 var ErrNoFit = errors.New("gfs2 will not fit on this device.")
 
-// CheckLocking judges lock protocol and lock table as mount will.
+// CheckLocking validates the lock protocol and lock table with the same rules as mount.
 func CheckLocking(proto, table string) error {
 	switch proto {
 	case "lock_nolock":
@@ -82,7 +82,7 @@ func CheckLocking(proto, table string) error {
 	return CheckLockTable(table)
 }
 
-// CheckLockTable judges the form CLUSTER:FSNAME.
+// CheckLockTable validates that table has the form CLUSTER:FSNAME.
 func CheckLockTable(table string) error {
 	bad := func(what string) error {
 		return refuse("the form is CLUSTER:FSNAME, letters, digits, - and _ , at most 32 and 30 long", "Invalid lock table: %s", what)
@@ -111,7 +111,7 @@ func CheckLockTable(table string) error {
 	return nil
 }
 
-// Check judges everything that does not need the device.
+// Check validates all options that do not depend on the device.
 func (c Config) Check() error {
 	if c.LockProto == "" {
 		c.LockProto = "lock_dlm"
@@ -147,7 +147,7 @@ type RG struct {
 	Journal int // number of the journal inside, -1 = none
 }
 
-// Layout is a filesystem on paper.
+// Layout is the planned layout of a filesystem.
 type Layout struct {
 	Config
 	Geom      ondisk.Geometry
@@ -158,8 +158,8 @@ type Layout struct {
 	RGs       []RG
 }
 
-// Align is the placement rule of resource groups: Base the stripe width, Off
-// the stripe unit, in blocks; both 0 = none.
+// Align is the alignment rule for resource groups. Base is the stripe width and Off is the stripe
+// unit, both in blocks. If both are 0, groups are not aligned.
 type Align struct{ Base, Off uint64 }
 
 func roundUp(n, to uint64) uint64 {
@@ -169,16 +169,16 @@ func roundUp(n, to uint64) uint64 {
 	return (n + to - 1) / to * to
 }
 
-// Addr aligns the start of a resource group: to the stripe unit.
+// Addr rounds the start of a resource group up to the stripe unit.
 func (a Align) Addr(n uint64) uint64 { return roundUp(n, a.Off) }
 
-// Len aligns the length of a resource group: whole stripes and one unit more,
-// so that successive headers land on successive disks.
+// Len rounds the length of a resource group up to whole stripes and adds one stripe unit, so that
+// successive headers land on successive disks.
 func (a Align) Len(n uint64) uint64 { return roundUp(n, a.Base) + a.Off }
 
-// ChooseBlockSize applies the rule of mkfs.gfs2 ≥ 3.3 to a device's topology:
-// the optimal I/O size or the physical sector where it is a block size of at
-// least 4096, else 4096.
+// ChooseBlockSize returns the block size that mkfs.gfs2 ≥ 3.3 selects for a topology. That is the
+// optimal I/O size or the physical sector size if it is a valid block size of at least 4096, and
+// otherwise 4096.
 func ChooseBlockSize(t Topology) int {
 	page := maxBlock()
 	pow2 := func(n int) bool { return n >= DefaultBlock && n <= page && n&(n-1) == 0 }
@@ -209,8 +209,8 @@ func chooseAlign(c Config, t Topology, bs uint64) (Align, error) {
 	return Align{}, nil
 }
 
-// defaultJournalMB follows mkfs.gfs2: a number of blocks by the device's blocks
-// per journal, and never less than the smallest journal.
+// defaultJournalMB returns the default journal size as mkfs.gfs2 computes it from the number of
+// device blocks per journal. The result is never below the minimum journal size.
 func defaultJournalMB(blocks uint64, bs int) (int, bool) {
 	if blocks < 2*(ondisk.MinJournalMB<<20)/uint64(bs) {
 		return 0, false
@@ -228,7 +228,7 @@ func defaultJournalMB(blocks uint64, bs int) (int, bool) {
 	return max(int(journal*uint64(bs)>>20), ondisk.MinJournalMB), true
 }
 
-// Plan lays a filesystem out on a device of size bytes. It does no I/O.
+// Plan computes the layout of a filesystem on a device of size bytes. It does no I/O.
 func Plan(c Config, size int64, t Topology) (*Layout, error) {
 	if err := c.Check(); err != nil {
 		return nil, err
@@ -335,7 +335,7 @@ func (l *Layout) add(at, n uint64, journal int) (uint64, error) {
 	return at + n, nil
 }
 
-// NewRindex describes a resource group of n blocks at block at.
+// NewRindex returns the rindex entry for a resource group of n blocks that starts at block at.
 func NewRindex(g ondisk.Geometry, at, n uint64) (ondisk.Rindex, error) {
 	length, data := g.SplitRG(n)
 	if data == 0 {
@@ -344,18 +344,18 @@ func NewRindex(g ondisk.Geometry, at, n uint64) (ondisk.Rindex, error) {
 	return ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data), Bitbytes: uint32(data / ondisk.NBBY)}, nil
 }
 
-// PlanRGs divides space blocks into resource groups near target blocks. So that
-// no tiny one is left over, all are shortened evenly: the result has at most
-// two lengths, one alignment step apart, the longer first. It is empty where
-// the space does not hold one.
+// PlanRGs divides space blocks into resource groups of about target blocks and returns their
+// lengths. To avoid a tiny last group, it shortens all groups evenly. The result has at most two
+// distinct lengths, one alignment step apart, with the longer groups first. It is empty if no group
+// fits.
 //
-// Where a device would fill up to its last block, one step more is taken off:
-// mkfs.gfs2 always leaves a block over.
+// If the groups would fill the device to its last block, PlanRGs removes one more step, because
+// mkfs.gfs2 always leaves a block unused.
 func PlanRGs(g ondisk.Geometry, a Align, space, target uint64) []uint64 {
 	ceil := func(n, by uint64) uint64 { return (n + by - 1) / by }
 	step := max(a.Base, 1)
-	// A stripe may push the length over what a resource group can have. The
-	// target then gives way by one block more than a stripe at a time.
+	// Stripe alignment may push the length above the maximum for a resource group. In that case,
+	// reduce the target in steps of one stripe plus one block.
 	if most := (uint64(ondisk.MaxRGMB<<20)>>g.Shift - a.Off) / step * step; target > most {
 		target -= ceil(target-most, a.Base+1) * (a.Base + 1)
 	}
@@ -364,8 +364,8 @@ func PlanRGs(g ondisk.Geometry, a Align, space, target uint64) []uint64 {
 	if space-count*length <= a.Base {
 		return slices.Repeat([]uint64{length}, int(count))
 	}
-	// One group more, for which all give some: the shortest length with which
-	// count groups still reach the end is one step above what each could have.
+	// Add one more group and shorten all groups to make space for it. The shortest length with
+	// which count groups still reach the end is one step above an equal share.
 	count++
 	if fits := (space - 1) / count; length > fits+step {
 		length -= ceil(length-step-fits, step) * step
