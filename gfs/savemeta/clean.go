@@ -4,9 +4,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// clean takes out of a metadata block what users put there. A block that is of
-// no type, or of one that has no business among an inode's blocks, keeps nothing
-// but its header.
+// clean removes user data from a metadata block. A block without a known type is zeroed. A block of
+// a type that does not belong among an inode's blocks keeps only its header.
 func (s *saver) clean(b []byte) {
 	switch ondisk.TypeOf(b) {
 	case ondisk.TypeDI:
@@ -20,7 +19,7 @@ func (s *saver) clean(b []byte) {
 		s.cleanPointers(b[ondisk.MetaHeaderSize:])
 	case ondisk.TypeEA:
 		s.cleanEA(b)
-	case ondisk.TypeQC: // numbers of users and blocks
+	case ondisk.TypeQC: // holds only user IDs and block counts
 	case ondisk.TypeNone:
 		clear(b)
 	default:
@@ -49,8 +48,8 @@ func (s *saver) cleanInode(b []byte) {
 	}
 }
 
-// badPointer stands for every pointer beyond the device: where the height of an
-// inode is damaged, what looks like one may be text.
+// badPointer replaces every pointer that points beyond the device. If an inode's height is damaged,
+// an apparent pointer may really be user data.
 const badPointer = 0x7fffffffffffffff
 
 func (s *saver) cleanPointers(b []byte) {
@@ -61,13 +60,13 @@ func (s *saver) cleanPointers(b []byte) {
 	}
 }
 
-// cleanEntries clears what removed entries left behind, and what is no entry. It
-// replaces the names when asked to, with others that the hash puts into the same
-// leaf: depth is how many bits of it count.
+// cleanEntries zeroes the remains of deleted entries and any other bytes outside valid entries.
+// With NoNames, it also replaces each name with one that hashes to the same leaf. depth is the
+// number of hash bits that select the leaf.
 func (s *saver) cleanEntries(b []byte, depth uint, system bool) {
 	end := ondisk.DirStart(b)
-	// The records chain to the end of the block; a broken chain ends in zeroes,
-	// which are no record either.
+	// Valid records form a chain to the end of the block. Everything after a break is zeroed, so
+	// the chain is still broken in the saved block.
 	_ = ondisk.EachEntry(b, func(e *ondisk.Entry) bool {
 		rec := b[e.Off : e.Off+int(e.RecLen)]
 		end = e.Off + len(rec)
@@ -90,7 +89,7 @@ func (s *saver) cleanEntries(b []byte, depth uint, system bool) {
 
 func (s *saver) cleanEA(b []byte) {
 	end := ondisk.MetaHeaderSize
-	_ = ondisk.EachEA(b, func(e *ondisk.EA) bool { // as above
+	_ = ondisk.EachEA(b, func(e *ondisk.EA) bool { // errors are handled as in cleanEntries
 		rec := b[e.Off : e.Off+int(e.RecLen)]
 		end = e.Off + len(rec)
 		if e.Unused() {
@@ -116,8 +115,8 @@ func (s *saver) cleanEA(b []byte) {
 	clear(b[end:])
 }
 
-// names makes names of eight letters, which fit into the record of any other and
-// never come twice. Those that one leaf has no use for wait for another.
+// names generates unique eight-character names, which fit in the record of any other name. A
+// generated name that does not hash to the current leaf is saved for another leaf.
 type names struct {
 	made   uint64
 	unused map[uint64][]string // by depth and the first bits of the hash
@@ -126,8 +125,8 @@ type names struct {
 const letters = "abcdefghijklmnopqrstuvwxyz234567"
 
 func (n *names) invent() string {
-	// An odd factor permutes the numbers of 40 bits, so that neighbours differ in
-	// most letters and their hashes spread.
+	// Multiplying by an odd factor permutes the 40-bit numbers, so consecutive names differ in most
+	// characters and their hashes are well distributed.
 	x := n.made * 0x9e3779b97f4a7c15
 	n.made++
 	var b [8]byte
@@ -137,7 +136,7 @@ func (n *names) invent() string {
 	return string(b[:])
 }
 
-// next returns a name whose hash begins with the same depth bits as hash does.
+// next returns a name whose hash has the same first depth bits as hash.
 func (n *names) next(hash uint32, depth uint) string {
 	depth = min(depth, ondisk.MaxDepth)
 	if n.unused == nil {

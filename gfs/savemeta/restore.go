@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Errors of reading a saved file.
+// Errors returned when reading or restoring a saved file.
 var (
 	ErrFormat  = errors.New("not a file of saved GFS2 metadata")
 	ErrDamaged = errors.New("the file of saved metadata is damaged or cut off")
@@ -33,7 +33,7 @@ const (
 // Header is the start of a saved file.
 type Header struct {
 	BlockSize int   `json:"block_size"`
-	Size      int64 `json:"size"` // bytes of the device
+	Size      int64 `json:"size"` // device size in bytes
 	NoNames   bool  `json:"no_names"`
 }
 
@@ -68,7 +68,7 @@ func ReadHeader(r io.Reader) (Header, error) {
 	return h, nil
 }
 
-// Device is what Restore writes to. Flush makes what was written durable.
+// Device is the device that Restore writes to. Flush makes earlier writes durable.
 type Device interface {
 	io.ReaderAt
 	io.WriterAt
@@ -76,9 +76,9 @@ type Device interface {
 	Flush() error
 }
 
-// each gives every block of a saved file to f; b is a whole block and f's until
-// it returns. The end mark and the checksum are verified last: before each
-// returns nil nothing that f saw is to be believed.
+// each calls f for every block of a saved file. b is a whole block and is valid only during the
+// call. The end mark and the checksum are verified last, so the data passed to f can be trusted
+// only after each has returned nil.
 func each(r io.ReadSeeker, f func(addr uint64, b []byte) error) (Header, Stats, error) {
 	var st Stats
 	if _, err := r.Seek(0, io.SeekStart); err != nil {
@@ -154,9 +154,9 @@ func Check(r io.ReadSeeker) (Header, Stats, error) {
 	return each(r, func(uint64, []byte) error { return nil })
 }
 
-// Restore writes a saved file to dev. It reads the file to its end before it
-// writes anything, and reads back from the device what it wrote. Where nothing
-// was saved the device keeps its content: it should be zero.
+// Restore writes a saved file to dev. It verifies the whole file before it writes anything, and
+// reads the written blocks back to verify them. Blocks that are not in the file keep their content,
+// so the device should be zeroed beforehand.
 func Restore(dev Device, r io.ReadSeeker) (Stats, error) {
 	h, st, err := Check(r)
 	if err != nil {

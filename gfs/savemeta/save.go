@@ -1,10 +1,10 @@
-// Package savemeta writes the metadata of a GFS2 filesystem into a small file
-// that can be given away, and makes a sparse filesystem of it again, on which
-// fsck finds what it found on the original. The format is docs/formats/savemeta.md.
+// Package savemeta saves the metadata of a GFS2 filesystem in a small file that is safe to share.
+// It can restore that file as a sparse filesystem on which fsck finds the same problems as on the
+// original. The format is described in docs/formats/savemeta.md.
 //
-// What users stored never gets into the file: no file data, nothing stuffed into
-// a dinode, no target of a symbolic link, no value of an extended attribute, and
-// none of these from a journal either. Names are kept, or replaced when asked.
+// The file never contains user data: no file content, stuffed data, symbolic link targets or
+// extended attribute values, and no copies of these from a journal. Names are kept unless the
+// caller requests that they be replaced.
 package savemeta
 
 import (
@@ -23,23 +23,23 @@ import (
 
 var be = binary.BigEndian
 
-// Options of Save.
+// Options holds the options for Save.
 type Options struct {
 	NoNames bool // replace the names of files and of attributes
 }
 
-// Stats is what Save or Restore did.
+// Stats summarizes a Save or Restore.
 type Stats struct {
 	Blocks uint64 `json:"blocks"` // metadata blocks in the file
 	Inodes uint64 `json:"inodes,omitempty"`
-	// Damaged counts what could not be followed; the block itself is saved.
+	// Damaged counts the references that could not be followed. The damaged block itself is saved.
 	Damaged uint64 `json:"damaged,omitempty"`
 }
 
-// set holds block numbers in pages, for filesystems of any size.
+// set is a set of block numbers. It is a paged bitmap, so it scales to filesystems of any size.
 type set map[uint64]*[64]uint64
 
-// add tells whether a was not in the set yet.
+// add adds a to the set and reports whether it was new.
 func (s set) add(a uint64) bool {
 	p := s[a>>12]
 	if p == nil {
@@ -69,13 +69,13 @@ type saver struct {
 
 	seen    set
 	system  set // dinodes of system files
-	sysData set // data of system files but for journals
+	sysData set // data blocks of system files other than journals
 	names   names
-	todo    []uint64 // inodes that a directory names
+	todo    []uint64 // inodes that directory entries refer to
 }
 
-// Save writes the metadata of f to w. Damage does not stop it, except where the
-// superblock or rindex cannot be read.
+// Save writes the metadata of f to w. It continues despite damage, unless the superblock or the
+// rindex cannot be read.
 func Save(w io.Writer, f *fs.FS, o Options) (Stats, error) {
 	rgs, err := f.RGs()
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *saver) end(z io.Writer) error {
 	return err
 }
 
-// put writes a block without the zeroes at its end.
+// put writes a block without its trailing zeros.
 func (s *saver) put(addr uint64, b []byte) error {
 	n := len(b)
 	for n >= 8 && be.Uint64(b[n-8:]) == 0 {
@@ -143,7 +143,7 @@ func (s *saver) run(rgs []ondisk.Rindex) error {
 	if err := s.put(s.g.SBBlock(), sb); err != nil {
 		return err
 	}
-	// Which inodes are the system's is known before anything is judged by it.
+	// Identify the system inodes first, because they determine which data is kept.
 	if err := s.findSystem(s.f.Super.Master.Addr, 0); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (s *saver) run(rgs []ondisk.Rindex) error {
 			}
 		}
 	}
-	// Inodes that the bitmap denies: their directories name them all the same.
+	// Follow the directory entries too, to find inodes that the bitmap does not mark.
 	s.todo = append(s.todo, s.f.Super.Master.Addr, s.f.Super.Root.Addr)
 	for len(s.todo) > 0 {
 		a := s.todo[len(s.todo)-1]
@@ -193,8 +193,8 @@ func (s *saver) run(rgs []ondisk.Rindex) error {
 	return nil
 }
 
-// findSystem marks the inodes below the master directory, and the data of those
-// that are no journals.
+// findSystem records the inodes below the master directory, and the data blocks of those that are
+// not journals.
 func (s *saver) findSystem(addr uint64, depth int) error {
 	if depth > 2 || !s.system.add(addr) {
 		return nil
@@ -222,7 +222,7 @@ func (s *saver) findSystem(addr uint64, depth int) error {
 		return nil
 	}
 	if ip.Flags&ondisk.DIJdata == 0 {
-		return nil // a journal, the only kind whose data is not journaled itself
+		return nil // a journal, whose own data is not journaled
 	}
 	return s.tree(ip, func(a uint64, data bool) error {
 		if data {
@@ -232,8 +232,8 @@ func (s *saver) findSystem(addr uint64, depth int) error {
 	}, set{})
 }
 
-// tree calls f for every block of an inode's tree, indirect blocks first. A
-// branch that comes back to a block of been, or that is no branch, ends.
+// tree calls f for every block of an inode's tree, visiting indirect blocks before their children.
+// It does not descend into a block that is already in been or that is not an indirect block.
 func (s *saver) tree(ip *fs.Inode, f func(a uint64, data bool) error, been set) error {
 	var visit func(b []byte, off, lvl int) error
 	visit = func(b []byte, off, lvl int) error {
@@ -279,7 +279,8 @@ func (s *saver) tree(ip *fs.Inode, f func(a uint64, data bool) error, been set) 
 	return visit(b, ondisk.DinodeSize, 0)
 }
 
-// meta saves a block that the filesystem calls metadata, cleaned by what it is.
+// meta saves a block that is referenced as metadata, after cleaning it according to its actual
+// type.
 func (s *saver) meta(a uint64) error {
 	if a == 0 || a >= s.f.Blocks() || !s.seen.add(a) {
 		return nil
@@ -293,7 +294,7 @@ func (s *saver) meta(a uint64) error {
 	return s.put(a, b)
 }
 
-// inode saves a dinode and all metadata that hangs on it.
+// inode saves a dinode and all metadata that belongs to it.
 func (s *saver) inode(a uint64) error {
 	if a == 0 || a >= s.f.Blocks() || s.seen.has(a) {
 		return nil
@@ -337,7 +338,8 @@ func (s *saver) inode(a uint64) error {
 	return s.damage(ip.EABlocks(func(a uint64, _ ondisk.MetaType) error { return s.meta(a) }))
 }
 
-// damage counts an error about the content of the filesystem and lets others pass.
+// damage counts err and returns nil if err describes filesystem damage. It returns any other error
+// unchanged.
 func (s *saver) damage(err error) error {
 	if errors.Is(err, fs.ErrCorrupt) || errors.Is(err, fs.ErrRange) {
 		s.st.Damaged++
@@ -369,7 +371,7 @@ func (s *saver) dir(ip *fs.Inode) error {
 		return s.damage(err)
 	}
 	for _, a := range table {
-		// Chained leaves hang on the one that the table names.
+		// Follow the chain that starts at the leaf in the table.
 		for a != 0 && a < s.f.Blocks() && !s.seen.has(a) {
 			if err := s.meta(a); err != nil {
 				return err
@@ -390,9 +392,9 @@ func (s *saver) dir(ip *fs.Inode) error {
 	return nil
 }
 
-// journal saves a journal. Copies of metadata in it are cleaned as the originals
-// are. A block without a header is journaled data of a file: it is kept only
-// where a replay would write it into a system file.
+// journal saves a journal. Copies of metadata in the journal are cleaned like the originals. A
+// block without a header is journaled file data, and is kept only if a replay would write it to a
+// system file.
 func (s *saver) journal(ip *fs.Inode) error {
 	var blocks []uint64
 	if err := s.tree(ip, func(a uint64, data bool) error {
@@ -428,9 +430,9 @@ func (s *saver) journal(ip *fs.Inode) error {
 	return nil
 }
 
-// live finds the blocks of a dirty journal that a replay would write into the
-// data of system files. A transaction that has no header yet is not among them:
-// its blocks may still hold what an older one put there.
+// live returns the blocks of a dirty journal that a replay would write to the data of system files.
+// It excludes a transaction that has no header yet, because its blocks may still hold the data of
+// an older transaction.
 func (s *saver) live(ip *fs.Inode) set {
 	out := set{}
 	n, err := s.f.Journals()
