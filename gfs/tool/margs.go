@@ -10,7 +10,7 @@ import (
 // margsFile holds the mount arguments for the next mount on this host.
 const margsFile = "gfs_margs"
 
-// SaveMargs leaves arguments for the next mount; an empty text takes them back.
+// SaveMargs saves arguments for the next mount. An empty text removes the saved arguments.
 func SaveMargs(dir, text string) error {
 	path := filepath.Join(dir, margsFile)
 	if text == "" {
@@ -36,14 +36,14 @@ func SaveMargs(dir, text string) error {
 	return nil
 }
 
-// TakeMargs takes the arguments away, so that of two mounts at once only one gets
-// them. done(false) puts them back for the next: the mount has failed.
+// TakeMargs atomically claims the saved arguments, so that only one of two concurrent mounts gets
+// them. If the mount fails, done(false) restores them for the next mount.
 func TakeMargs(dir string) (text string, done func(mounted bool) error, err error) {
 	path := filepath.Join(dir, margsFile)
 	nothing := func(bool) error { return nil }
 	f, err := os.CreateTemp(dir, margsFile+".taken")
 	if errors.Is(err, os.ErrNotExist) {
-		return "", nothing, nil // no folder, no arguments
+		return "", nothing, nil // no directory, so no arguments
 	}
 	if err != nil {
 		return "", nothing, err
@@ -62,7 +62,7 @@ func TakeMargs(dir string) (text string, done func(mounted bool) error, err erro
 	b, err := os.ReadFile(mine)
 	return strings.TrimSpace(string(b)), func(mounted bool) error {
 		if !mounted {
-			// Unless somebody left newer ones meanwhile.
+			// Restore the arguments, unless newer ones were saved in the meantime.
 			if err := os.Link(mine, path); err != nil && !errors.Is(err, os.ErrExist) {
 				return err
 			}

@@ -19,11 +19,11 @@ type Mount struct {
 	Sysfs         string // directory under /sys/fs/gfs2, "" when it was not found
 }
 
-// ErrNotMounted is a path that is no GFS2 mount.
+// ErrNotMounted means that a path is not a mounted GFS2 filesystem.
 var ErrNotMounted = errors.New("not a mounted gfs2 file system")
 
-// FindMount looks path up, a mount point or the device under it. mountinfo is
-// the text of /proc/self/mountinfo.
+// FindMount returns the GFS2 mount for path, which is a mount point or the mounted device.
+// mountinfo supplies the content of /proc/self/mountinfo.
 func FindMount(path string, mountinfo io.Reader, sysfs string) (Mount, error) {
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -66,7 +66,7 @@ func FindMount(path string, mountinfo io.Reader, sysfs string) (Mount, error) {
 	return Mount{}, fmt.Errorf("%s: %w", path, ErrNotMounted)
 }
 
-// unescape undoes the octal escapes of mountinfo: a mount point may hold blanks.
+// unescape decodes the octal escapes that mountinfo uses for characters such as spaces.
 func unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
@@ -87,7 +87,7 @@ const (
 	fiThaw   = 0xC0045878
 )
 
-// Freeze stops writes to a mounted filesystem, Thaw lets them go on.
+// Freeze blocks writes to a mounted filesystem until Thaw is called.
 func Freeze(point string) error { return freezeCall(point, fiFreeze, "freeze") }
 
 // Thaw undoes Freeze.
@@ -105,7 +105,7 @@ func freezeCall(point string, req uint, what string) error {
 	return nil
 }
 
-// Tune reads all tunables of a mount in the order of their names.
+// Tune returns all tunables of a mount, sorted by name.
 func (m Mount) Tune() (names, values []string, err error) {
 	if m.Sysfs == "" {
 		return nil, nil, fmt.Errorf("%s: the kernel shows no /sys/fs/gfs2 entry for it", m.Point)
@@ -125,7 +125,7 @@ func (m Mount) Tune() (names, values []string, err error) {
 	return names, values, nil
 }
 
-// Set writes a sysfs file of the mount: "tune/quota_quantum", "withdraw".
+// Set writes a sysfs file of the mount, such as "tune/quota_quantum" or "withdraw".
 func (m Mount) Set(name, value string) error {
 	if m.Sysfs == "" {
 		return fmt.Errorf("%s: the kernel shows no /sys/fs/gfs2 entry for it", m.Point)

@@ -10,17 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MountArgs is a list of mount options, judged and translated for the kernel.
+// MountArgs is a list of mount options, validated and translated for the kernel.
 type MountArgs struct {
-	Flags uintptr           // of mount(2)
+	Flags uintptr           // mount(2) flags
 	Opts  map[string]string // for the kernel's gfs2; "" = no value
-	Notes []string          // what was left out or changed, and why
+	Notes []string          // options that were dropped or changed, and why
 }
 
-// ErrOption is an option that cannot be taken over.
+// ErrOption marks an invalid or unsupported mount option.
 var ErrOption = errors.New("mount option")
 
-// vfs are the options that are flags of mount(2); false clears one.
+// vfs maps options to mount(2) flags. If set is false, the option clears the flag.
 var vfs = map[string]struct {
 	flag uintptr
 	set  bool
@@ -39,12 +39,12 @@ var vfs = map[string]struct {
 	"silent": {unix.MS_SILENT, true}, "loud": {unix.MS_SILENT, false},
 }
 
-// userland are options that mount(8) and fstab understand and the kernel does not.
+// userland lists the options that mount(8) and fstab understand but the kernel does not.
 var userland = map[string]bool{"defaults": true, "auto": true, "noauto": true, "user": true, "users": true, "nouser": true, "owner": true,
 	"group": true, "_netdev": true, "nofail": true, "comment": true, "loop": true, "mand": true, "nomand": true}
 
-// kernel are the options of the kernel's gfs2, with what they take: "" nothing,
-// "text", "number", or the words.
+// kernel maps the options of the kernel's gfs2 to the values they accept: "" for none, "text",
+// "number", or a list of allowed words.
 var kernel = map[string]string{
 	"lockproto": "lock_dlm lock_nolock", "locktable": "text", "hostdata": "text",
 	"spectator": "", "norecovery": "", "localflocks": "", "debug": "", "nodebug": "",
@@ -55,7 +55,7 @@ var kernel = map[string]string{
 	"context": "text", "fscontext": "text", "defcontext": "text", "rootcontext": "text",
 }
 
-// gone are options of GFS1 that GFS2 has no use for, and why.
+// gone maps obsolete GFS1 options to the reason why GFS2 does not need them.
 var gone = map[string]string{
 	"upgrade":         "GFS2 formats are raised by tunegfs2 -r",
 	"num_glockd":      "GFS2 frees locks by itself",
@@ -64,8 +64,8 @@ var gone = map[string]string{
 	"meta":            "it is the kernel's own",
 }
 
-// ParseMountArgs reads options as they follow mount -o. Unknown ones are errors,
-// or notes when sloppy.
+// ParseMountArgs parses options in the format of mount -o. An unknown option is an error, or only a
+// note if sloppy is set.
 func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 	m := MountArgs{Opts: map[string]string{}}
 	for _, o := range strings.Split(text, ",") {
@@ -89,8 +89,8 @@ func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 			m.Notes = append(m.Notes, "option oopses_ok is errors=withdraw on GFS2")
 		}
 		if (k == "barrier" || k == "nobarrier") && !has {
-			// The kernel (6.1, 6.12) takes both the other way round, and who asks for barriers
-			// runs without. They are on where nobody says anything.
+			// Drop both options. The kernel (6.1, 6.12) inverts their meaning, so passing "barrier"
+			// would disable barriers. Barriers are enabled by default.
 			if k == "nobarrier" {
 				m.Notes = append(m.Notes, "option nobarrier is left out: without barriers a loss of power may destroy the filesystem")
 			}
@@ -144,8 +144,8 @@ func checkOption(k, v string, has bool) error {
 	return nil
 }
 
-// Override puts the options of o over those of m, as GFS1 did with the arguments
-// that gfs_tool margs had left.
+// Override applies the options of o on top of those of m, as GFS1 did with the arguments saved by
+// gfs_tool margs.
 func (m *MountArgs) Override(o MountArgs) {
 	m.Flags |= o.Flags
 	m.Notes = append(m.Notes, o.Notes...)
@@ -159,7 +159,7 @@ func (m *MountArgs) Override(o MountArgs) {
 	}
 }
 
-// Data is the text that mount(2) takes.
+// Data returns the options as the data argument of mount(2).
 func (m MountArgs) Data() string {
 	out := make([]string, 0, len(m.Opts))
 	for k, v := range m.Opts {

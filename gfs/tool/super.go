@@ -1,6 +1,6 @@
-// Package tool reads and tunes GFS2 filesystems on a device or at a mount
-// point: the superblock's fields, usage, the system files, and the kernel's
-// knobs of a mounted one (sysfs, freeze). cli/gfs prints what it returns.
+// Package tool inspects and tunes GFS2 filesystems on a device or at a mount point. It covers the
+// superblock fields, space usage, the system files, and the kernel's controls for a mounted
+// filesystem (sysfs, freeze). cli/gfs prints the results.
 package tool
 
 import (
@@ -18,11 +18,11 @@ type Device interface {
 	Flush() error
 }
 
-// ErrNoFS is a device without a GFS or GFS2 superblock.
+// ErrNoFS means that a device has no GFS or GFS2 superblock.
 var ErrNoFS = errors.New("Device does not contain a GFS or GFS2 file system")
 
-// ReadSuper reads the superblock as it is: unknown formats and GFS1 included,
-// so that they can be shown. ErrNoFS when there is none.
+// ReadSuper reads the superblock without validating its format, so that GFS1 and unknown formats
+// can be displayed. It returns ErrNoFS if there is no superblock.
 func ReadSuper(dev io.ReaderAt) (ondisk.Superblock, error) {
 	var sb ondisk.Superblock
 	b := make([]byte, ondisk.BasicBlock)
@@ -39,9 +39,9 @@ func ReadSuper(dev io.ReaderAt) (ondisk.Superblock, error) {
 	return sb, sb.Decode(b)
 }
 
-// EditSuper changes fields of the superblock. It writes one 512 byte sector,
-// which a disk writes whole or not at all, and flushes. The filesystem must not
-// be mounted: a kernel keeps its own copy and writes it back.
+// EditSuper modifies fields of the superblock. It writes a single 512-byte sector, which disks
+// write atomically, and then flushes. The filesystem must not be mounted, because the kernel keeps
+// its own copy of the superblock and writes it back.
 func EditSuper(dev Device, change func(sb *ondisk.Superblock) error) error {
 	b := make([]byte, ondisk.BasicBlock)
 	if _, err := dev.ReadAt(b, ondisk.SBOffset); err != nil {
@@ -66,7 +66,7 @@ func EditSuper(dev Device, change func(sb *ondisk.Superblock) error) error {
 	return nil
 }
 
-// SetName puts text into a NUL-padded field of the superblock.
+// SetName stores s in a NUL-padded field of the superblock.
 func SetName(field *[ondisk.LockNameLen]byte, s string) error {
 	if len(s) >= ondisk.LockNameLen {
 		return fmt.Errorf("%q is longer than %d bytes", s, ondisk.LockNameLen-1)

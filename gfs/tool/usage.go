@@ -7,15 +7,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Usage is what a filesystem holds, counted from its resource groups.
+// Usage is the space usage of a filesystem, summed over its resource groups.
 type Usage struct {
-	Super     ondisk.Superblock
-	Journals  int
-	RGs       int
-	Total     uint64 // blocks
-	Free      uint64
-	Dinodes   uint64
-	Metadata  uint64 // blocks in use that are neither dinodes nor free: data and metadata of files
+	Super    ondisk.Superblock
+	Journals int
+	RGs      int
+	Total    uint64 // blocks
+	Free     uint64
+	Dinodes  uint64
+	// Metadata is the number of used blocks other than dinodes, which hold file data and metadata.
+	Metadata  uint64
 	BlockSize int
 }
 
@@ -56,7 +57,7 @@ func ReadRgrp(f *fs.FS, ri *ondisk.Rindex) (ondisk.Rgrp, error) {
 	return h, h.Decode(b)
 }
 
-// QuotaEntry is a line of the quota file that is not all zero.
+// QuotaEntry is a nonzero entry of the quota file.
 type QuotaEntry struct {
 	Group bool
 	ID    uint32
@@ -71,7 +72,7 @@ func Quotas(f *fs.FS) ([]QuotaEntry, error) {
 	}
 	var out []QuotaEntry
 	buf := make([]byte, ondisk.QuotaSize)
-	// A file can be sparse up to 2^33 entries: look only where blocks are.
+	// The file can be sparse, with up to 2^33 entries, so read only the allocated blocks.
 	each := func(from, to uint64) error {
 		for off := from / ondisk.QuotaSize * ondisk.QuotaSize; off+ondisk.QuotaSize <= min(to+ondisk.QuotaSize, ip.Size); off += ondisk.QuotaSize {
 			if n := len(out); n > 0 && quotaOff(out[n-1]) >= off {
