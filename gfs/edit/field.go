@@ -21,13 +21,12 @@ var be = binary.BigEndian
 
 // Field is a field of a structure with its value: uint64, int64 or string.
 type Field struct {
-	Name  string // unique in its structure: sb_root_dir.no_addr
+	Name  string // unique within its structure, such as sb_root_dir.no_addr
 	Value any
 	Info  ondisk.FieldInfo
 }
 
-// Fields are the fields of a structure in the order of the disk. As JSON they
-// are an object.
+// Fields lists the fields of a structure in on-disk order. It is encoded as a JSON object.
 type Fields []Field
 
 // MarshalJSON implements json.Marshaler.
@@ -48,7 +47,7 @@ func (l Fields) MarshalJSON() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// Get returns the value of a field, nil when there is none.
+// Get returns the value of a field, or nil if there is no such field.
 func (l Fields) Get(name string) any {
 	for _, f := range l {
 		if f.Name == name {
@@ -58,14 +57,14 @@ func (l Fields) Get(name string) any {
 	return nil
 }
 
-// Uint is Get for a number; 0 when there is none.
+// Uint returns the value of an unsigned field, or 0 if there is no such field.
 func (l Fields) Uint(name string) uint64 {
 	n, _ := l.Get(name).(uint64)
 	return n
 }
 
-// parents are the structures inside the superblock whose fields have the same
-// names, by their offset.
+// parents maps superblock offsets to the name of the enclosing structure, for the fields whose
+// names would otherwise be ambiguous.
 var parents = map[int]string{48: "sb_master_dir.", 56: "sb_master_dir.", 80: "sb_root_dir.", 88: "sb_root_dir."}
 
 func fieldsOf(infos []ondisk.FieldInfo, b []byte) Fields {
@@ -98,13 +97,14 @@ func value(i ondisk.FieldInfo, b []byte) any {
 	return i.Uint(b)
 }
 
-// Errors of Change.
+// Errors returned by Change.
 var (
 	ErrField = errors.New("no such field")
 	ErrValue = errors.New("wrong value")
 )
 
-// put writes text into the field; the error says what the field takes.
+// put parses text and stores it in the field. The error describes the values that the field
+// accepts.
 func put(i ondisk.FieldInfo, b []byte, text string) error {
 	bad := func(want string) error { return fmt.Errorf("%w: %s takes %s, not %q", ErrValue, i.Name, want, text) }
 	switch i.Kind {
@@ -155,12 +155,12 @@ type Changed struct {
 	Field string `json:"field"`
 	Old   any    `json:"old"`
 	New   any    `json:"new"`
-	// Checksum is true for a field that was computed because of the others.
+	// Checksum is true for a field that was recomputed because other fields changed.
 	Checksum bool `json:"checksum,omitempty"`
 }
 
-// extra is what a dinode of a system file holds behind itself and is worth
-// changing by name.
+// extra returns the editable fields that are stuffed after the dinode at addr, if it is the statfs
+// or inum system file.
 func extra(f *fs.FS, addr uint64) []ondisk.FieldInfo {
 	shift := func(l []ondisk.FieldInfo) []ondisk.FieldInfo {
 		for i := range l {
@@ -177,10 +177,10 @@ func extra(f *fs.FS, addr uint64) []ondisk.FieldInfo {
 	return nil
 }
 
-// Change sets fields of the structure in block addr and makes them durable.
-// Either all of them are changed or none. Checksums that the structure carries
-// are computed anew, unless the caller sets them: then they are wrong on
-// purpose. The caller knows that nobody has the filesystem mounted.
+// Change sets fields of the structure in block addr and makes the change durable. It changes either
+// all of the fields or none. It recomputes the structure's checksums unless the caller sets them,
+// in which case they are assumed to be wrong on purpose. The caller must ensure that no node has
+// the filesystem mounted.
 func Change(dev journal.Device, f *fs.FS, addr uint64, sets []Set) ([]Changed, error) {
 	b, err := f.Block(addr)
 	if err != nil {
@@ -209,8 +209,7 @@ func write(dev journal.Device, b []byte, off int64) error {
 	return nil
 }
 
-// Super shows the superblock of a device on which fs.Open finds no filesystem,
-// because of what is in it.
+// Super returns a dump of a superblock that fs.Open rejects because of its content.
 func Super(dev fs.Reader) (Dump, error) {
 	d := Dump{View: "sb", Meta: ondisk.TypeSB, Type: ondisk.TypeSB.Short()}
 	b := make([]byte, ondisk.BasicBlock)
@@ -221,8 +220,8 @@ func Super(dev fs.Reader) (Dump, error) {
 	return d, nil
 }
 
-// ChangeSuper is Change for such a superblock. The magic number and the type may
-// be wrong too.
+// ChangeSuper is like Change for a superblock that fs.Open rejects. Even the magic number and the
+// type may be wrong.
 func ChangeSuper(dev journal.Device, sets []Set) ([]Changed, error) {
 	b := make([]byte, ondisk.BasicBlock)
 	if _, err := dev.ReadAt(b, ondisk.SBOffset); err != nil {
@@ -264,7 +263,7 @@ func changeFields(b []byte, addr uint64, t ondisk.MetaType, infos []ondisk.Field
 	case t == ondisk.TypeLH && !set["lh_hash"] && !set["lh_crc"]:
 		crc := be.Uint32(old[48:])
 		ondisk.SealLogHeader(b)
-		if crc == 0 { // a header of version 1 has none
+		if crc == 0 { // a version 1 header has no CRC
 			be.PutUint32(b[48:], 0)
 		}
 	}

@@ -1,9 +1,8 @@
-// Package edit shows and changes the structures of a GFS2 filesystem one by
-// one: the superblock, a dinode, a resource group's header, whatever a block
-// holds. It is for looking at damage and for making it on purpose in tests;
-// what repairs a filesystem is gfs/fsck.
+// Package edit displays and modifies individual structures of a GFS2 filesystem, such as the
+// superblock, a dinode, a resource group header or the content of any block. It is for inspecting
+// damage and for injecting damage in tests. To repair a filesystem, use gfs/fsck.
 //
-// Views have the names that gfs2_edit -p takes. cli/gfs prints them.
+// Views have the names that gfs2_edit -p accepts. cli/gfs prints them.
 package edit
 
 import (
@@ -18,17 +17,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
 )
 
-// ErrView is the name of no view.
+// ErrView means that a view name is unknown.
 var ErrView = errors.New("no such view")
 
-// Views lists the names that Show takes, for help texts.
+// Views lists the names that Show accepts, for help texts.
 const Views = "sb, size, master, root, jindex, journals, journalN, per_node, inum, statfs, rindex, rgs, rgN, quota, a block number (16 or 0x10), /PATH of a file"
 
-// Dump is what one view shows. Parts that it does not have are left out.
+// Dump is the content of one view. Fields that do not apply to the view are empty.
 type Dump struct {
 	View       string         `json:"view"`
 	Block      uint64         `json:"block,omitempty"`
-	Device     uint64         `json:"device_blocks"`  // blocks that the device has
+	Device     uint64         `json:"device_blocks"`  // device size in blocks
 	Type       string         `json:"type,omitempty"` // of the block: sb, rg, di, ...; "data" without a header
 	Fields     Fields         `json:"fields,omitempty"`
 	Records    []Record       `json:"records,omitempty"` // content of system files, headers of resource groups
@@ -39,7 +38,7 @@ type Dump struct {
 	Log        []LogRecord    `json:"log,omitempty"`
 
 	Meta ondisk.MetaType `json:"-"`
-	// Height of the tree that Pointers belong to.
+	// Height is the height of the tree that Pointers belong to.
 	Height int `json:"-"`
 }
 
@@ -47,7 +46,7 @@ type Dump struct {
 type Record struct {
 	Name   string `json:"name"`            // "rg", "quota", "statfs", "inum"
 	Index  int    `json:"index"`           // 0..
-	Block  uint64 `json:"block,omitempty"` // where it lies, for headers
+	Block  uint64 `json:"block,omitempty"` // location, for headers
 	Fields Fields `json:"fields"`
 }
 
@@ -59,15 +58,15 @@ type Entry struct {
 	Type   uint16 `json:"type"` // DT_...
 	Hash   uint32 `json:"hash"`
 	Rahead uint16 `json:"rahead"`
-	Leaf   uint64 `json:"leaf,omitempty"` // block, when it is not the dinode
+	Leaf   uint64 `json:"leaf,omitempty"` // leaf block, if not in the dinode
 }
 
-// Pointer is a pointer of a dinode, an indirect block or a hash table.
+// Pointer is a block pointer in a dinode, an indirect block or a hash table.
 type Pointer struct {
 	Level  int    `json:"level"` // 0 = in the dinode
 	Index  int    `json:"index"` // in its block
 	Block  uint64 `json:"block"`
-	Offset uint64 `json:"offset"` // byte of the file that it maps
+	Offset uint64 `json:"offset"` // file offset that it maps, in bytes
 }
 
 // Attribute is an extended attribute; its value is never shown.
@@ -76,7 +75,7 @@ type Attribute struct {
 	Fields Fields `json:"fields"`
 }
 
-// JournalState is a line of the list of journals.
+// JournalState is an entry in the list of journals.
 type JournalState struct {
 	Name  string `json:"name"`
 	Block uint64 `json:"block"`
@@ -90,10 +89,10 @@ type LogRecord struct {
 	Position uint32   `json:"position"` // block of the journal
 	Fields   Fields   `json:"fields"`
 	Blocks   []uint64 `json:"blocks,omitempty"` // logged or revoked
-	Types    []string `json:"types,omitempty"`  // of the logged ones
+	Types    []string `json:"types,omitempty"`  // types of the logged blocks
 }
 
-// system are the views that are an inode below the master directory.
+// system maps view names to the paths of inodes below the master directory.
 var system = map[string][]string{
 	"master": {}, "jindex": {"jindex"}, "per_node": {"per_node"}, "inum": {"inum"},
 	"statfs": {"statfs"}, "rindex": {"rindex"}, "rgindex": {"rindex"}, "quota": {"quota"},
@@ -111,7 +110,7 @@ func suffix(view, prefix string) (int, bool) {
 	return n, ok && err == nil && n >= 0
 }
 
-// Find returns the block that a view names; journalN is the journal's inode.
+// Find returns the block that a view name refers to. For journalN, that is the journal's dinode.
 func Find(f *fs.FS, view string) (uint64, error) {
 	var ip *fs.Inode
 	var err error
@@ -119,7 +118,7 @@ func Find(f *fs.FS, view string) (uint64, error) {
 	switch {
 	case view == "sb" || view == "superblock":
 		return f.Geometry().SBBlock(), nil
-	case view == "master": // also when the directory itself is damaged
+	case view == "master": // works even if the directory is damaged
 		return f.Super.Master.Addr, nil
 	case view == "root":
 		return f.Super.Root.Addr, nil
@@ -153,8 +152,8 @@ func Find(f *fs.FS, view string) (uint64, error) {
 	return ip.Num.Addr, nil
 }
 
-// Show reads what a view names. With an error about damage comes what could be
-// read before it.
+// Show returns the content of a view. If it encounters damage, it returns the error together with
+// what it has read so far.
 func Show(f *fs.FS, view string) (Dump, error) {
 	d := Dump{View: view, Device: f.Blocks()}
 	var err error
@@ -175,7 +174,7 @@ func Show(f *fs.FS, view string) (Dump, error) {
 		if b, err = f.Block(d.Block); err != nil {
 			return d, err
 		}
-		err = d.block(f, append([]byte(nil), b...)) // the walks in there read other blocks
+		err = d.block(f, append([]byte(nil), b...)) // copy, because d.block reads other blocks
 	}
 	return d, err
 }
@@ -247,7 +246,7 @@ func (d *Dump) inode(f *fs.FS, b []byte) error {
 	return d.tree(f, ip)
 }
 
-// content shows what the system files hold.
+// content adds the records of a system file to d.
 func (d *Dump) content(f *fs.FS, ip *fs.Inode) error {
 	which := ""
 	for name, path := range system {
@@ -294,8 +293,8 @@ func (d *Dump) content(f *fs.FS, ip *fs.Inode) error {
 	return nil
 }
 
-// tree lists the pointers of an inode, a pointer block's own after the pointer
-// to it.
+// tree lists the pointers of an inode depth-first, so the pointers in an indirect block follow the
+// pointer to that block.
 func (d *Dump) tree(f *fs.FS, ip *fs.Inode) error {
 	if ip.Stuffed() {
 		return nil
@@ -310,7 +309,7 @@ func (d *Dump) tree(f *fs.FS, ip *fs.Inode) error {
 		off := ondisk.DinodeSize
 		if lvl > 0 {
 			if off = ondisk.MetaHeaderSize; ondisk.CheckMeta(b, ondisk.TypeIN) != nil {
-				return nil // the pointer to it is shown; fsck judges
+				return nil // show only the pointer; fsck reports the damage
 			}
 		}
 		span := ip.Unit()
@@ -373,7 +372,7 @@ func (d *Dump) rgs(f *fs.FS) error {
 	return nil
 }
 
-// log lists headers and descriptors of a journal from the oldest to the newest.
+// log lists the headers and descriptors of a journal from oldest to newest.
 func (d *Dump) log(f *fs.FS, n int) error {
 	j, err := journal.Open(f, n)
 	if err != nil {
@@ -407,8 +406,8 @@ func (d *Dump) log(f *fs.FS, n int) error {
 	return nil
 }
 
-// list reads the blocks that a descriptor names. What an older lap of the log
-// left of one may be half overwritten, so a bad list is an empty one.
+// list reads the block list of a descriptor. A descriptor from an earlier pass through the circular
+// log may be partly overwritten, so an invalid list is treated as empty.
 func (r *LogRecord) list(f *fs.FS, j *journal.Journal, g ondisk.Geometry, b []byte) error {
 	var ld ondisk.LogDescriptor
 	if err := ld.Decode(b); err != nil {
