@@ -1,12 +1,10 @@
-// Package gfs holds the commands of the GFS2 filesystem under all their names:
-// mkfs-gfs and its faces (mkfs.gfs2, gfs2_mkfs, gfs_mkfs), and the tools that
-// work on a device. Each command parses its options as the original does,
-// calls a package below gfs/, and prints what scripts expect; what the original
-// gets wrong is said more clearly here, and never differently in a line that a
-// script may read.
+// Package gfs implements the GFS2 commands under all their names: mkfs-gfs and its aliases
+// (mkfs.gfs2, gfs2_mkfs, gfs_mkfs), and the tools that work on a device. Each command parses its
+// options as the original tool does, calls a package below gfs/, and prints the output that scripts
+// expect. Where the original's messages are poor, these commands are clearer, but they never change
+// a line that a script may parse.
 //
-// cmd and cli import it; it imports gfs/..., the initiator, cli/size and
-// api, by which mount.gfs asks whether this host may mount.
+// mount.gfs also queries clusterd, through package api, to check whether this node may mount.
 package gfs
 
 import (
@@ -27,20 +25,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
-// Opener opens a target like iscsi://host/iqn/lun.
+// Opener opens a URL target such as iscsi://host/iqn/lun.
 type Opener func(ctx context.Context, target string, write bool) (disk.Device, error)
 
-// App is everything outside that the commands touch.
+// App holds the external dependencies of the commands.
 type App struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Openers  map[string]Opener // by URL scheme, without "://"
 	Now      func() time.Time
 
-	// Status asks this host's clusterd; Mount is mount(2).
+	// Status queries the local clusterd. Mount is mount(2).
 	Status func(ctx context.Context) (api.Status, error)
 	Mount  func(source, target, fstype string, flags uintptr, data string) error
-	// RunDir keeps the mount arguments of gfs_tool margs until a mount takes them.
+	// RunDir is the directory that holds the arguments from gfs_tool margs until a mount uses them.
 	RunDir string
 }
 
@@ -53,13 +51,13 @@ func Main(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer
 	return a.Run(ctx, argv0, args)
 }
 
-// Face is a name that a link to a binary may have.
+// Face is a command name under which a binary can be invoked through a link.
 type Face struct {
 	Name, Of, Short string
 	run             func(a *App, ctx context.Context, name string, args []string) int
 }
 
-// Faces lists the names that Main knows.
+// Faces returns the commands that Main implements.
 func Faces() []Face { return append([]Face(nil), faces...) }
 
 var faces []Face
@@ -85,7 +83,7 @@ func init() {
 	}
 }
 
-// Run is Main on the streams of a.
+// Run is like Main, but uses the streams and dependencies in a.
 func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 	name := filepath.Base(argv0)
 	for _, f := range faces {
@@ -103,7 +101,7 @@ func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 	return 2
 }
 
-// errScheme is a target with a scheme that nobody opens.
+// errScheme means that a target's URL scheme has no Opener.
 var errScheme = errors.New("unknown kind of target")
 
 // open opens a path or a URL.
@@ -118,7 +116,7 @@ func (a *App) open(ctx context.Context, target string, write bool) (disk.Device,
 	return disk.Open(target, write)
 }
 
-// isTerminal tells whether progress may be drawn.
+// isTerminal reports whether w is a terminal, on which progress can be drawn.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -128,8 +126,8 @@ func isTerminal(w io.Writer) bool {
 	return err == nil
 }
 
-// pathText is the text of an error on a path as the C tools print it:
-// "PATH: No such file or directory".
+// pathText formats an error for a path as the C tools do, for example "PATH: No such file or
+// directory".
 func pathText(path string, err error) string {
 	var pe *os.PathError
 	if !errors.As(err, &pe) {
@@ -147,8 +145,8 @@ func pathText(path string, err error) string {
 	return path + ": " + pe.Err.Error()
 }
 
-// strerror is the C library's text where it differs from Go's in more than the
-// first letter being small.
+// strerror returns the C library's message for an errno. That is Go's message with a capital first
+// letter, except where the wording is special-cased.
 func strerror(no syscall.Errno) string {
 	if no == syscall.EBUSY {
 		return "Device or resource busy"

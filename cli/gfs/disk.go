@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
-// Disk says how the logical unit is reached to which iscsi:// URLs lead, with this host's initiator name. Each
-// names one portal or several.
+// Disk returns the multipath options for the logical unit that the iscsi:// URLs refer to, using
+// this host's initiator name. Each URL names one or more portals.
 func Disk(urls ...string) (multipath.Options, error) {
 	o := multipath.Options{Session: initiator.Config{InitiatorName: initiatorName()}}
 	for k, s := range urls {

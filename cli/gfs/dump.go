@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// Open opens a file, a block device or iscsi://HOST[:PORT]/IQN/LUN; for reading
-// also a mount point. The text of the error is for users.
+// Open opens a file, a block device or iscsi://HOST[:PORT]/IQN/LUN. For reading, the target may
+// also be a mount point. The error message is suitable for showing to users.
 func Open(ctx context.Context, target string, write bool) (disk.Device, error) {
 	a := &App{Openers: defaultOpeners()}
 	if m, ok := mounted(target); ok && !write {
@@ -29,7 +29,7 @@ func Open(ctx context.Context, target string, write bool) (disk.Device, error) {
 	return d, nil
 }
 
-// openError is an error with the text that users know from the C tools.
+// openError wraps an error with the message that the C tools print.
 type openError struct {
 	text string
 	err  error
@@ -38,10 +38,12 @@ type openError struct {
 func (e *openError) Error() string { return e.text }
 func (e *openError) Unwrap() error { return e.err }
 
-// OpenToEdit opens a filesystem for a change by hand. One that this host has
-// mounted is ErrInUse; so is one with a journal that is dirty or cannot be read,
-// unless force says that no node has it mounted. With force the filesystem is nil
-// where the superblock is BadSuper: then only that can be changed.
+// OpenToEdit opens a filesystem for manual editing. It returns ErrInUse if this host has the
+// filesystem mounted. It also returns ErrInUse if a journal is dirty or unreadable, unless the
+// caller sets force to assert that no node has the filesystem mounted.
+//
+// With force, the returned filesystem is nil if the superblock is unusable (see BadSuper). In that
+// case only the superblock can be edited.
 func OpenToEdit(ctx context.Context, target string, force bool) (disk.Device, *fs.FS, error) {
 	a := &App{Openers: defaultOpeners()}
 	if !force {
@@ -61,8 +63,8 @@ func OpenToEdit(ctx context.Context, target string, force bool) (disk.Device, *f
 	return d, f, nil
 }
 
-// BadSuper tells that a device was read, and what stands in the place of its
-// superblock is none that we know.
+// BadSuper reports whether err means that the device was readable but has no valid, supported
+// superblock.
 func BadSuper(err error) bool {
 	for _, e := range []error{ondisk.ErrSB, ondisk.ErrMagic, ondisk.ErrType, ondisk.ErrNewFormat, ondisk.ErrGFS1} {
 		if errors.Is(err, e) {
@@ -88,7 +90,7 @@ var direntTypes = map[uint16]string{
 	ondisk.DTFIFO: "Fifo", ondisk.DTChar: "ChrDev", ondisk.DTDir: "Dir", ondisk.DTBlock: "BlkDev", ondisk.DTRegular: "File", ondisk.DTSymlink: "Symlink", ondisk.DTSocket: "Socket",
 }
 
-// quoted keeps control characters of names off the terminal.
+// quoted quotes s if necessary, so that control characters in names do not reach the terminal.
 func quoted(s string) string {
 	if printable.Line(s) != s || strings.ContainsRune(s, utf8.RuneError) {
 		return fmt.Sprintf("%q", s)
@@ -118,8 +120,7 @@ func printEditFields(w io.Writer, l edit.Fields) {
 	}
 }
 
-// PrintDump prints a view as gfs2_edit -p does; where it differs is listed in
-// TestLikeGfs2Edit.
+// PrintDump prints a view as gfs2_edit -p does. TestLikeGfs2Edit lists the differences.
 func PrintDump(w io.Writer, d edit.Dump) {
 	p := func(format string, x ...any) { fmt.Fprintf(w, format, x...) }
 	if d.View == "size" {
@@ -233,14 +234,14 @@ func printPointers(w io.Writer, d edit.Dump) {
 		}
 		at := fmt.Sprintf("(data offset 0x%x / %d / %6.2f%s)", q.Offset, q.Offset, size, unit)
 		if d.Meta != ondisk.TypeDI {
-			at = "" // what it maps depends on where in the tree the block is
+			at = "" // the offset depends on the block's position in the tree
 		}
 		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("%s%d: 0x%x => 0x%x / %d     %s", strings.Repeat("   ", q.Level), q.Index, q.Index, q.Block, q.Block, at), " "))
 	}
 }
 
-// logFlags are lh_flags: how the log was flushed, and what for
-// (include/uapi/linux/gfs2_ondisk.h GFS2_LOG_HEAD_, GFS2_LFC_).
+// logFlags names the bits of lh_flags, which record how and why the log was flushed
+// (GFS2_LOG_HEAD_* and GFS2_LFC_* in include/uapi/linux/gfs2_ondisk.h).
 var logFlags = []struct {
 	bit  uint64
 	name string
@@ -287,7 +288,7 @@ func printLog(w io.Writer, d edit.Dump) {
 	}
 }
 
-// gfs2Edit is the part of gfs2_edit that scripts use.
+// gfs2Edit implements the subset of gfs2_edit that scripts use.
 func (a *App) gfs2Edit(ctx context.Context, name string, args []string) int {
 	err := a.runEdit(ctx, args)
 	switch {
@@ -360,7 +361,7 @@ func (a *App) runEdit(ctx context.Context, args []string) error {
 	return nil
 }
 
-// askBlock answers one question about a block in a form for scripts.
+// askBlock prints one property of a block in a format for scripts.
 func (a *App) askBlock(f *fs.FS, args []string) error {
 	addr, err := edit.Find(f, args[0])
 	if err != nil {

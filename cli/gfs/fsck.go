@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// Exit statuses of fsck.gfs2: those of fsck(8), as bits.
+// Exit statuses of fsck.gfs2. They are the bit flags of fsck(8).
 const (
 	fsckOK          = 0
 	fsckCorrected   = 1
@@ -146,10 +146,10 @@ func count(b ...bool) (n int) {
 	return n
 }
 
-// fsckRun checks d, and repairs it as it was asked to.
+// fsckRun checks d and repairs it if the options or the user request it.
 func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, preen, force, no, yes, quiet, verbose bool) int {
-	// What a check keeps has no pointers in it: collecting often costs little, and
-	// the memory for garbage would be half of all.
+	// The check's data structures contain no pointers, so frequent garbage collection is cheap.
+	// With the default setting, garbage would take half of the memory.
 	defer debug.SetGCPercent(debug.SetGCPercent(50))
 	if preen && !force {
 		clean, proto, err := looksClean(d)
@@ -185,7 +185,7 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 		bar.clear()
 		return res, err
 	}
-	// Without an order to repair the first look is in memory only.
+	// Unless an option requests a repair, the first run only checks, in memory.
 	first := preen || yes
 	res, err := run(first, true)
 	if rc, bad := a.fsckFailed(name, target, err); bad {
@@ -220,7 +220,7 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 	return fsckCorrected
 }
 
-// fsckFailed turns an error of the run into what is said and returned.
+// fsckFailed prints the error of a run, if there is one, and returns the exit status and true.
 func (a *App) fsckFailed(name, target string, err error) (int, bool) {
 	if err == nil {
 		return 0, false
@@ -261,7 +261,7 @@ func summary(r fsck.Result) string {
 	return strings.Join(parts, ", ")
 }
 
-// looksClean tells whether all journals are clean.
+// looksClean reports whether all journals are clean. It also returns the lock protocol.
 func looksClean(d disk.Device) (bool, string, error) {
 	f, err := fs.Open(d)
 	if err != nil {
@@ -273,7 +273,7 @@ func looksClean(d disk.Device) (bool, string, error) {
 		return false, proto, err
 	}
 	if fs.End(rgs) > f.Blocks() {
-		return false, proto, fsck.ErrShort // the check says by how much
+		return false, proto, fsck.ErrShort // the full check reports how much is missing
 	}
 	n, err := f.Journals()
 	if err != nil {
@@ -291,7 +291,7 @@ func looksClean(d disk.Device) (bool, string, error) {
 	return true, proto, nil
 }
 
-// fsckBar draws how far a pass is, and when it will be done, on a terminal.
+// fsckBar shows the progress and remaining time of a pass on a terminal.
 type fsckBar struct {
 	w     io.Writer
 	draw  bool

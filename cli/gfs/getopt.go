@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// opt is an option as it stood on the command line. Operands have the letter 0.
+// opt is one option from the command line. Operands have the letter 0.
 type opt struct {
 	letter byte
 	long   string
 	arg    string
 }
 
-// usageError is a command line that cannot be read; its text is getopt(3)'s.
+// usageError reports an invalid command line with the message of getopt(3).
 type usageError struct{ msg string }
 
 func (e *usageError) Error() string { return e.msg }
 
-// getopt reads args in order with the rules of getopt(3): "b:" takes an
-// argument, letters combine, operands may stand between options, "--" ends the
-// options. long maps long names to whether they take an argument.
+// getopt parses args in order with the rules of getopt(3): "b:" takes an argument, letters can be
+// combined, operands may appear between options, and "--" ends the options. long maps long option
+// names to whether they take an argument.
 func getopt(name, spec string, long map[string]bool, args []string) ([]opt, error) {
 	var out []opt
 	for i := 0; i < len(args); i++ {

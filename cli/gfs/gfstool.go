@@ -33,7 +33,7 @@ type gfsTool struct {
 	args []string
 }
 
-// errUsage is a command line that does not fit its verb.
+// errUsage means that the arguments do not match the verb.
 var errUsage = errors.New("usage")
 
 var toolVerbs = []struct {
@@ -128,7 +128,7 @@ func findMount(path string) (tool.Mount, error) {
 	return tool.FindMount(path, f, sysfsGFS2)
 }
 
-// mount wants exactly one argument, a mount point.
+// mount checks that there are exactly n arguments and returns the mount that the first one names.
 func (g *gfsTool) mount(n int) (tool.Mount, error) {
 	if len(g.args) != n {
 		return tool.Mount{}, errUsage
@@ -162,7 +162,8 @@ func (g *gfsTool) openFS(target string) (*fs.FS, disk.Device, *tool.Mount, error
 	return f, d, m, nil
 }
 
-// with runs f on the filesystem that the first argument names.
+// with checks that there are exactly n arguments and runs f on the filesystem that the first one
+// names.
 func (g *gfsTool) with(n int, f func(v *fs.FS, m *tool.Mount) error) error {
 	if len(g.args) != n {
 		return errUsage
@@ -209,8 +210,8 @@ func (g *gfsTool) df() error {
 	return nil
 }
 
-// printDF is the layout of GFS1's gfs_tool df. GFS2 has no pools of inodes and
-// metadata: each row's total is what is used of the kind and what is free.
+// printDF prints usage in the layout of GFS1's gfs_tool df. GFS2 has no separate pools for inodes
+// and metadata, so each row's total is the used blocks of that kind plus all free blocks.
 func (g *gfsTool) printDF(path string, u tool.Usage, m *tool.Mount) {
 	w := g.Out
 	var proto, table, host string
@@ -271,8 +272,8 @@ func (g *gfsTool) printDF(path string, u tool.Usage, m *tool.Mount) {
 		fmt.Fprintf(w, "  %-15s%-15d%-15d%-15d%-15s\n", kind, total, used, u.Free, fmt.Sprintf("%d%%", pc))
 	}
 	line("inodes", u.Dinodes)
-	// Metadata and data share the state "used"; the bitmaps of resource groups
-	// and what is no dinode count as data.
+	// The bitmaps do not distinguish metadata from data, so every used block that is not a dinode
+	// counts as data.
 	line("metadata", 0)
 	line("data", u.Total-u.Free-u.Dinodes)
 }
@@ -488,7 +489,7 @@ func (g *gfsTool) quota() error {
 	})
 }
 
-// inode finds a path inside the filesystem of the first argument.
+// inode looks up a slash-separated path in the filesystem v.
 func inode(v *fs.FS, path string) (*fs.Inode, error) {
 	var parts []string
 	for _, p := range strings.Split(path, "/") {
@@ -522,7 +523,7 @@ func (g *gfsTool) withInode(f func(ip *fs.Inode) error) error {
 	}
 	g.args = []string{m.Point}
 	return g.with(1, func(v *fs.FS, _ *tool.Mount) error {
-		ip, err := fs.ReadInode(v, st.Ino) // GFS2 numbers an inode by its block
+		ip, err := fs.ReadInode(v, st.Ino) // a GFS2 inode number is its block address
 		if err != nil {
 			return err
 		}
@@ -530,7 +531,7 @@ func (g *gfsTool) withInode(f func(ip *fs.Inode) error) error {
 	})
 }
 
-// mountOf finds the mounted filesystem that path lies on.
+// mountOf returns the GFS2 mount that contains path.
 func mountOf(path string) (tool.Mount, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -553,8 +554,7 @@ func mountOf(path string) (tool.Mount, error) {
 	}
 }
 
-// fileFlags are the flags that gfs_tool sets, as the kernel's FS_IOC_SETFLAGS
-// takes them (linux/fs.h).
+// fileFlags maps the flags that gfs_tool sets to their FS_IOC_SETFLAGS values (linux/fs.h).
 var fileFlags = map[string]int{"jdata": 0x4000, "inherit_jdata": 0x4000, "immutable": 0x10, "appendonly": 0x20, "noatime": 0x80, "sync": 0x8}
 
 func (g *gfsTool) setflag() error   { return g.flag(true) }
@@ -718,7 +718,7 @@ func (g *gfsTool) withdraw() error {
 	return m.Set("withdraw", "1")
 }
 
-// glocks opens the kernel's list of this node's locks.
+// glocks opens the kernel's list of this node's glocks.
 func (g *gfsTool) glocks() (*os.File, error) {
 	m, err := g.mount(1)
 	if err != nil {
@@ -752,8 +752,8 @@ func (g *gfsTool) counters() error {
 	return errors.Join(printCounters(g.Out, f), f.Close())
 }
 
-// printCounters prints those lines of GFS1's that GFS2's kernel still tells: the
-// others counted parts that it does not have.
+// printCounters prints the GFS1 counters that can still be derived from the GFS2 glock list. The
+// other counters described components that GFS2 does not have.
 func printCounters(w io.Writer, glocks io.Reader) error {
 	var locks, held, inodes, quotas, waiting int
 	s := bufio.NewScanner(glocks)
@@ -798,7 +798,7 @@ func (g *gfsTool) shrink() error {
 	if _, err := g.mount(1); err != nil {
 		return err
 	}
-	// Dentries and inodes, of all filesystems: GFS2 has no knob of its own.
+	// Drop the dentries and inodes of all filesystems, because GFS2 has no control of its own.
 	return os.WriteFile("/proc/sys/vm/drop_caches", []byte("2\n"), 0)
 }
 

@@ -17,10 +17,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// ErrInUse is a filesystem that some node has mounted, or may have.
+// ErrInUse means that some node has the filesystem mounted, or may have.
 var ErrInUse = errors.New("in use")
 
-// inUse is an ErrInUse with a text of its own.
+// inUse is an ErrInUse with a custom message.
 type inUse struct{ msg string }
 
 func (e *inUse) Error() string        { return e.msg }
@@ -28,7 +28,7 @@ func (e *inUse) Is(target error) bool { return target == ErrInUse }
 
 func inUsef(format string, x ...any) error { return &inUse{fmt.Sprintf(format, x...)} }
 
-// RefuseMounted wants a target that this host has not mounted.
+// RefuseMounted returns an ErrInUse if this host has the target mounted.
 func RefuseMounted(target string) error {
 	if strings.Contains(target, "://") {
 		return nil
@@ -39,8 +39,8 @@ func RefuseMounted(target string) error {
 	return nil
 }
 
-// offline opens an unmounted filesystem for a change. A mounted one is refused,
-// and so is one with a dirty journal: some node may have it mounted.
+// offline opens an unmounted filesystem for modification. It refuses a filesystem that is mounted
+// here. It also refuses one with a dirty journal, because another node may have it mounted.
 func (a *App) offline(ctx context.Context, target string) (disk.Device, *fs.FS, error) {
 	if err := RefuseMounted(target); err != nil {
 		return nil, nil, err
@@ -82,8 +82,9 @@ func (a *App) offline(ctx context.Context, target string) (disk.Device, *fs.FS, 
 	return d, f, nil
 }
 
-// online opens a filesystem that this host has mounted, for a change through the
-// kernel. meta is where its system files are until done is called.
+// online opens a filesystem that this host has mounted, for modification through the kernel. It
+// also returns the path to the system files, which is valid until the returned cleanup function is
+// called.
 func online(m tool.Mount) (disk.Device, *fs.FS, string, func() error, error) {
 	meta, umount, err := grow.OpenMeta(m.Point)
 	if err != nil {
@@ -100,7 +101,7 @@ func online(m tool.Mount) (disk.Device, *fs.FS, string, func() error, error) {
 	return d, f, meta, func() error { return errors.Join(d.Close(), umount()) }, nil
 }
 
-// mounted looks whether target is a mount point of GFS2, or mounted.
+// mounted reports whether target is a GFS2 mount point or a mounted GFS2 device.
 func mounted(target string) (tool.Mount, bool) {
 	if strings.Contains(target, "://") {
 		return tool.Mount{}, false
@@ -233,7 +234,7 @@ Options:
 <device> is a mount point, or a device or file that no node has mounted.
 `
 
-// defaultJaddMB is what gfs2_jadd takes; its manual page says 32.
+// defaultJaddMB is the default journal size that gfs2_jadd really uses. Its manual page states 32.
 const defaultJaddMB = 128
 
 func (a *App) gfs2Jadd(ctx context.Context, name string, args []string) int {

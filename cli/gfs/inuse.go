@@ -13,10 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// evenMounted is the option that overrides mountedBy.
+// evenMounted is the option that skips the mountedBy check.
 const evenMounted = "even-if-mounted"
 
-// tableOf is the lock table of the filesystem on d, "" if there is none that
+// tableOf returns the lock table of the filesystem on d, or "" if d holds no filesystem that
 // several nodes could mount.
 func tableOf(d disk.Device) string {
 	f, err := fs.Open(d)
@@ -26,10 +26,12 @@ func tableOf(d disk.Device) string {
 	return ondisk.CString(f.Super.LockTable[:])
 }
 
-// mountedBy asks this host's clusterd who has a filesystem with this lock table
-// mounted. A host without clusterd knows of its own mounts only, which opening the
-// device has looked at. A node that is lost and not fenced may still write: it
-// counts with what it had mounted last.
+// mountedBy queries the local clusterd and returns an error if any node has, or may have, a
+// filesystem with this lock table mounted. A node that is lost but not yet fenced may still write,
+// so its last known mounts count.
+//
+// On a host without clusterd, mountedBy returns nil. Only local mounts can be detected there, and
+// opening the device has already checked for those.
 func mountedBy(ctx context.Context, table string) error {
 	if _, err := os.Stat(socket()); err != nil || table == "" {
 		return nil

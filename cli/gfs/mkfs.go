@@ -26,7 +26,7 @@ import (
 
 // Exit statuses of mkfs.gfs2.
 const (
-	mkfsRefused = 255 // exit(-1): bad input, or the answer was no
+	mkfsRefused = 255 // exit(-1): invalid input, or the user declined
 	mkfsFailed  = 1   // the device cannot be opened, read or written
 )
 
@@ -34,7 +34,7 @@ type mkfsRun struct {
 	*App
 	ctx    context.Context
 	name   string
-	gfs1   bool // gfs_mkfs: the table of GFS1
+	gfs1   bool // run as gfs_mkfs: print the GFS1 summary
 	cfg    mkfs.Config
 	target string
 
@@ -74,7 +74,7 @@ func (a *App) mkfs(ctx context.Context, name string, args []string) int {
 	return rc.code
 }
 
-// exitError carries an exit status; err is nil when all has been said.
+// exitError carries an exit status. err is nil if there is nothing more to print.
 type exitError struct {
 	code int
 	err  error
@@ -119,7 +119,7 @@ func (m *mkfsRun) parse(args []string) error {
 	return m.setUUID()
 }
 
-// option takes one option, or what is none.
+// option handles one option or operand.
 func (m *mkfsRun) option(o opt) error {
 	switch {
 	case o.letter == 'h' || o.long == "help":
@@ -146,13 +146,13 @@ func (m *mkfsRun) option(o opt) error {
 		m.quiet = true
 	case o.letter != 0:
 		return m.property(o)
-	case o.arg != "gfs2" && o.arg != "gfs": // mkfs -t gfs2 may pass the type on
+	case o.arg != "gfs2" && o.arg != "gfs": // mkfs -t gfs2 may pass the type along
 		return m.operand(o.arg)
 	}
 	return nil
 }
 
-// property takes an option that says how the filesystem shall be.
+// property handles an option that sets a property of the filesystem.
 func (m *mkfsRun) property(o opt) (err error) {
 	c := &m.cfg
 	switch o.letter {
@@ -193,7 +193,7 @@ func (m *mkfsRun) property(o opt) (err error) {
 	return nil
 }
 
-// setUUID reads -U, or makes a new one.
+// setUUID parses the argument of -U, or generates a UUID if there is none.
 func (m *mkfsRun) setUUID() error {
 	if m.uuidText == "" {
 		m.cfg.UUID = [16]byte(uuid.New())
@@ -220,7 +220,7 @@ func journals(arg string) (int, error) {
 	return n, nil
 }
 
-// operand takes what is no option: the device, and then its size in blocks.
+// operand handles a non-option argument: first the device, then its size in blocks.
 func (m *mkfsRun) operand(arg string) error {
 	n, nerr := strconv.ParseUint(arg, 10, 64)
 	switch {
@@ -236,8 +236,8 @@ func (m *mkfsRun) operand(arg string) error {
 	return nil
 }
 
-// megabytes reads a size whose plain number means megabytes. 32MB is what the
-// original prints sizes as, so it is read like 32M here.
+// megabytes parses a size in which a plain number means megabytes. It treats 32MB like 32M, because
+// mkfs.gfs2 prints sizes in that form.
 func megabytes(s string) (int, error) {
 	if n, err := strconv.Atoi(s); err == nil {
 		return n, nil
@@ -270,7 +270,7 @@ func (m *mkfsRun) extHelp() {
 	}
 }
 
-// extended reads the argument of -o.
+// extended parses the argument of -o.
 func (m *mkfsRun) extended(s string) error {
 	for _, part := range strings.Split(s, ",") {
 		key, val, has := strings.Cut(part, "=")
@@ -326,7 +326,7 @@ func (m *mkfsRun) extended(s string) error {
 	return nil
 }
 
-// say prints on stdout unless -q or --json.
+// say prints to stdout unless --json is set.
 func (m *mkfsRun) say(format string, a ...any) {
 	if !m.jsonText {
 		fmt.Fprintf(m.Out, format, a...)
@@ -347,8 +347,8 @@ func (m *mkfsRun) run() (err error) {
 			err = exitError{mkfsFailed, fmt.Errorf("close %s: %w", m.target, cerr)}
 		}
 	}()
-	// Neither what is there nor a filesystem of the new name may be in use: the latter
-	// would share its locks.
+	// Neither the existing filesystem nor one with the new lock table may be mounted. A mounted
+	// filesystem with the same lock table would share its locks with the new one.
 	if !m.anyway {
 		tables := []string{tableOf(dev)}
 		if m.cfg.LockProto != "lock_nolock" && m.cfg.LockTable != tables[0] {
@@ -401,7 +401,7 @@ func (m *mkfsRun) run() (err error) {
 	if t.Block && !m.keep {
 		m.line("Discarding device contents (may take a while on large devices): ")
 		if err := dev.Discard(0, dev.Size()); err != nil && !errors.Is(err, disk.ErrNoDiscard) {
-			// Not needed for a right filesystem: said, and gone on.
+			// The filesystem is valid without the discard, so report the error and continue.
 			fmt.Fprintf(m.Err, "%s: discard: %v\n", m.name, err)
 		}
 		m.line("Done\n")
@@ -428,14 +428,14 @@ func (m *mkfsRun) run() (err error) {
 	return nil
 }
 
-// line prints progress text where plain progress is wanted.
+// line prints progress text, except with -q, with --json or as gfs_mkfs.
 func (m *mkfsRun) line(s string) {
 	if !m.quiet && !m.jsonText && !m.gfs1 {
 		fmt.Fprint(m.Out, s)
 	}
 }
 
-// confirm asks until it gets an answer; the end of input is a no.
+// confirm prompts until the user enters yes or no. End of input counts as no.
 func (m *mkfsRun) confirm() error {
 	r := bufio.NewReader(io.LimitReader(m.In, textfile.MaxSecret))
 	w := m.Out
@@ -484,7 +484,7 @@ func (m *mkfsRun) table2(res mkfs.Result, bytes int64) {
 	row(m.Out, "UUID:", "%s", ondisk.FormatUUID(l.UUID))
 }
 
-// table1 is gfs_mkfs' table, which came before the work was done.
+// table1 prints the summary of gfs_mkfs, which the original printed before it wrote the filesystem.
 func (m *mkfsRun) table1(l *mkfs.Layout, dev string) {
 	row(m.Out, "Device:", "%s", dev)
 	row(m.Out, "Blocksize:", "%d", l.Geom.BlockSize)
@@ -495,8 +495,7 @@ func (m *mkfsRun) table1(l *mkfs.Layout, dev string) {
 	row(m.Out, "Lock Table:", "%s", l.LockTable)
 }
 
-// mkfsJSON is the result of --json; sizes are bytes where the name does not say
-// blocks.
+// mkfsJSON is the output of --json. Sizes are in bytes unless the field name mentions blocks.
 type mkfsJSON struct {
 	APIVersion       string `json:"apiVersion"`
 	Kind             string `json:"kind"`

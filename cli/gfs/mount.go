@@ -24,7 +24,7 @@ const (
 	mountFail  = 32
 )
 
-// refusal is why something is not done, and the command to run next.
+// refusal is an error that holds the reason for refusing an operation and the command to run next.
 type refusal struct{ why, next string }
 
 func (r *refusal) Error() string { return r.why + "\nnext: " + r.next }
@@ -38,8 +38,8 @@ GFS2, looks whether this host may mount a filesystem of the cluster now, and has
 kernel's gfs2 mount it. mount -i -t gfs2 goes past it.
 `
 
-// mountHelper is /sbin/mount.gfs and /sbin/mount.gfs2: the form in which mount(8)
-// calls its helpers is in mount(8), EXTERNAL HELPERS.
+// mountHelper implements /sbin/mount.gfs and /sbin/mount.gfs2. The calling convention is described
+// in mount(8), under EXTERNAL HELPERS.
 func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 	opts, err := getopt(name, "fnsvhVrwo:t:N:", nil, args)
 	if err != nil {
@@ -95,8 +95,8 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 	return 0
 }
 
-// lockPatience is how long a mount waits for a clusterd that has just started to take the
-// kernel's lock manager over.
+// lockPatience is how long a mount waits for a newly started clusterd to take control of the
+// kernel's lock manager.
 const lockPatience = 10 * time.Second
 
 func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fake bool, say func(format string, x ...any)) (err error) {
@@ -131,8 +131,9 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 		if err == nil {
 			break
 		}
-		// While GFS2 waits for the other hosts, any signal ends the mount and it is not restarted:
-		// also those that Go's runtime sends to its own threads. One that means us ends ctx.
+		// While GFS2 waits for the other nodes, any signal aborts the mount, and the call is not
+		// restarted. That includes the signals that the Go runtime sends to its own threads, so
+		// retry on EINTR. A signal that is meant to stop the command cancels ctx.
 		again := errors.Is(err, unix.EINTR) || uncontrolled(err) && time.Now().Before(end)
 		if !again || (env.Real{}).Sleep(ctx, 100*time.Millisecond) != nil {
 			return mountError(dev, dir, err)
@@ -142,14 +143,14 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 	return nil
 }
 
-// uncontrolled tells whether the kernel's lock manager waits for clusterd: it does not know this
-// host's address yet, or nobody holds its monitor.
+// uncontrolled reports whether err means that the kernel's lock manager is waiting for clusterd.
+// Either it does not know this node's address yet, or no process has its monitor device open.
 func uncontrolled(err error) bool {
 	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.EUNATCH)
 }
 
-// mayMount judges the filesystem's superblock and, for one of a cluster, whether
-// this host may mount it now.
+// mayMount validates the filesystem's superblock. For a cluster filesystem, it also checks whether
+// this node may mount it now.
 func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say func(format string, x ...any)) error {
 	fi, err := os.Stat(dev)
 	if err != nil {
@@ -182,9 +183,9 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 	if err := a.mayJoin(ctx, dev, table); err != nil {
 		return err
 	}
-	// A node that withdraws gives its journal away while others still count on it
-	// to be fenced: it must die instead, and come back.
-	_, debug := m.Opts["debug"] // panics, too, and the kernel takes no errors= beside it
+	// Default to errors=panic. A node that withdraws releases its journal while the other nodes
+	// still rely on it being fenced, so it must crash and reboot instead.
+	_, debug := m.Opts["debug"] // also panics, and the kernel rejects it together with errors=
 	switch m.Opts["errors"] {
 	case "":
 		if debug {
@@ -200,8 +201,8 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 	return nil
 }
 
-// mayJoin asks clusterd. Mounted against its advice a filesystem hangs, or two
-// clusters write to it.
+// mayJoin checks with clusterd whether this node may mount a filesystem with this lock table.
+// Without this check, the filesystem could hang or two clusters could write to it.
 func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 	cluster, _, ok := strings.Cut(table, ":")
 	if !ok {
@@ -259,7 +260,7 @@ func mountError(dev, dir string, err error) error {
 	return refuse("dmesg | grep -i gfs2", "%s", at)
 }
 
-// socket is where this host's clusterd listens.
+// socket returns the path of the local clusterd's socket.
 func socket() string {
 	if s := os.Getenv("BLOCKHOUSE_SOCKET"); s != "" {
 		return s
@@ -267,15 +268,14 @@ func socket() string {
 	return "/run/blockhouse/clusterd.sock"
 }
 
-// clusterStatus asks this host's clusterd.
+// clusterStatus requests the cluster status from the local clusterd.
 func clusterStatus(ctx context.Context) (api.Status, error) {
 	c := api.Dial(socket())
 	defer c.Close()
 	return api.HostStatus(ctx, c)
 }
 
-// margs leaves arguments for the next mount on this host, as GFS1's module took
-// them.
+// margs saves arguments for the next mount on this host, as the GFS1 kernel module did.
 func (g *gfsTool) margs() error {
 	if len(g.args) != 1 {
 		return errUsage

@@ -11,13 +11,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
-// defaultOpeners are the targets beside files and block devices.
+// defaultOpeners returns the openers for targets other than files and block devices.
 func defaultOpeners() map[string]Opener {
 	return map[string]Opener{"iscsi": openISCSI}
 }
 
-// isidPath keeps our sessions apart from a kernel initiator's of the same name:
-// with the same ISID one would throw the other out (RFC 7143 §6.3.5).
+// isidPath distinguishes these sessions from those of a kernel initiator with the same name. With
+// the same ISID, a new session would replace the existing one (RFC 7143 §6.3.5).
 const isidPath = 0x6673
 
 func openISCSI(ctx context.Context, target string, _ bool) (disk.Device, error) {
@@ -32,8 +32,8 @@ func openISCSI(ctx context.Context, target string, _ bool) (disk.Device, error) 
 	return disk.FromBlock(ctx, d), nil
 }
 
-// initiatorName is this host's, so that access lists need no second entry:
-// BLOCKHOUSE_INITIATOR_NAME, else open-iscsi's file, else one made of the host
+// initiatorName returns this host's initiator name, so that access lists need no second entry. It
+// tries BLOCKHOUSE_INITIATOR_NAME, then open-iscsi's file, and finally derives a name from the host
 // name.
 func initiatorName() string {
 	if n := os.Getenv("BLOCKHOUSE_INITIATOR_NAME"); n != "" {

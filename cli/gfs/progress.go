@@ -8,15 +8,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// progressBar shows the stages of mkfs: a moving bar on a terminal, a line for
-// each finished stage elsewhere. The journals lie among the resource groups, so
-// both stages advance together; the lines come in the order of mkfs.gfs2.
+// progressBar shows the stages of mkfs. It draws a moving bar on a terminal, and otherwise prints a
+// line for each finished stage. The journals are stored in resource groups, so those two stages
+// advance together, but the lines are printed in the same order as by mkfs.gfs2.
 type progressBar struct {
 	w       io.Writer
 	silent  bool
 	draw    bool
 	stage   mkfs.Stage
-	open    bool // a stage is announced and not done
+	open    bool // a stage's line has been started but not finished
 	percent uint64
 }
 
@@ -54,7 +54,7 @@ func (p *progressBar) update(s mkfs.Stage, done, total uint64) {
 	p.stage, p.percent = s+1, 0
 }
 
-// end closes the line of a stage that did not finish.
+// end terminates the line of an unfinished stage.
 func (p *progressBar) end() {
 	if p.open && !p.silent {
 		fmt.Fprintln(p.w)

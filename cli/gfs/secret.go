@@ -13,32 +13,33 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
-// EnvSecretFile names the file with the CHAP secret for URLs that have a user and no
-// secret: what stands on a command line can be read by every user of the host.
+// EnvSecretFile is the environment variable that names a file with the CHAP secret, for URLs that
+// have a user but no secret. It exists because every user of the host can read a command line.
 const EnvSecretFile = "BLOCKHOUSE_CHAP_SECRET_FILE"
 
-// urlSecrets are the places of an iscsi:// URL where a secret may stand.
+// urlSecrets matches the parts of an iscsi:// URL that can contain a secret.
 var urlSecrets = []*regexp.Regexp{
 	regexp.MustCompile(`^iscsi://[^/@%]*%([^/]+)@`),
 	regexp.MustCompile(`^iscsi://[^/@%:]*:([^/%]+)@`),
 	regexp.MustCompile(`[?&]target_password=([^&]+)`),
 }
 
-// HideSecrets gives writers for a command with these arguments that write everything but
-// the secrets of its URLs. Without one they are out and errs themselves.
+// HideSecrets wraps out and errs in writers that redact the secrets of any URLs in args. If args
+// contains no secret, it returns out and errs unchanged.
 func HideSecrets(args []string, out, errs io.Writer) (io.Writer, io.Writer) {
 	var pairs [][2][]byte
 	for _, a := range args {
 		hidden := a
 		for _, re := range urlSecrets {
 			m := re.FindStringSubmatchIndex(hidden)
-			if m != nil && !(hidden[m[2]-1] == ':' && strings.HasPrefix(hidden, "iscsi://iqn.")) { // a name, as initiator.ParseURL reads it
+			// an IQN, as in initiator.ParseURL
+			if m != nil && !(hidden[m[2]-1] == ':' && strings.HasPrefix(hidden, "iscsi://iqn.")) {
 				hidden = hidden[:m[2]] + "…" + hidden[m[3]:]
 			}
 		}
 		if hidden != a {
 			pairs = append(pairs, [2][]byte{[]byte(a), []byte(hidden)})
-			if doc, err := json.Marshal(a); err == nil { // which writes & otherwise
+			if doc, err := json.Marshal(a); err == nil { // JSON escapes &
 				pairs = append(pairs, [2][]byte{doc[1 : len(doc)-1], []byte(hidden)})
 			}
 		}
@@ -65,7 +66,7 @@ func (h hider) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// withSecret completes a URL that names a user alone by the secret of EnvSecretFile.
+// withSecret adds the secret from EnvSecretFile to a URL that has a user but no secret.
 func withSecret(url string) (string, error) {
 	rest, ok := strings.CutPrefix(url, "iscsi://")
 	host, _, _ := strings.Cut(rest, "/")
@@ -74,7 +75,7 @@ func withSecret(url string) (string, error) {
 	if !ok || !named || user == "" || file == "" {
 		return url, nil
 	}
-	if us, err := multipath.ParseURL(url); err == nil && us[0].CHAP != nil { // it has one
+	if us, err := multipath.ParseURL(url); err == nil && us[0].CHAP != nil { // already has a secret
 		return url, nil
 	}
 	b, err := textfile.ReadFile(file, textfile.MaxSecret)

@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// Exit statuses of tunegfs2: sysexits(3).
+// Exit statuses of tunegfs2, from sysexits(3).
 const (
 	exUsage   = 64
 	exDataErr = 65
@@ -113,7 +113,7 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 	return rc
 }
 
-// tuning is what is to be changed.
+// tuning holds the requested superblock changes.
 type tuning struct {
 	setLabel, setUUID, setProto, setTable, setFormat bool
 	label, uuidText, proto, table, format            string
@@ -138,7 +138,7 @@ func (t *tuning) edit(sb *ondisk.Superblock) error {
 		if len(x.text) >= ondisk.LockNameLen {
 			return errors.New("Invalid lock table: too long")
 		}
-		// A filesystem of one node may carry any label.
+		// A single-node filesystem may have any label.
 		if ondisk.CString(sb.LockProto[:]) == "lock_dlm" || strings.Contains(x.text, ":") {
 			if err := mkfs.CheckLockTable(x.text); err != nil {
 				return err

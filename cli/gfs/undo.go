@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/undo"
 )
 
-// keeping runs a repair, and has the file at path hold the way back.
+// keeping runs a repair and records the overwritten data in an undo file at path.
 func (a *App) keeping(name, target string, d disk.Device, path string, quiet bool, repair func(disk.Device) int) int {
 	r, err := undo.Record(d, path)
 	if err != nil {
@@ -36,7 +36,7 @@ func (a *App) keeping(name, target string, d disk.Device, path string, quiet boo
 	return rc
 }
 
-// takeBack makes a device what it was before a repair.
+// takeBack rolls back a repair from the undo file at path.
 func (a *App) takeBack(name, target string, d disk.Device, path string, quiet bool) int {
 	n, err := undo.Restore(d, path)
 	if err != nil {
