@@ -1,15 +1,12 @@
-// Package cman holds the commands of cman, fenced, groupd and rgmanager under
-// their own names: cman_tool, fence_tool, fence_node, group_tool, clustat, clusvcadm, ccs_tool,
-// ccs_config_validate and ccs_config_dump. They ask clusterd through package api and print what the
-// originals print, to the column, with their exit statuses, so that scripts and
-// runbooks of twenty years go on working.
+// Package cman implements the commands of cman, fenced, groupd and rgmanager under their original
+// names: cman_tool, fence_tool, fence_node, group_tool, clustat, clusvcadm, ccs_tool,
+// ccs_config_validate and ccs_config_dump. The commands query clusterd through package api. They
+// match the output of the originals column for column, and their exit statuses, so that
+// twenty-year-old scripts and runbooks keep working.
 //
-// What the original changed and this cluster decides otherwise (votes, expected
-// votes, a fence domain) is refused with the command that does it here; nothing
-// is silently ignored.
-//
-// cmd and cli import it; it imports api, config/clusterconf and cli/verbs (for the
-// socket's name).
+// Some settings that the originals changed are managed differently in Blockhouse (votes, expected
+// votes, the fence domain). A request to change them is refused with a hint that names the
+// equivalent command. Nothing is silently ignored.
 package cman
 
 import (
@@ -32,22 +29,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// App is everything outside that the commands touch.
+// App holds the external dependencies of the commands.
 type App struct {
 	Out, Err io.Writer
 	Env      func(string) string
 	Now      func() time.Time
 	Zone     *time.Location
-	Columns  int           // of the terminal; 0: no terminal
-	Poll     time.Duration // of waiting commands
-	Conf     string        // cluster.conf of this host; empty: DefaultClusterConf
+	Columns  int           // terminal width; 0 if there is no terminal
+	Poll     time.Duration // polling interval of commands that wait
+	Conf     string        // local cluster.conf; empty means DefaultClusterConf
 
 	name string
 	ctx  context.Context
 	cl   *api.Client
 }
 
-// Face is a name that a link to our binary may have.
+// Face is a command name under which the binary can be invoked through a link.
 type Face struct {
 	Name, Short string
 	run         func(a *App, args []string) int
@@ -71,7 +68,7 @@ func init() {
 	}
 }
 
-// Faces lists the names that Main knows.
+// Faces returns the commands that Main implements.
 func Faces() []Face { return slices.Clone(faces) }
 
 // Main runs the command that argv0 names and returns its exit status.
@@ -82,7 +79,7 @@ func Main(argv0 string, args []string, _ io.Reader, stdout, stderr io.Writer) in
 	return a.Run(ctx, argv0, args)
 }
 
-// Run is Main on the streams of a.
+// Run is like Main, but uses the streams and dependencies in a.
 func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 	a.ctx, a.name = ctx, filepath.Base(argv0)
 	defer func() {
@@ -111,13 +108,13 @@ func columns(w io.Writer) int {
 	return int(ws.Col)
 }
 
-// die prints as the originals do and gives their exit status.
+// die prints an error in the format of the original commands and returns their exit status.
 func (a *App) die(format string, v ...any) int {
 	fmt.Fprintf(a.Err, a.name+": "+format+"\n", v...)
 	return 1
 }
 
-// refuse is die with what to run instead.
+// refuse is like die, but also prints the command to run instead.
 func (a *App) refuse(next, format string, v ...any) int {
 	a.die(format, v...)
 	if next != "" {
@@ -126,7 +123,7 @@ func (a *App) refuse(next, format string, v ...any) int {
 	return 1
 }
 
-// requestTimeout bounds each request: a command that hangs tells nobody anything.
+// requestTimeout limits each request, so that a command reports an error instead of hanging.
 const requestTimeout = 30 * time.Second
 
 func (a *App) client() *api.Client {
@@ -152,7 +149,7 @@ func post[T any](a *App, path string, in any) (T, error) {
 	return api.Post[T](ctx, a.client(), path, in)
 }
 
-// cluster is the status, in which Node is the host's own.
+// cluster is the cluster status, with Node set to the local node.
 type cluster struct{ api.Status }
 
 func (a *App) cluster() (cluster, error) {
@@ -166,7 +163,7 @@ func (a *App) cluster() (cluster, error) {
 	return cluster{s}, nil
 }
 
-// self is the host's own node.
+// self returns the local node.
 func (c cluster) self() api.Node {
 	for _, n := range c.Nodes {
 		if n.Name == c.Node {
@@ -185,8 +182,8 @@ func (c cluster) index(node string) int {
 	return 0
 }
 
-// member tells whether a node counts as a member. Without a quorum nobody may say;
-// then a node is sure only of itself, as cman on a minority is.
+// member reports whether a node counts as a member. Without quorum the node states are unknown, so
+// only the local node counts, as in a cman minority partition.
 func (c cluster) member(n api.Node) bool {
 	switch n.State {
 	case api.NodeOnline, api.NodeSuspect, api.NodeLeaving:
@@ -204,7 +201,7 @@ func (c cluster) votes(n api.Node) int {
 	return 0
 }
 
-// connect is the failure to reach clusterd in cman's words.
+// connect reports a failed request to clusterd with cman's messages, and returns the exit status.
 func (a *App) connect(err error) int {
 	e := api.AsError(err)
 	switch e.Code {
@@ -216,7 +213,7 @@ func (a *App) connect(err error) int {
 	return a.refuse(e.Next, "%s", e.Message)
 }
 
-// hosts are the addresses of a node, without ports, each once.
+// hosts returns the distinct addresses of a node, without ports.
 func hosts(n api.Node) []string {
 	var out []string
 	for _, s := range append([]string{n.Raft, n.API}, n.Portals...) {
@@ -231,14 +228,14 @@ func hosts(n api.Node) []string {
 	return out
 }
 
-// opt is an option as it stood on the command line; operands have the letter 0.
+// opt is one option from the command line. Operands have the letter 0.
 type opt struct {
 	letter byte
 	arg    string
 }
 
-// getopt reads args in order with the rules of getopt(3): "b:" takes an argument,
-// "b::" only an attached one, letters combine, operands may stand between.
+// getopt parses args in order with the rules of getopt(3): "b:" takes an argument, "b::" takes only
+// an attached argument, letters can be combined, and operands may appear between options.
 func getopt(name, spec string, args []string) ([]opt, error) {
 	var out []opt
 	for i := 0; i < len(args); i++ {
@@ -278,14 +275,14 @@ func getopt(name, spec string, args []string) ([]opt, error) {
 	return out, nil
 }
 
-// usage reports a command line that cannot be read.
+// usage reports an invalid command line.
 func (a *App) usage(err error) int {
 	fmt.Fprintln(a.Err, err)
 	fmt.Fprintln(a.Err, "Please use '-h' for usage.")
 	return 1
 }
 
-// told answers -h and -V, which all commands of ccs have; it tells whether one was there.
+// told handles -h and -V, which all ccs commands support, and reports whether either was given.
 func (a *App) told(opts []opt, usage, program string) bool {
 	for _, o := range opts {
 		switch o.letter {
@@ -300,5 +297,5 @@ func (a *App) told(opts []opt, usage, program string) bool {
 	return false
 }
 
-// clean keeps control characters of foreign names from the terminal.
+// clean keeps control characters in untrusted names from reaching the terminal.
 func clean(s string) string { return printable.Line(s) }

@@ -17,8 +17,8 @@ Options:
   -r               Accepted: it is always the running cluster that is shown
 `
 
-// ccsConfigDump is ccs_config_dump(8): the cluster as a cluster.conf. Secrets are left
-// out; clusteradm config export --secrets has them.
+// ccsConfigDump implements ccs_config_dump(8), which prints the cluster configuration as a
+// cluster.conf. It omits secrets. clusteradm config export --secrets includes them.
 func (a *App) ccsConfigDump(args []string) int {
 	opts, err := getopt(a.name, "hVnC:r", args)
 	if err != nil {
@@ -50,8 +50,8 @@ Commands:
                          Refused, with the command that does it
 `
 
-// ccsTool is ccs_tool(8) as far as it shows things. Without a file it shows the
-// running cluster.
+// ccsTool implements the read-only commands of ccs_tool(8). Without a file, it shows the running
+// cluster.
 func (a *App) ccsTool(args []string) int {
 	opts, err := getopt(a.name, "hVc:vCF", args)
 	if err != nil {

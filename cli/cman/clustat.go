@@ -29,14 +29,14 @@ const clustatUsage = `usage: clustat <options>
 // notFound is clustat's exit status for an unknown member or service: -1.
 const notFound = 255
 
-// clustat is clustat(8). There is no table of services as long as there is none: so
-// does the original where rgmanager is not started.
+// clustat implements clustat(8). It omits the service table if there are no services, as the
+// original does when rgmanager is not running.
 func (a *App) clustat(args []string) int {
 	opts, err := getopt(a.name, "fIls:m:i:xvQh?", args)
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		fmt.Fprint(a.Out, clustatUsage)
-		return 0 // the original's answer to '?'
+		return 0 // the original exits with 0 for an invalid option
 	}
 	var member, service string
 	var xml, quorum, id, long bool
@@ -118,7 +118,7 @@ func (a *App) clustat(args []string) int {
 	}
 }
 
-// width is the width of clustat's first column: half the terminal, 40 without one.
+// width returns the width of clustat's first column: half the terminal, or 40 without a terminal.
 func (a *App) width() int {
 	if a.Columns > 0 {
 		return min(a.Columns/2, 64) // MAXHOSTNAMELEN
@@ -126,7 +126,7 @@ func (a *App) width() int {
 	return 40
 }
 
-// serves tells whether a node is one that runs services.
+// serves reports whether a node is a member that can run services.
 func (c cluster) serves(n api.Node) bool { return c.member(n) && slices.Contains(n.Roles, "host") }
 
 func (a *App) clustatText(c cluster, all []group, member, service string, long bool) int {
@@ -199,7 +199,7 @@ func (a *App) clustatXML(c cluster, all []group, member, service string) int {
 	st := 0
 	if member == "" && service == "" {
 		fmt.Fprintf(a.Out, "  <cluster name=\"%s\" id=\"%d\" generation=\"%d\"/>\n", esc(c.Cluster), clusterID(c.Cluster), c.View)
-		// The line break inside the tag is the original's.
+		// The original also prints this line break inside the tag.
 		q := "quorate=\"0\"\n"
 		if c.Quorum.Quorate {
 			q = "quorate=\"1\""

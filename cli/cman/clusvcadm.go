@@ -36,10 +36,10 @@ Resource Group Locking (for cluster Shutdown / Debugging):
   -u                     Unlock resource groups
 `
 
-// result is how an operation of clusvcadm ended. Its number, modulo 256, is the exit status.
+// result is the outcome of a clusvcadm operation. Its value modulo 256 is the exit status.
 type result int
 
-// The results, as scripts know them.
+// The result codes that scripts expect.
 const (
 	done         result = 0
 	failure      result = -1
@@ -66,11 +66,11 @@ var results = map[result]string{
 	stayedAtHome: "Failed; service running on original owner",
 }
 
-// actions are what options do with a service, and what is said of it.
+// actions maps each service option to the wording that describes it in the output.
 var actions = map[byte]string{'e': "trying to enable", 'd': "disabling", 's': "stopping", 'R': "trying to restart",
 	'Z': "freezing", 'U': "unfreezing", 'c': "convalescing", 'r': "relocate", 'M': "migrate"}
 
-// clusvcadm is clusvcadm(8).
+// clusvcadm implements clusvcadm(8).
 func (a *App) clusvcadm(args []string) int {
 	opts, err := getopt(a.name, "lSue:M:d:r:n:c:m:FvR:s:Z:U:qh?", args)
 	if err != nil {
@@ -97,8 +97,8 @@ func (a *App) clusvcadm(args []string) int {
 			}
 		case 'h', '?':
 			fmt.Fprint(a.Out, clusvcadmUsage)
-			return 1 // as the original
-		case 0: // an operand: the original does not look at them
+			return 1 // as in the original
+		case 0: // the original ignores operands
 		default:
 			q.do, q.name = o.letter, o.arg
 		}
@@ -117,7 +117,7 @@ func (a *App) clusvcadm(args []string) int {
 // request is an operation on one service.
 type request struct {
 	do     byte
-	name   string // as it was given
+	name   string // as given on the command line
 	node   string // -m
 	domain bool   // -F
 }
@@ -163,8 +163,8 @@ func (a *App) operate(q request) int {
 	return int(r) & 255
 }
 
-// closest finds a member by its name or by the first label of it. The original takes whatever begins
-// alike, and acts on it.
+// closest finds a member by its full name or by the first DNS label. This is stricter than the
+// original, which acts on any member with a similar prefix.
 func (a *App) closest(c cluster, name string) string {
 	var hits []string
 	for _, n := range c.Nodes {
@@ -186,7 +186,7 @@ func (a *App) closest(c cluster, name string) string {
 	return hits[0]
 }
 
-// resultOf is an error of the daemon in clusvcadm's words.
+// resultOf prints an error from clusterd and returns the corresponding clusvcadm result.
 func (a *App) resultOf(err error) result {
 	e := api.AsError(err)
 	if e.Next != "" {
@@ -206,7 +206,7 @@ func (a *App) resultOf(err error) result {
 	return failure
 }
 
-// change does what is asked for, and says how it ended and where the service is now.
+// change performs the request and returns the result and the node that now runs the service.
 func (a *App) change(c cluster, q request, target string) (result, string) {
 	all, err := a.groups()
 	if err != nil {
@@ -223,7 +223,8 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 		return noNode, ""
 	}
 	if (q.do == 'e' || q.do == 'c' || q.do == 'r' || q.do == 'R') && (g.For == api.ForPerson || g.For == api.ForFence) {
-		a.explain(g.Service) // and nothing is asked for, which would come true when the node is fenced
+		// Send no request, because it would take effect later, once the node is fenced.
+		a.explain(g.Service)
 		return hopeless(g.Service, 0), g.Node
 	}
 	yes, no := true, false
@@ -240,7 +241,9 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 		}
 		return a.ask(g, api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
 	case 'c':
-		if g.State == api.ServiceDisabled { // it would start, and who has disabled it may be at its data
+		// Refuse, because the service would start while the operator who disabled it may be working
+		// on its data.
+		if g.State == api.ServiceDisabled {
 			fmt.Fprintf(a.Err, "%s: it is disabled\nnext: clusvcadm -e %s, which starts it\n", a.name, clean(q.name))
 			return invalid, ""
 		}
@@ -262,7 +265,7 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	return a.ask(g, api.ServiceChange{Disabled: &no, To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 }
 
-// relocate moves a service, to the best other node if none is named.
+// relocate moves a service to target, or to the best other node if target is empty.
 func (a *App) relocate(g *group, target string) (result, string) {
 	if g.State == api.ServiceDisabled {
 		return invalid, ""
@@ -281,22 +284,23 @@ func (a *App) relocate(g *group, target string) (result, string) {
 			return stayedAtHome, ""
 		}
 	}
-	if target != "" && target == g.Node { // it stays, also if it was to move
+	if target != "" && target == g.Node { // stay here, even if a move was pending
 		return a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 	}
 	r, on := a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	if r == done && on == g.Node {
-		return stayedAtHome, on // it could not start there, and came back
+		return stayedAtHome, on // it failed to start on the target and moved back
 	}
 	if r == notRunnable && g.State == api.ServiceStarted && on == g.Node {
-		// It is not to go there later, when nobody thinks of it any more.
+		// Cancel the move, so that it does not happen unexpectedly later.
 		_, _ = post[api.Service](a, api.PathServices+"/"+url.PathEscape(g.Name), api.ServiceChange{To: g.Node})
 		r = stayedAtHome
 	}
 	return r, on
 }
 
-// ask changes a service and waits, as long as it takes, until it is as wanted or will not become so.
+// ask applies a change to a service and waits, without a timeout, until ok returns true or the
+// service can no longer reach the requested state.
 func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
 	path := api.PathServices + "/" + url.PathEscape(g.Name)
 	s, err := post[api.Service](a, path, change)
@@ -308,7 +312,7 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 			}
 			r := a.resultOf(err)
 			if api.AsError(err).Code == api.CodeRefused && g.Node == "" && change.To != "" && change.Disabled == nil {
-				r = notRunnable // that node does not take it
+				r = notRunnable // the target node cannot run the service
 			}
 			return r, ""
 		}
@@ -330,7 +334,7 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 	}
 }
 
-// explain says what a service waits for.
+// explain prints what a service is waiting for.
 func (a *App) explain(s api.Service) {
 	fmt.Fprintf(a.Err, "%s: %s\n", a.name, clean(s.Why))
 	if s.Next != "" {
@@ -338,8 +342,9 @@ func (a *App) explain(s api.Service) {
 	}
 }
 
-// hopeless tells why a service will not become as wanted by itself; done: it may. before is how many
-// failures were known of it.
+// hopeless returns the reason why a service will not reach the requested state without
+// intervention, or done if it still can. before is the number of failures that the service had
+// before the request.
 func hopeless(s api.Service, before int) result {
 	switch s.For {
 	case api.ForFence:
@@ -368,7 +373,7 @@ func (a *App) groupsLocked() bool {
 	return err == nil && l.Locked
 }
 
-// lockGroups is clusvcadm -l, -u and -S.
+// lockGroups implements clusvcadm -l, -u and -S.
 func (a *App) lockGroups(do byte) int {
 	var l api.ServiceLock
 	var err error

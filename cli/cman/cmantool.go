@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// cmanVersion is what the last cman said of its protocol; scripts compare it.
+// cmanVersion is the protocol version that the last cman release reported. Scripts compare it.
 const cmanVersion = "6.2.0"
 
 const cmanUsage = `Usage:
@@ -44,7 +44,7 @@ cman_tool <join|leave|kill|expected|votes|version|wait|status|nodes|services|deb
   -V                 Print program version information, then exit
 `
 
-// cmanArgs is a command line of cman_tool.
+// cmanArgs is a parsed cman_tool command line.
 type cmanArgs struct {
 	op            string
 	nodes         []string
@@ -55,13 +55,13 @@ type cmanArgs struct {
 	votes         int
 	expected      int
 	reload        bool
-	newest        int // that -r asks for; 0: any
+	newest        int // minimum config version given with -r; 0 means any
 	force         bool
 }
 
 var cmanOps = []string{"join", "leave", "expected", "votes", "kill", "version", "wait", "status", "nodes", "services", "debug"}
 
-// cmanTool is cman_tool(8).
+// cmanTool implements cman_tool(8).
 func (a *App) cmanTool(args []string) int {
 	opts, err := getopt(a.name, "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazhXD::Sd::r::", args)
 	if err != nil {
@@ -158,7 +158,7 @@ func (a *App) cmanTool(args []string) int {
 	return a.cmanRefused(c)
 }
 
-// clusterID is cman's 16-bit number of a cluster's name.
+// clusterID returns the 16-bit ID that cman derives from a cluster name.
 func clusterID(name string) int {
 	v := 0
 	for _, b := range []byte(name) {
@@ -167,7 +167,8 @@ func clusterID(name string) int {
 	return v & 0xffff
 }
 
-// here is the cluster that this host is a member of.
+// here returns the status of this node's cluster. On failure it prints an error and returns a
+// nonzero exit status.
 func (a *App) here() (cluster, int) {
 	c, err := a.cluster()
 	if err != nil {
@@ -179,7 +180,7 @@ func (a *App) here() (cluster, int) {
 	return c, 0
 }
 
-// cmanStatus prints the lines of show_status in cman_tool, in their order.
+// cmanStatus prints the same lines as show_status in cman_tool, in the same order.
 func (a *App) cmanStatus() int {
 	c, st := a.here()
 	if st != 0 {
@@ -224,24 +225,24 @@ func (a *App) cmanStatus() int {
 	p("Expected votes: %d", len(c.Quorum.Voters))
 	p("Total votes: %d", total)
 	p("Node votes: %d", c.votes(self))
-	// Two voters of which either may go on alone are what two_node="1" was.
+	// Two voters with an arbiter, either of which can continue alone, correspond to two_node="1".
 	needed, flags := c.Quorum.Needed, ""
 	if a := c.Quorum.Arbiter; a != nil && (a.State == api.ArbiterReady || a.State == api.ArbiterAlone) {
 		needed, flags = 1, "2node "
 	}
 	p("Quorum: %d %s", needed, blocked)
-	// cman counts its clients; here they are control itself and its workers.
+	// cman counts its clients. The equivalent here is the control process and its workers.
 	p("Active subsystems: %d", 1+up)
 	p("Flags: %s", flags)
 	p("Ports Bound: 0  ")
 	p("Node name: %s", clean(c.Node))
 	p("Node ID: %d", self.Index)
-	p("Multicast addresses: ") // there are none: no multicast is used
+	p("Multicast addresses: ") // empty, because multicast is not used
 	p("Node addresses: %s", spaced(hosts(self)))
 	return 0
 }
 
-// spaced is a list with a blank after each item, as print_address leaves it.
+// spaced formats a list with a space after each item, as cman_tool's print_address does.
 func spaced(l []string) string {
 	var b strings.Builder
 	for _, s := range l {
@@ -250,7 +251,7 @@ func spaced(l []string) string {
 	return b.String()
 }
 
-// cmanNodes prints the table of show_nodes.
+// cmanNodes prints the same table as show_nodes in cman_tool.
 func (a *App) cmanNodes(o cmanArgs) int {
 	c, st := a.here()
 	if st != 0 {
@@ -326,14 +327,14 @@ func (a *App) cmanVersion(o cmanArgs) int {
 	return st
 }
 
-// cmanTimedOut is what SIGALRM does in cman_tool.
+// cmanTimedOut reports a timeout as cman_tool does on SIGALRM.
 func (a *App) cmanTimedOut() int {
 	fmt.Fprintln(a.Err, "Timed-out waiting for cluster")
 	return 2
 }
 
-// waitUntil polls until done says so; the status is 0, 2 after the timeout (0:
-// none), or 130 when the user gives up.
+// waitUntil polls the cluster status until done returns true, and then returns 0. It returns 2 on
+// timeout and 130 if the user interrupts it. A zero timeout waits indefinitely.
 func (a *App) waitUntil(timeout time.Duration, done func(c cluster, err error) bool) int {
 	ctx, cancel := a.ctx, context.CancelFunc(func() {})
 	if timeout > 0 {
@@ -367,7 +368,7 @@ func isMember(c cluster, err error) bool {
 
 func (a *App) cmanWait(o cmanArgs) int {
 	if _, err := a.cluster(); err != nil && api.AsError(err).Code != api.CodeTimeout {
-		return a.connect(err) // as the original, which waits for members and not for daemons
+		return a.connect(err) // like the original, wait for membership but not for the daemon
 	}
 	return a.waitUntil(o.timeout, func(c cluster, err error) bool {
 		return isMember(c, err) && (!o.quorate || c.Quorum.Quorate)
@@ -383,7 +384,7 @@ func (a *App) cmanLeave(o cmanArgs) int {
 		ctx, cancel = context.WithTimeout(ctx, o.timeout)
 	}
 	defer cancel()
-	// "remove" is what every leave does here: the vote goes with the node.
+	// Every leave behaves like "leave remove", because the node's vote is removed with it.
 	if _, err := api.Post[api.Done](ctx, a.client(), api.PathLeave, api.Leave{Force: o.force}); err != nil {
 		if ctx.Err() != nil && a.ctx.Err() == nil {
 			return a.cmanTimedOut()
@@ -397,8 +398,8 @@ func (a *App) cmanLeave(o cmanArgs) int {
 	return a.waitUntil(o.timeout, func(c cluster, err error) bool { return err != nil || !isMember(c, nil) })
 }
 
-// cmanJoin joins nothing: who joins proves by a token that it may. For init
-// scripts it waits like the original where this host is a member already.
+// cmanJoin never joins a cluster, because joining requires a token. If this node is already a
+// member, it waits as the original does, for the sake of init scripts.
 func (a *App) cmanJoin(o cmanArgs) int {
 	c, err := a.cluster()
 	if err != nil {
@@ -415,8 +416,9 @@ func (a *App) cmanJoin(o cmanArgs) int {
 	return a.refuse("clusteradm status", "Node is already active")
 }
 
-// cmanReload is what "edit cluster.conf, raise its version, cman_tool version -r" did:
-// the file of this host is taken over by all. There is no file that nodes read.
+// cmanReload supports the cman procedure "edit cluster.conf, raise its version, run cman_tool
+// version -r". It imports this node's file into the cluster configuration, because the nodes do not
+// read such a file themselves.
 func (a *App) cmanReload(o cmanArgs) int {
 	file := a.Conf
 	if file == "" {
@@ -448,7 +450,7 @@ func (a *App) cmanReload(o cmanArgs) int {
 	return a.refuse("clusteradm config import "+file+" --dry-run", "Not reloading, configuration is not valid")
 }
 
-// cmanKill puts members out; they are then fenced like any that failed.
+// cmanKill evicts members, which are then fenced like any failed node.
 func (a *App) cmanKill(o cmanArgs) int {
 	if len(o.nodes) == 0 {
 		return a.die("No node name specified")
@@ -466,8 +468,8 @@ func (a *App) cmanKill(o cmanArgs) int {
 	return st
 }
 
-// cmanExpected sets the number of voters. As with the original, one that would cause an
-// incorrect quorum is refused.
+// cmanExpected sets the number of voters. Like the original, it refuses a number that would cause
+// an incorrect quorum.
 func (a *App) cmanExpected(o cmanArgs) int {
 	c, st := a.here()
 	if st != 0 {

@@ -14,8 +14,8 @@ Prints the keys that begin with the given names, or all; with -g exactly those.
 Known are totem.cluster_name and nodelist: what fence agents ask corosync for.
 `
 
-// cmapctl is corosync-cmapctl(8) for reading. fence_scsi makes its keys from the
-// cluster's name and takes it from here (option corosync_cmap_path).
+// cmapctl implements the read-only part of corosync-cmapctl(8). fence_scsi derives its keys from
+// the cluster name, which it gets from this command (option corosync_cmap_path).
 func (a *App) cmapctl(args []string) int {
 	opts, err := getopt(a.name, "gh", args)
 	if err != nil {

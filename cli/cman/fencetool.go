@@ -28,7 +28,7 @@ Options:
   -h               Print this help, then exit
 `
 
-// fenceTool is fence_tool(8).
+// fenceTool implements fence_tool(8).
 func (a *App) fenceTool(args []string) int {
 	opts, err := getopt(a.name, "nt:q:m:w:Vh", args)
 	if err != nil {
@@ -73,8 +73,8 @@ func (a *App) fenceTool(args []string) int {
 	return a.refuse("clusteradm leave", "cannot leave: a member of the cluster is in its fence domain, and leaves both together")
 }
 
-// fenceList prints do_list of fence_tool. The master, which in fenced is the
-// member with the lowest id, is the leader: it is who fences.
+// fenceList prints the same output as do_list in fence_tool. In fenced, the master is the member
+// with the lowest ID. Here it is the leader, because the leader does the fencing.
 func (a *App) fenceList(all bool) int {
 	c, st := a.here()
 	if st != 0 {
@@ -124,7 +124,8 @@ func (a *App) fenceList(all bool) int {
 		if !ok {
 			h = "none"
 		}
-		// The history does not say who led then; fenced prints 0 where it does not know.
+		// The history does not record the leader at the time. fenced also prints 0 for an unknown
+		// master.
 		fmt.Fprintf(a.Out, "nodeid %d member %d victim %d last fence master %d how %s\n", n.Index, b2i(c.member(n)), b2i(victims[n.Name]), 0, h)
 	}
 	fmt.Fprintln(a.Out)
@@ -138,7 +139,7 @@ func b2i(b bool) int {
 	return 0
 }
 
-// howFenced is fenced's word for a method.
+// howFenced returns fenced's name for a fencing method.
 func howFenced(m string) string {
 	switch {
 	case m == "manual":
@@ -153,7 +154,7 @@ func howFenced(m string) string {
 	return "unknown"
 }
 
-// fenceDump prints the history in the shape of fenced's debug log: seconds, text.
+// fenceDump prints the fencing history in the format of fenced's debug log: Unix time, then text.
 func (a *App) fenceDump() int {
 	l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
 	if err != nil {
@@ -186,8 +187,8 @@ Options:
 // fenceNodeLimit is how long fence_node waits for the cluster to fence a node.
 const fenceNodeLimit = 2 * time.Minute
 
-// fenceNode is fence_node(8): a member is evicted and fenced, and the answer is what came
-// of it. Of a node that is out already it tells how that stands.
+// fenceNode implements fence_node(8). It evicts and fences a member and reports the outcome. For a
+// node that has already been evicted, it reports the state of the fence.
 func (a *App) fenceNode(args []string) int {
 	opts, err := getopt(a.name, "UvhV", args)
 	if err != nil {
@@ -249,8 +250,8 @@ func (a *App) fenceNode(args []string) int {
 	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced when its lease is over, and not before", clean(victim), n.State)
 }
 
-// fenceNow has a member fenced and waits for the proof. A node that nothing can fence by
-// itself is a failure: the fence stays open for an operator.
+// fenceNow requests that a member be fenced and waits for confirmation. It fails if no automatic
+// method can fence the node. The fence then stays pending until an operator confirms it.
 func (a *App) fenceNow(n api.Node, verbose bool) int {
 	fail := func(next, why string) int {
 		fmt.Fprintf(a.Err, "fence %s failed\n", clean(n.Name))
@@ -261,11 +262,13 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		return fail(e.Next, e.Message)
 	}
 	why := "the cluster does not answer"
-	stuck := 0 // looks at which only an operator was left; at first the leader has not decided
+	// stuck counts the consecutive polls in which only manual confirmation was left. One poll is
+	// not enough, because the leader may not have chosen a method yet.
+	stuck := 0
 	for end := time.Now().Add(fenceNodeLimit); time.Now().Before(end) && a.ctx.Err() == nil; time.Sleep(a.Poll) {
 		l, err := get[api.List[api.FenceEvent]](a, api.PathFenceHistory)
 		if err != nil {
-			continue // a leader may be about to be elected
+			continue // a leader election may be in progress
 		}
 		for _, e := range l.Items {
 			if e.Node == n.Name && e.Incarnation == n.Incarnation && e.Event == "fenced" {
@@ -318,7 +321,7 @@ ls                 Show group state
 dump [fence]       Show the history of fencing (fence_tool dump)
 `
 
-// groupTool is group_tool(8).
+// groupTool implements group_tool(8).
 func (a *App) groupTool(args []string) int {
 	opts, err := getopt(a.name, "g:hVvn", args)
 	if err != nil {
@@ -373,11 +376,11 @@ func (a *App) groupTool(args []string) int {
 	return a.groupList(all)
 }
 
-// groupList is what group_tool runs: fence_tool ls, and dlm_tool ls where there is
-// a lock manager.
+// groupList prints the output of fence_tool ls. The original group_tool runs that command, and also
+// dlm_tool ls if there is a lock manager.
 func (a *App) groupList(all bool) int { return a.fenceList(all) }
 
-// groupOld prints groupd_list: the table of the second cluster suite.
+// groupOld prints the groupd_list table of version 2 of the cluster suite.
 func (a *App) groupOld() int {
 	c, st := a.here()
 	if st != 0 {

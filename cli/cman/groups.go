@@ -9,13 +9,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// The states of a service in rgmanager, whose numbers are exit statuses of clustat -s.
+// The service states of rgmanager. Their numbers are the exit statuses of clustat -s.
 const (
-	stopped     = 110 // it starts when a node can take it
+	stopped     = 110 // starts as soon as a node can run it
 	starting    = 111
 	started     = 112
 	stopping    = 113
-	failed      = 114 // it could not be stopped: only a person can help
+	failed      = 114 // failed to stop; needs an operator
 	recoverable = 117 // its node is lost
 	recovering  = 118
 	disabled    = 119
@@ -29,18 +29,19 @@ var states = map[string]int{
 	api.ServiceStuck: failed, api.ServiceStopped: stopped, api.ServiceDisabled: disabled, api.ServiceLost: recoverable,
 }
 
-// group is a service as rgmanager shows one.
+// group is a service as rgmanager presents it.
 type group struct {
 	api.Service
 	name  string // service:db, or vm:web1
 	state int
 }
 
-// groups are the services, by name. A cluster whose format knows none has none.
+// groups returns the services, sorted by name. It returns none if the cluster's format predates
+// services.
 func (a *App) groups() ([]group, error) {
 	l, err := get[api.List[api.Service]](a, api.PathServices)
 	if err != nil {
-		if api.AsError(err).Code == api.CodeNotFound { // a leader of before services
+		if api.AsError(err).Code == api.CodeNotFound { // the leader's version predates services
 			return nil, nil
 		}
 		return nil, err
@@ -59,12 +60,12 @@ func groupOf(s api.Service) group {
 		g.name = "vm:" + clean(s.Name)
 	}
 	if g.state == 0 {
-		g.state = recovering // a word of a newer release
+		g.state = recovering // an unknown state from a newer release
 	}
 	return g
 }
 
-// owner is who runs it, and last who did before.
+// owner returns the node that runs the service. last returns the node that ran it before.
 func (g *group) owner() string {
 	if g.Node == "" || g.idle() {
 		return "none"
@@ -82,15 +83,15 @@ func (g *group) last() string {
 	return "none"
 }
 
-// idle tells whether the last owner is shown, in brackets.
+// idle reports whether clustat shows the last owner, in parentheses, instead of a current owner.
 func (g *group) idle() bool {
 	return slices.Contains([]int{stopped, disabled, recoverable, failed}, g.state)
 }
 
-// runs tells whether clustat -s is content.
+// runs reports whether clustat -s exits with 0 for the service.
 func (g *group) runs() bool { return slices.Contains([]int{starting, started, stopping}, g.state) }
 
-// full is a name as rgmanager has it: of a service, unless it says otherwise.
+// full returns a name in rgmanager's TYPE:NAME form. The type defaults to "service".
 func full(name string) string {
 	if strings.Contains(name, ":") {
 		return name
@@ -98,7 +99,7 @@ func full(name string) string {
 	return "service:" + name
 }
 
-// find gives the service that a name of rgmanager means.
+// find returns the service with the given rgmanager name, or nil.
 func find(all []group, name string) *group {
 	_, plain, _ := strings.Cut(full(name), ":")
 	for i := range all {
@@ -109,7 +110,7 @@ func find(all []group, name string) *group {
 	return nil
 }
 
-// stateWidth is that of the last column.
+// stateWidth is the width of the last column.
 const stateWidth = 14
 
 func (a *App) groupLine(name, owner, state string) {
@@ -121,7 +122,8 @@ func (a *App) groupLine(name, owner, state string) {
 	fmt.Fprintf(a.Out, " %-*.*s %-*.*s %-*.*s\n", w, w, name, w, w, owner, stateWidth, stateWidth, state)
 }
 
-// groupsText is clustat's table of services; with only, of that one. It gives the exit status.
+// groupsText prints clustat's service table and returns the exit status. If only is not empty, it
+// prints just that service.
 func (a *App) groupsText(all []group, only string, long bool) int {
 	if only != "" {
 		g := find(all, only)
@@ -166,7 +168,7 @@ func (g *group) flags() (n int, text string) {
 
 const ctime = "Mon Jan _2 15:04:05 2006"
 
-// moved is when the service changed last, as ctime(3) has it.
+// moved returns the time of the service's last transition, as Unix time and in ctime(3) format.
 func (a *App) moved(g *group) (unix int64, text string) {
 	if !g.Since.IsZero() {
 		unix = g.Since.Unix()
@@ -184,7 +186,7 @@ func (a *App) groupLong(g *group) {
 		g.name, stateNames[g.state], g.state, flags, n, g.owner(), g.last(), when)
 }
 
-// groupsXML is the same in clustat -x.
+// groupsXML is like groupsText, but prints the XML of clustat -x.
 func (a *App) groupsXML(all []group, only string, esc func(string) string) int {
 	st := 0
 	if only != "" {

@@ -25,11 +25,12 @@ const rgTestUsage = `usage: rg_test [agent_path] <args..>
 
 `
 
-// failed1 is what the original returns where it fails: -1.
+// failed1 is the original's exit status on failure, which is -1.
 const failed1 = 255
 
-// rgTest is rg_test(8): what rgmanager does with the services of a cluster.conf, and in which order. It
-// runs no agent: here a service starts only where the cluster places it.
+// rgTest implements rg_test(8), which shows what rgmanager does with the services of a cluster.conf
+// and in which order. It runs no agents, because a service may start only where the cluster places
+// it.
 func (a *App) rgTest(args []string) int {
 	if len(args) > 0 {
 		if st, err := os.Stat(args[0]); err == nil && st.IsDir() {
@@ -86,7 +87,7 @@ func (a *App) rgTree(do, file string, args []string) int {
 	c, all, ok := a.rgRead(file)
 	switch {
 	case !ok:
-		return 0 // as the original
+		return 0 // as in the original
 	case len(args) == 0:
 		a.rgLists(all)
 		a.rgDomains(c)
@@ -205,7 +206,8 @@ func (a *App) rgDomains(c *clusterconf.Config) {
 	}
 }
 
-// rgDelta says what a changed file would have rgmanager do.
+// rgDelta prints the operations that rgmanager would perform after a change from file was to file
+// is.
 func (a *App) rgDelta(was, is string) int {
 	fmt.Fprintln(a.Err, "Running in resource tree delta test mode.")
 	_, before, ok := a.rgRead(was)
@@ -231,7 +233,7 @@ func (a *App) rgDelta(was, is string) int {
 	for _, r := range after {
 		if findResource(before, r.Type, r.Name) == nil {
 			fmt.Fprint(a.Out, "[init] ")
-			a.rgOps("stop", r.Stops()) // what may be left of it
+			a.rgOps("stop", r.Stops()) // stop any leftovers
 			continue
 		}
 		a.rgDiffer(r, before, "start")
@@ -239,8 +241,8 @@ func (a *App) rgDelta(was, is string) int {
 	return 0
 }
 
-// rgDiffer stops or starts the topmost parts of a tree that stand otherwise in another one, with all
-// below them.
+// rgDiffer prints stop or start operations for the topmost resources of r's tree that differ in
+// others, and for everything below those resources.
 func (a *App) rgDiffer(r *clusterconf.Resource, others []*clusterconf.Resource, op string) {
 	i := slices.IndexFunc(others, func(o *clusterconf.Resource) bool { return o.ID() == r.ID() && slices.Equal(o.Attrs, r.Attrs) })
 	if i >= 0 {
@@ -257,7 +259,8 @@ func (a *App) rgDiffer(r *clusterconf.Resource, others []*clusterconf.Resource, 
 	}
 }
 
-// rgRules says in which order types start and stop, and what each is here.
+// rgRules prints the start and stop order of the resource types, and the Blockhouse equivalent of
+// each type.
 func (a *App) rgRules() int {
 	fmt.Fprintln(a.Err, "Running in rules mode.")
 	kinds := clusterconf.ResourceTypes()

@@ -7,7 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// unfence lets a node in that is kept out, and has a member let in by its devices.
+// unfence readmits a node that is being kept out of the cluster. For a member, it restores access
+// through the member's fence devices.
 func (a *App) unfence(node string, verbose bool) int {
 	t, err := post[api.FenceTested](a, api.PathFenceUnfence, api.Unfence{Node: node, Operator: a.name})
 	for _, r := range t.Results {

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// DefaultClusterConf is where cman read its configuration.
+// DefaultClusterConf is the path from which cman read its configuration.
 const DefaultClusterConf = "/etc/cluster/cluster.conf"
 
 const validateUsage = `Usage:
@@ -27,7 +27,7 @@ Options:
                    Accepted and ignored: there is no schema to load
 `
 
-// The exit statuses of ccs_config_validate: xmllint's 1 and 3, its own from 253 on.
+// The exit statuses of ccs_config_validate. 1 and 3 come from xmllint, and its own start at 253.
 const (
 	exitNotXML   = 1
 	exitInvalid  = 3
@@ -35,7 +35,7 @@ const (
 	exitValidate = 255
 )
 
-// ccsConfigValidate is ccs_config_validate(8).
+// ccsConfigValidate implements ccs_config_validate(8).
 func (a *App) ccsConfigValidate(args []string) int {
 	opts, err := getopt(a.name, "t:hVnC:f:l:rR:ovqu", args)
 	if err != nil {
@@ -84,7 +84,7 @@ func (a *App) ccsConfigValidate(args []string) int {
 		err = c.Validate()
 	}
 	if err != nil {
-		// As the original, which is quiet only about success.
+		// As in the original, -q suppresses only the success message.
 		fmt.Fprintf(a.Out, "%v\nConfiguration fails to validate\n", err)
 		return status
 	}
