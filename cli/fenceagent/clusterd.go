@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// clusterd is fence_clusterd.
+// clusterd defines the fence_clusterd agent.
 var clusterd = spec{name: "fence_clusterd", short: "Fence agent for Blockhouse: the targets cut a node off",
 	long: "fence_clusterd has a Blockhouse cluster evict a node: every iSCSI target shuts the node's initiator out, finishes or aborts what it has in flight, " +
 		"and only then the node counts as off. Its power stays on. It may come back after the action on. The agent runs on any member of the Blockhouse cluster but the node itself.",
@@ -39,8 +39,8 @@ func Clusterd(ctx context.Context, args []string, stdin io.Reader, stdout, stder
 	return clusterd.main(ctx, params, stdout, stderr)
 }
 
-// repeat sends a change until the cluster has taken or refused it: the node that is to
-// be fenced may be the leader, and an election takes its time.
+// repeat retries a request until the cluster accepts or rejects it. The node being fenced may be
+// the leader, and electing a new leader takes time.
 func repeat[T any](c *call, path string, in any) (T, error) {
 	for {
 		ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
@@ -55,7 +55,7 @@ func repeat[T any](c *call, path string, in any) (T, error) {
 	}
 }
 
-// who stands in the history.
+// who returns the operator name that is recorded in the fencing history.
 func (c *call) who() string {
 	host, err := os.Hostname()
 	if err != nil {
@@ -64,7 +64,8 @@ func (c *call) who() string {
 	return c.name + "@" + host
 }
 
-// cut is off: evict, keep out, and wait for the proof.
+// cut implements the off action. It evicts the node, keeps it from rejoining, and waits for the
+// fence to be confirmed.
 func (c *call) cut() int {
 	limit := 50 * time.Second
 	if s := c.params["power_timeout"]; s != "" {
@@ -87,7 +88,7 @@ func (c *call) cut() int {
 		case err == nil && power(n) == off:
 			fmt.Fprintln(c.out, "Success: Powered OFF")
 			return done
-		case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded): // the request's error says only that
+		case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded): // keep the last status instead
 		case err != nil:
 			last = err.Error()
 		default:
@@ -99,10 +100,11 @@ func (c *call) cut() int {
 	}
 }
 
-// letIn is on. The node's own clusterd brings it back.
+// letIn implements the on action. It allows the node back in, and the node's own clusterd then
+// rejoins.
 func (c *call) letIn() int {
 	t, err := repeat[api.FenceTested](c, api.PathFenceUnfence, api.Unfence{Node: c.node, Operator: c.who()})
-	if err != nil && api.AsError(err).Code != api.CodeConflict { // a conflict: nobody keeps it out
+	if err != nil && api.AsError(err).Code != api.CodeConflict { // a conflict means it is not kept out
 		return c.fail("%v", err)
 	}
 	if err == nil && !t.OK {
@@ -115,7 +117,7 @@ func (c *call) letIn() int {
 func (c *call) list() int       { return c.plugs(false) }
 func (c *call) listStatus() int { return c.plugs(true) }
 
-// plugs prints NODE,ALIAS lines, with ",on" or ",off" where asked for.
+// plugs prints NODE,ALIAS lines. If status is set, it appends ",on" or ",off".
 func (c *call) plugs(status bool) int {
 	s, err := c.status()
 	if err != nil {

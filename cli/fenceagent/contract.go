@@ -1,9 +1,7 @@
-// Package fenceagent holds our own fence agents for other people's cluster managers, in
-// the contract of ClusterLabs (FenceAgentAPI): fence_clusterd
-// has this cluster cut a node off, fence_manual waits for an operator. fence/agent is
-// the other end of the contract, and runs them as it runs any agent.
-//
-// cmd and cli import it; it imports api and cli/verbs (for the socket's name).
+// Package fenceagent implements Blockhouse's fence agents for use by other cluster managers,
+// following the ClusterLabs FenceAgentAPI. fence_clusterd makes this cluster fence a node at its
+// targets, and fence_manual waits for manual confirmation by an operator. Package fence/agent
+// implements the calling side of the same API, and runs these agents like any other.
 package fenceagent
 
 import (
@@ -23,23 +21,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// Exit statuses of the contract. Failed is also "cannot tell".
+// Exit statuses of the FenceAgentAPI. failed also means that the status is unknown.
 const (
 	done   = 0
 	failed = 1
-	off    = 2 // status: the device answers, and the node is off
+	off    = 2 // status action: the device responds and the node is off
 )
 
-// spec is an agent: what its metadata say, and its actions.
+// spec defines an agent's metadata and actions.
 type spec struct {
 	name, short, long string
-	fallback          string // the action where none is given
+	fallback          string // the default action
 	actions           []action
 }
 
 type action struct {
 	name string
-	run  func(*call) int // nil: metadata and the like, which need no cluster
+	run  func(*call) int // nil for actions that need no cluster, such as metadata
 }
 
 // call is one run of an agent.
@@ -52,8 +50,8 @@ type call struct {
 	cl       *api.Client
 }
 
-// Options reads the input of an agent: NAME=VALUE lines, of which the last of a name
-// counts; lines with # in front, and others, say nothing.
+// Options parses the input of an agent, which consists of NAME=VALUE lines. If a name is repeated,
+// the last value wins. Lines that start with # and lines in any other form are ignored.
 func Options(r io.Reader) (map[string]string, error) {
 	b, err := textfile.ReadAll(r, "the options", textfile.MaxConfig)
 	if err != nil {
@@ -74,10 +72,11 @@ func Options(r io.Reader) (map[string]string, error) {
 	return out, nil
 }
 
-// flags are what an agent takes on its command line, for people: the names of options.
+// flags maps the command-line flags for interactive use to option names.
 var flags = map[string]string{"-o": "action", "--action": "action", "-n": "plug", "--plug": "plug", "--socket": "socket", "--power-timeout": "power_timeout"}
 
-// arguments reads a command line; without one the options come from stdin.
+// arguments parses a command line. If there are no arguments, the caller reads the options from
+// stdin instead.
 func arguments(args []string) (map[string]string, error) {
 	out := map[string]string{}
 	for i := 0; i < len(args); i++ {
@@ -104,7 +103,7 @@ func (s *spec) main(ctx context.Context, params map[string]string, stdout, stder
 	if name == "" {
 		name = s.fallback
 	}
-	// The plug is how this device calls the node, nodename is how the caller does.
+	// plug is this device's name for the node, and nodename is the caller's name for it.
 	c.node = first(params, "plug", "port", "nodename")
 	i := slices.IndexFunc(s.actions, func(a action) bool { return strings.EqualFold(a.name, name) })
 	if i < 0 {
@@ -140,7 +139,8 @@ func first(params map[string]string, names ...string) string {
 	return ""
 }
 
-// fail says why on stderr, where callers keep it.
+// fail prints the reason for a failure to stderr, which callers record, and returns the exit
+// status.
 func (c *call) fail(format string, a ...any) int {
 	fmt.Fprintf(c.err, c.name+": "+format+"\n", a...)
 	return failed
@@ -157,7 +157,7 @@ type parameter struct {
 func (s *spec) metadata(w io.Writer) {
 	text := func(t string) string {
 		var b strings.Builder
-		_ = xml.EscapeText(&b, []byte(t)) // a strings.Builder takes everything
+		_ = xml.EscapeText(&b, []byte(t)) // writing to a strings.Builder cannot fail
 		return b.String()
 	}
 	fmt.Fprintf(w, "<?xml version=\"1.0\" ?>\n<resource-agent name=%q shortdesc=\"%s\" >\n<longdesc>%s</longdesc>\n<vendor-url>https://github.com/blockhouse-san/blockhouse</vendor-url>\n<parameters>\n",
@@ -193,7 +193,7 @@ func (s *spec) metadata(w io.Writer) {
 	for _, a := range s.actions {
 		more := ""
 		if a.name == "on" {
-			more = ` automatic="0"` // it is no unfencing
+			more = ` automatic="0"` // on is not an unfencing action
 		}
 		fmt.Fprintf(w, "\t<action name=%q%s />\n", a.name, more)
 	}
@@ -203,10 +203,11 @@ func (s *spec) metadata(w io.Writer) {
 // requestTimeout bounds each request to clusterd.
 const requestTimeout = 30 * time.Second
 
-// poll is how often a waiting agent looks.
+// poll is the polling interval of a waiting agent.
 const poll = 200 * time.Millisecond
 
-// status is the cluster's word; without a quorum there is none.
+// status returns the cluster status. It fails without quorum, because the status is then not
+// authoritative.
 func (c *call) status() (api.Status, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, requestTimeout)
 	defer cancel()
@@ -217,7 +218,7 @@ func (c *call) status() (api.Status, error) {
 	return s, err
 }
 
-// lookup finds the node.
+// lookup returns the status of the node that the action applies to.
 func (c *call) lookup() (api.Node, error) {
 	s, err := c.status()
 	if err != nil {
@@ -231,7 +232,7 @@ func (c *call) lookup() (api.Node, error) {
 	return api.Node{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", c.node)
 }
 
-// wait sleeps, and tells whether there is time left.
+// wait sleeps for one polling interval. It returns false if the context is done first.
 func (c *call) wait() bool {
 	t := time.NewTimer(poll)
 	defer t.Stop()
@@ -250,7 +251,8 @@ func (c *call) monitor() int {
 	return done
 }
 
-// power is the status of a node: off is who is fenced, and a lost node is neither.
+// power returns the exit status of the status action for a node. Only a fenced node is off. A lost
+// node is neither on nor off.
 func power(n api.Node) int {
 	switch n.State {
 	case api.NodeFenced:
@@ -274,7 +276,7 @@ func (c *call) state() int {
 	return st
 }
 
-// usage answers -h and -V.
+// usage handles -h and -V, and reports whether either was given.
 func (s *spec) usage(args []string, w io.Writer) bool {
 	switch {
 	case slices.Contains(args, "-V") || slices.Contains(args, "--version"):

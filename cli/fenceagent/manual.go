@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// manual is fence_manual as an agent; with arguments the same name is the operator's
-// command.
+// manual defines the fence_manual agent. When it is run with arguments, fence_manual is the
+// operator's confirmation command instead.
 var manual = spec{name: "fence_manual", short: "Fence agent for operators: somebody resets the node by hand",
 	long: "fence_manual waits until an operator has reset the node and said so on a member of the Blockhouse cluster (clusteradm fence_manual NODE), " +
 		"or until the cluster has proved by itself that the node is off, or the node has come back in a new incarnation.",
@@ -24,8 +24,9 @@ func Manual(ctx context.Context, params map[string]string, stdout, stderr io.Wri
 	return manual.main(ctx, params, stdout, stderr)
 }
 
-// await has no limit of its own: the caller's ends it, and that is a failure. A node
-// that is a member now has to be lost first; nobody can have reset it yet.
+// await waits until the node has been fenced or has rejoined in a new incarnation. It has no
+// timeout of its own, and fails when the caller's timeout stops it. A node that is currently a
+// member cannot have been reset yet, so it has to be lost first.
 func (c *call) await() int {
 	var seen uint64
 	said := api.NodeState("")
@@ -35,7 +36,7 @@ func (c *call) await() int {
 		case err != nil && api.AsError(err).Code == api.CodeNotFound:
 			return c.fail("%v", err)
 		case err != nil:
-			// Without a quorum nobody can say anything; it may come back.
+			// The node's state is unknown without quorum. Keep waiting, because quorum may return.
 		case n.State == api.NodeFenced || seen != 0 && n.Incarnation > seen:
 			fmt.Fprintf(c.out, "%s is off: %s\n", n.Name, n.Reason)
 			return done
