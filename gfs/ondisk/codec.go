@@ -8,15 +8,15 @@ import (
 
 var be = binary.BigEndian
 
-// Errors of decoding.
+// Decoding errors.
 var (
 	ErrShort = errors.New("block too short")
 	ErrMagic = errors.New("no GFS2 magic number")
 	ErrType  = errors.New("wrong metadata type")
 )
 
-// Kind tells how a field is meant to be shown; all numbers are unsigned and
-// big-endian whatever the kind.
+// Kind selects how a field is displayed. On disk, all numbers are unsigned and big-endian
+// regardless of the kind.
 type Kind uint8
 
 // The kinds.
@@ -30,8 +30,8 @@ const (
 	KindBytes
 )
 
-// FieldInfo is one row of a structure's table: the name of the kernel's
-// header, where it lies and how it is shown.
+// FieldInfo describes one field of a structure: its name in the kernel header, its location and how
+// it is displayed.
 type FieldInfo struct {
 	Name string
 	Off  int
@@ -39,7 +39,7 @@ type FieldInfo struct {
 	Kind Kind
 }
 
-// Uint reads the field out of the bytes of its structure. b must hold it.
+// Uint reads the field from b, the bytes of its structure. b must be long enough.
 func (f FieldInfo) Uint(b []byte) uint64 {
 	switch f.Size {
 	case 1:
@@ -54,8 +54,8 @@ func (f FieldInfo) Uint(b []byte) uint64 {
 	return 0
 }
 
-// PutUint writes the field into the bytes of its structure. Bits that do not
-// fit are an error and nothing is written.
+// PutUint writes the field to b, the bytes of its structure. If v does not fit, it returns an error
+// and writes nothing.
 func (f FieldInfo) PutUint(b []byte, v uint64) error {
 	if f.Size < 8 && v>>(8*f.Size) != 0 {
 		return fmt.Errorf("field %s holds %d bytes, %d does not fit", f.Name, f.Size, v)
@@ -75,7 +75,7 @@ func (f FieldInfo) PutUint(b []byte, v uint64) error {
 	return nil
 }
 
-// field ties a row of the table to the Go struct. Exactly one accessor is set.
+// field maps a FieldInfo to a field of the Go struct. Exactly one accessor is set.
 type field[T any] struct {
 	FieldInfo
 	p8  func(*T) *uint8
@@ -102,7 +102,7 @@ func raw[T any](name string, off, size int, k Kind, p func(*T) []byte) field[T] 
 }
 func (f field[T]) as(k Kind) field[T] { f.Kind = k; return f }
 
-// layout is the table of one structure.
+// layout is the field table of one structure.
 type layout[T any] struct {
 	name   string
 	size   int
@@ -132,7 +132,7 @@ func (l *layout[T]) decode(b []byte, v *T) error {
 	return nil
 }
 
-// encode writes the named fields only; reserved bytes of b stay as they are.
+// encode writes only the named fields and leaves the reserved bytes of b unchanged.
 func (l *layout[T]) encode(b []byte, v *T) error {
 	if len(b) < l.size {
 		return fmt.Errorf("%w: %s needs %d bytes, have %d", ErrShort, l.name, l.size, len(b))
@@ -163,7 +163,7 @@ func (l *layout[T]) infos() []FieldInfo {
 	return out
 }
 
-// header is the part of the table that all blocks with a meta header share.
+// header returns the fields that all blocks with a meta header share.
 func header[T any](p func(*T) *MetaHeader) []field[T] {
 	return []field[T]{
 		u32("mh_magic", 0, func(v *T) *uint32 { return &p(v).Magic }).as(KindHex),
@@ -173,7 +173,7 @@ func header[T any](p func(*T) *MetaHeader) []field[T] {
 	}
 }
 
-// CheckMeta tells whether b begins with the header of a block of type t.
+// CheckMeta returns an error unless b begins with the header of a block of type t.
 func CheckMeta(b []byte, t MetaType) error {
 	if len(b) < MetaHeaderSize {
 		return ErrShort
@@ -187,7 +187,7 @@ func CheckMeta(b []byte, t MetaType) error {
 	return nil
 }
 
-// TypeOf returns the type in the header of b, TypeNone where there is no magic.
+// TypeOf returns the type in the header of b, or TypeNone if b has no magic number.
 func TypeOf(b []byte) MetaType {
 	if len(b) < MetaHeaderSize || be.Uint32(b) != Magic {
 		return TypeNone

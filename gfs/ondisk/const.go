@@ -1,33 +1,33 @@
-// Package ondisk is the GFS2 disk format: every structure, its constants and
-// checksums, bitmaps, directory blocks, extended attributes and the log. It is
-// pure: bytes in, values out, no I/O, no clock, no allocation policy. mkfs,
-// fsck, grow, edit, tool and the mounted filesystem share it; nothing in here
-// may be changed for the sake of one of them.
+// Package ondisk implements the GFS2 on-disk format: all structures with their constants and
+// checksums, bitmaps, directory blocks, extended attributes and the log. The package is pure. It
+// converts between bytes and values, and has no I/O, clock or allocation policy. mkfs, fsck, grow,
+// edit, tool and the mounted filesystem all share the format, so nothing here may be changed to
+// suit just one of them.
 //
-// All integers on disk are big-endian. Sizes and offsets follow
-// include/uapi/linux/gfs2_ondisk.h (Linux 6.1):
+// All integers on disk are big-endian. Sizes and offsets follow include/uapi/linux/gfs2_ondisk.h
+// (Linux 6.1):
 //
 //	block    one of {superblock, rgrp, rgrp bitmap, dinode, indirect, leaf,
 //	         journaled data, log header, log descriptor, log buffer,
 //	         EA header, EA data, quota change} with a 24 byte meta header,
 //	         or file data without any header
-//	64 KiB   superblock, at byte 65536 whatever the block size
+//	64 KiB   superblock, at byte 65536 regardless of the block size
 //
 //	resource group   | rgrp 128 | 2 bits a block ... |  first block
 //	                 | meta  24 | 2 bits a block ... |  each following bitmap block
 //	                 | data blocks ...               |
 //
-// The layouts are frozen: they belong to the kernel, not to us.
+// The layouts are defined by the kernel and must not be changed.
 package ondisk
 
-// Numbers of the format.
+// Constants of the on-disk format.
 const (
 	Magic = 0x01161970
 
 	SBOffset    = 65536 // byte address of the superblock
 	BasicBlock  = 512
 	MinBlock    = 512
-	MaxBlock    = 4096 // the kernel's page size on the machines we serve
+	MaxBlock    = 4096 // the kernel's page size on supported platforms
 	FormatFS1   = 1309 // sb_fs_format of GFS1
 	FormatMulti = 1900 // sb_multihost_format of GFS2
 	Format1801  = 1801
@@ -131,7 +131,7 @@ var metaTypes = [...]struct {
 	TypeQC:       {"qc", "Quota Change", FormatQC},
 }
 
-// Known tells whether t is a type of the format.
+// Known reports whether t is a valid metadata type.
 func (t MetaType) Known() bool { return t > TypeNone && t <= TypeQC && t != typeUnused13 }
 
 // Format returns the mh_format that goes with t.
@@ -142,7 +142,7 @@ func (t MetaType) Format() Format {
 	return FormatNone
 }
 
-// String is the long name as gfs2_edit prints it.
+// String returns the long name that gfs2_edit prints.
 func (t MetaType) String() string {
 	if int(t) < len(metaTypes) {
 		return metaTypes[t].long
@@ -150,7 +150,7 @@ func (t MetaType) String() string {
 	return "Unknown"
 }
 
-// Short is the two-letter name as gfs2_edit's find takes it.
+// Short returns the two-letter name that the find command of gfs2_edit accepts.
 func (t MetaType) Short() string {
 	if int(t) < len(metaTypes) {
 		return metaTypes[t].short
@@ -242,17 +242,17 @@ const (
 	DTSocket  = 12
 )
 
-// DirentType is the de_type of a file mode.
+// DirentType returns the de_type for a file mode.
 func DirentType(mode uint32) uint16 { return uint16(mode & ModeMask >> 12) }
 
-// BlockState is the two bits that a bitmap keeps of a block.
+// BlockState is the two-bit state of a block in a bitmap.
 type BlockState uint8
 
 // The states (GFS2_BLKST_*).
 const (
 	Free     BlockState = iota
-	Used                // file data, and metadata that is no dinode
-	Unlinked            // a dinode without links that somebody may still hold open
+	Used                // file data, or metadata other than a dinode
+	Unlinked            // a dinode without links that may still be open
 	DinodeSt            // a dinode
 )
 

@@ -8,11 +8,11 @@ import (
 // ErrDirent marks a directory block whose records do not chain to its end.
 var ErrDirent = errors.New("bad directory entry")
 
-// DirentLen is the space that an entry with a name of n bytes needs.
+// DirentLen returns the space needed by an entry whose name has n bytes.
 func DirentLen(n int) int { return (DirentSize + n + 7) &^ 7 }
 
-// DirStart is where the entries of a directory block begin: behind a leaf
-// header or a dinode.
+// DirStart returns the offset of the first entry in a directory block, which follows the leaf
+// header or the dinode.
 func DirStart(b []byte) int {
 	if TypeOf(b) == TypeLF {
 		return LeafSize
@@ -20,19 +20,19 @@ func DirStart(b []byte) int {
 	return DinodeSize
 }
 
-// Entry is a directory entry together with its place in the block.
+// Entry is a directory entry together with its offset in the block.
 type Entry struct {
 	Dirent
 	Off  int
 	Name []byte // aliases the block
 }
 
-// Sentinel tells that the record is unused space at the start of a block.
+// Sentinel reports whether the record is unused space at the start of a block.
 func (e *Entry) Sentinel() bool { return e.Inum.Formal == 0 || e.Inum.Addr == 0 }
 
-// EachEntry calls f for every record of a directory block, sentinels included,
-// in order, until f returns false. The error is ErrDirent where a record is
-// impossible; the records before it have been given to f.
+// EachEntry calls f for every record of a directory block in order, including sentinels, until f
+// returns false. It returns ErrDirent at the first invalid record, after it has passed the earlier
+// records to f.
 func EachEntry(b []byte, f func(e *Entry) bool) error {
 	var e Entry
 	for off := DirStart(b); off < len(b); {
@@ -60,7 +60,7 @@ func EachEntry(b []byte, f func(e *Entry) bool) error {
 	return nil
 }
 
-// FindEntry looks a name up in one directory block.
+// FindEntry looks up a name in one directory block.
 func FindEntry(b []byte, name []byte) (Entry, bool, error) {
 	var hit Entry
 	found := false
@@ -74,9 +74,9 @@ func FindEntry(b []byte, name []byte) (Entry, bool, error) {
 	return hit, found, err
 }
 
-// AddEntry puts an entry into the first record of a directory block with enough
-// slack; false means that none has. An empty block (no records yet) must say so
-// with empty. Counters in dinode or leaf are the caller's.
+// AddEntry adds an entry to the first record of a directory block that has enough slack, and
+// returns false if there is none. The caller must set empty if the block has no records yet, and
+// must update the counters in the dinode or leaf.
 func AddEntry(b []byte, empty bool, name []byte, ino Inum, typ uint16) (bool, error) {
 	need := DirentLen(len(name))
 	d := Dirent{Inum: ino, Hash: NameHash(name), NameLen: uint16(len(name)), Type: typ}
@@ -120,8 +120,8 @@ func putEntry(b []byte, off int, d *Dirent, name []byte) error {
 	return nil
 }
 
-// RemoveEntry takes the entry at off out of a directory block: its space goes
-// to the record before it, and the first record of a block becomes a sentinel.
+// RemoveEntry removes the entry at offset off from a directory block. Its space is merged into the
+// preceding record. The first record of a block becomes a sentinel instead.
 func RemoveEntry(b []byte, off int) error {
 	prev, found := -1, false
 	var rec uint16
@@ -147,8 +147,8 @@ func RemoveEntry(b []byte, off int) error {
 	return nil
 }
 
-// InitDir fills the dinode block b of a new linear directory: "." and "..".
-// The dinode must already be there.
+// InitDir writes the "." and ".." entries of a new linear directory to its dinode block b. The
+// dinode must already be encoded in b.
 func InitDir(b []byte, self, parent Inum) error {
 	first := DirentLen(1)
 	d := Dirent{Inum: self, Hash: NameHash([]byte(".")), RecLen: uint16(first), NameLen: 1, Type: DTDir}

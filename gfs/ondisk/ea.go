@@ -8,8 +8,8 @@ import (
 // ErrEA marks an EA block whose records do not chain to its end.
 var ErrEA = errors.New("bad extended attribute")
 
-// EA is an extended attribute in an EA block. Value aliases the block and is
-// nil when the value lies in the EA data blocks of Ptrs.
+// EA is an extended attribute in an EA block. Value aliases the block, and is nil if the value is
+// stored in the EA data blocks listed in Ptrs.
 type EA struct {
 	EAHeader
 	Off   int
@@ -18,10 +18,10 @@ type EA struct {
 	Ptrs  []uint64
 }
 
-// Unused tells that the record is free space.
+// Unused reports whether the record is free space.
 func (e *EA) Unused() bool { return e.Type == 0 }
 
-// EAPrefix is the name space of an EA type as users write it.
+// EAPrefix returns the namespace prefix of an EA type, such as "user.".
 func EAPrefix(t uint8) string {
 	switch t {
 	case EAUsr:
@@ -39,7 +39,7 @@ func EAPrefix(t uint8) string {
 // EachEA calls f for every record of an EA block until f returns false.
 func EachEA(b []byte, f func(e *EA) bool) error { return EachEAFrom(b, MetaHeaderSize, f) }
 
-// EachEAFrom is EachEA for the records from the one at offset off on.
+// EachEAFrom is like EachEA, but starts with the record at offset off.
 func EachEAFrom(b []byte, off int, f func(e *EA) bool) error {
 	per := len(b) - MetaHeaderSize
 	for {

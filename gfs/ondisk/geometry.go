@@ -2,7 +2,7 @@ package ondisk
 
 import "fmt"
 
-// Geometry is what follows from the block size alone.
+// Geometry holds the values that are derived from the block size alone.
 type Geometry struct {
 	BlockSize  int
 	Shift      uint
@@ -13,7 +13,7 @@ type Geometry struct {
 	HashPtrs   int
 }
 
-// NewGeometry returns the geometry of a block size; the error names the limits.
+// NewGeometry returns the geometry for a block size, or an error that states the valid sizes.
 func NewGeometry(bsize int) (Geometry, error) {
 	if bsize < MinBlock || bsize > MaxBlock || bsize&(bsize-1) != 0 {
 		return Geometry{}, fmt.Errorf("block size must be a power of two between %d and %d, not %d", MinBlock, MaxBlock, bsize)
@@ -32,15 +32,15 @@ func NewGeometry(bsize int) (Geometry, error) {
 	return g, nil
 }
 
-// StuffedMax is the largest content that fits behind a dinode.
+// StuffedMax returns the maximum number of content bytes that fit in a dinode's block.
 func (g Geometry) StuffedMax() int { return g.BlockSize - DinodeSize }
 
-// SBBlock is the block of the superblock.
+// SBBlock returns the block number of the superblock.
 func (g Geometry) SBBlock() uint64 { return SBOffset >> g.Shift }
 
-// Height is the smallest tree height that maps size bytes in blocks of unit
-// bytes (BlockSize for files, JBSize for directories). It is at least 1; a
-// stuffed inode, height 0, is the caller's decision.
+// Height returns the smallest tree height that maps size bytes in blocks of unit bytes (BlockSize
+// for files, JBSize for directories). The result is at least 1. The caller decides whether to use a
+// stuffed inode, which has height 0.
 func (g Geometry) Height(size uint64, unit int) int {
 	blocks := size / uint64(unit)
 	if size%uint64(unit) != 0 {
@@ -49,7 +49,7 @@ func (g Geometry) Height(size uint64, unit int) int {
 	return g.HeightBlocks(blocks)
 }
 
-// HeightBlocks is Height for a number of blocks.
+// HeightBlocks is like Height, but takes a number of blocks.
 func (g Geometry) HeightBlocks(blocks uint64) int {
 	h, reach := 1, uint64(g.DinodePtrs)
 	for reach < blocks && h < MaxHeight {
@@ -63,9 +63,9 @@ func (g Geometry) HeightBlocks(blocks uint64) int {
 	return h
 }
 
-// TreeBlocks counts the indirect blocks that map `data` data blocks without
-// holes, from the level below the dinode down; nil when the dinode's own
-// pointers do.
+// TreeBlocks returns the number of indirect blocks on each level of a tree that maps `data` data
+// blocks without holes, starting with the level below the dinode. It returns nil if the dinode's
+// own pointers are enough.
 func (g Geometry) TreeBlocks(data uint64) []uint64 {
 	var lv []uint64
 	for n := data; n > uint64(g.DinodePtrs); {
@@ -85,17 +85,16 @@ func (g Geometry) BitBlocks(data uint64) uint64 {
 	return 1 + (data-first+more-1)/more
 }
 
-// SplitRG divides n blocks into header blocks and data blocks, the data a
-// multiple of four; up to three blocks at the end stay unused. Data is 0 when n
-// is too small.
+// SplitRG divides n blocks into header blocks and data blocks. The number of data blocks is a
+// multiple of four, so up to three blocks at the end stay unused. data is 0 if n is too small.
 func (g Geometry) SplitRG(n uint64) (length, data uint64) {
 	length = 1
 	for {
 		if n <= length {
 			return length, 0
 		}
-		// The bitmap is judged by what is left before rounding down: that is
-		// how mkfs.gfs2 counts, and the kernel takes any length that suffices.
+		// Size the bitmap for the data blocks before rounding down, as mkfs.gfs2 does. The kernel
+		// accepts any length that is large enough.
 		if need := g.BitBlocks(n - length); need > length {
 			length++
 			continue
@@ -104,8 +103,8 @@ func (g Geometry) SplitRG(n uint64) (length, data uint64) {
 	}
 }
 
-// BitmapOffset says where bit pair n of a resource group lies: which of its
-// header blocks, which byte of that block, and the shift inside the byte.
+// BitmapOffset returns the location of bit pair n of a resource group: the index of the header
+// block, the byte in that block, and the shift within the byte.
 func (g Geometry) BitmapOffset(n uint64) (block int, off int, shift uint) {
 	shift = uint(n%NBBY) * 2
 	b := n / NBBY
@@ -118,9 +117,8 @@ func (g Geometry) BitmapOffset(n uint64) (block int, off int, shift uint) {
 	}
 }
 
-// BitmapSpan is the part of header block i that holds bit pairs: its byte range
-// within the block and the first block number (relative to data0) it describes.
-// bitbytes is rg_bitbytes.
+// BitmapSpan returns the byte range of header block i that holds bit pairs, and the first block
+// (relative to data0) that the range describes. bitbytes is rg_bitbytes.
 func (g Geometry) BitmapSpan(i int, bitbytes uint32) (off, n int, first uint64) {
 	off = RgrpSize
 	if i > 0 {
@@ -133,8 +131,8 @@ func (g Geometry) BitmapSpan(i int, bitbytes uint32) (off, n int, first uint64) 
 	return off, n, first * NBBY
 }
 
-// GetState reads bit pair n out of the header blocks of a resource group, laid
-// out one after the other in bits.
+// GetState returns bit pair n from bits, which holds the consecutive header blocks of a resource
+// group.
 func (g Geometry) GetState(bits []byte, n uint64) BlockState {
 	blk, off, sh := g.BitmapOffset(n)
 	return BlockState(bits[blk*g.BlockSize+off]>>sh) & 3

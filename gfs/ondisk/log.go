@@ -5,11 +5,11 @@ import (
 	"fmt"
 )
 
-// ErrLog marks a log descriptor that cannot be.
+// ErrLog marks an invalid log descriptor.
 var ErrLog = errors.New("bad log descriptor")
 
-// LDPerBlock is how many entries of a descriptor's list fit into its own block:
-// single numbers for METADATA and REVOKE, pairs for JDATA.
+// LDPerBlock returns how many list entries fit in a descriptor's own block. An entry is a single
+// number for METADATA and REVOKE, and a pair for JDATA.
 func (g Geometry) LDPerBlock(ldType uint32) int {
 	n := (g.BlockSize - LogDescriptorSize) / 8
 	if ldType == LDJdata {
@@ -18,8 +18,8 @@ func (g Geometry) LDPerBlock(ldType uint32) int {
 	return n
 }
 
-// LogEntry is one journaled block: where it belongs, and whether its first four
-// bytes had to be hidden because they were the magic number.
+// LogEntry describes one journaled block: its home location, and whether its first four bytes were
+// escaped because they matched the magic number.
 type LogEntry struct {
 	Block   uint64
 	Escaped bool
@@ -51,9 +51,8 @@ func (g Geometry) LogEntries(b []byte) ([]LogEntry, error) {
 	return out, nil
 }
 
-// Revokes appends the revoked block numbers that block i of a revoke run holds
-// (0 = the descriptor, then log buffers) to list, which must not grow beyond
-// total.
+// Revokes appends to list the revoked block numbers in b, which is block i of a revoke run (block 0
+// is the descriptor, and the rest are log buffers). It stops when list has total entries.
 func (g Geometry) Revokes(list []uint64, b []byte, i, total int) []uint64 {
 	off := LogDescriptorSize
 	if i > 0 {
@@ -65,7 +64,7 @@ func (g Geometry) Revokes(list []uint64, b []byte, i, total int) []uint64 {
 	return list
 }
 
-// Escape prepares a jdata block for the log, and tells whether it had to.
+// Escape prepares a jdata block for the log and reports whether it had to change the block.
 func Escape(b []byte) bool {
 	if be.Uint32(b) != Magic {
 		return false

@@ -6,15 +6,15 @@ import (
 	"fmt"
 )
 
-// Errors of CheckSuperblock; callers branch on them.
+// Errors returned by ReadSuperblock. Callers branch on them.
 var (
 	ErrGFS1      = errors.New("this is a GFS1 filesystem: use gfs2_convert first")
 	ErrNewFormat = errors.New("filesystem format is newer than this program")
 	ErrSB        = errors.New("superblock is damaged")
 )
 
-// ReadSuperblock decodes and judges the superblock in b, which starts at byte
-// SBOffset of the device. ErrMagic and ErrType mean that there is none.
+// ReadSuperblock decodes and validates the superblock in b, which starts at byte SBOffset of the
+// device. ErrMagic and ErrType mean that there is no superblock.
 func ReadSuperblock(b []byte) (Superblock, Geometry, error) {
 	var sb Superblock
 	var g Geometry
@@ -44,7 +44,7 @@ func ReadSuperblock(b []byte) (Superblock, Geometry, error) {
 	return sb, g, nil
 }
 
-// CString is a NUL-terminated field as text.
+// CString returns the text of a NUL-terminated field.
 func CString(b []byte) string {
 	if i := bytes.IndexByte(b, 0); i >= 0 {
 		b = b[:i]
@@ -52,7 +52,7 @@ func CString(b []byte) string {
 	return string(b)
 }
 
-// FormatUUID is the usual text form.
+// FormatUUID returns the standard text form of a UUID.
 func FormatUUID(u [16]byte) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }

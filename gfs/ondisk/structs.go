@@ -11,11 +11,11 @@ type MetaHeader struct {
 // Meta returns the header of a block of type t.
 func Meta(t MetaType) MetaHeader { return MetaHeader{Magic: Magic, Type: t, Format: t.Format()} }
 
-// Inum names an inode: the formal number never comes twice in the life of a
-// filesystem, the address is the block of its dinode.
+// Inum identifies an inode. Formal is the formal inode number, which the format intends never to be
+// reused in a filesystem. Addr is the block of the dinode.
 type Inum struct{ Formal, Addr uint64 }
 
-// Superblock lies at byte 65536.
+// Superblock is the superblock, which is stored at byte 65536.
 type Superblock struct {
 	MetaHeader
 	FSFormat        uint32
@@ -46,13 +46,13 @@ type Rgrp struct {
 	Dinodes     uint32
 	Skip        uint32 // blocks to the next rgrp header, 0 in the last
 	Igeneration uint64
-	Data0       uint64 // the four fields below repeat the rindex entry
+	Data0       uint64 // Data0, Data and Bitbytes repeat the rindex entry
 	Data        uint32
 	Bitbytes    uint32
 	CRC         uint32 // RgrpCRC; 0 = written by a kernel that did not check
 }
 
-// Dinode is an inode.
+// Dinode is an on-disk inode.
 type Dinode struct {
 	MetaHeader
 	Num                             Inum
@@ -72,7 +72,7 @@ type Dinode struct {
 	AtimeNsec, MtimeNsec, CtimeNsec uint32
 }
 
-// Dirent is the head of a directory entry; the name follows it.
+// Dirent is the header of a directory entry. The name follows it.
 type Dirent struct {
 	Inum    Inum
 	Hash    uint32
@@ -94,7 +94,7 @@ type Leaf struct {
 	Sec          uint64
 }
 
-// EAHeader is the head of an extended attribute; name and value follow it.
+// EAHeader is the header of an extended attribute. The name and value follow it.
 type EAHeader struct {
 	RecLen  uint32
 	DataLen uint32
@@ -104,8 +104,8 @@ type EAHeader struct {
 	NumPtrs uint8
 }
 
-// LogHeader ends a transaction in a journal. Fields from CRC on exist since
-// version 2; CRC 0 marks version 1.
+// LogHeader ends a transaction in a journal. CRC and the fields after it were added in version 2. A
+// zero CRC marks version 1.
 type LogHeader struct {
 	MetaHeader
 	Sequence                            uint64
@@ -130,7 +130,7 @@ type LogDescriptor struct {
 	Data1, Data2 uint32
 }
 
-// Quota is an entry of the quota file: blocks.
+// Quota is an entry of the quota file. Its values are in blocks.
 type Quota struct {
 	Limit, Warn uint64
 	Value       uint64 // two's complement
@@ -143,22 +143,22 @@ type QuotaChange struct {
 	ID     uint32
 }
 
-// StatfsChange is the content of statfs and of statfs_changeN: blocks, blocks,
-// inodes; two's complement.
+// StatfsChange is the content of statfs and of statfs_changeN. Total and Free count blocks, and
+// Dinodes counts inodes. All values are in two's complement.
 type StatfsChange struct{ Total, Free, Dinodes uint64 }
 
 // InumRange is the content of inum_rangeN.
 type InumRange struct{ Start, Length uint64 }
 
-// RgrpLVB is the lock value block of a resource group; it, InodeLVB and QuotaLVB
-// are LVBSize bytes each.
+// RgrpLVB is the lock value block of a resource group. RgrpLVB, InodeLVB and QuotaLVB are LVBSize
+// bytes each.
 type RgrpLVB struct {
 	Magic, Flags, Free, Dinodes uint32
 	Igeneration                 uint64
 	Unlinked                    uint32
 }
 
-// InodeLVB tells other nodes that an inode is gone.
+// InodeLVB notifies other nodes that an inode has been deleted.
 type InodeLVB struct {
 	Magic             uint32
 	GenerationDeleted uint64
@@ -361,9 +361,9 @@ var quotaLVBLayout = layout[QuotaLVB]{"quota LVB", LVBSize, 0, []field[QuotaLVB]
 	u64("qb_value", 24, func(q *QuotaLVB) *uint64 { return &q.Value }).as(KindSigned),
 }}
 
-// Every structure decodes from and encodes to its own bytes. Decode does not
-// judge the values: fsck needs to see the bad ones. Encode leaves reserved
-// bytes of b as they were. The only error is ErrShort.
+// Every structure has Decode and Encode methods for its on-disk bytes. Decode does not validate the
+// values, because fsck needs to see invalid ones. Encode leaves the reserved bytes of b unchanged.
+// The only possible error is ErrShort.
 
 func (h *MetaHeader) Decode(b []byte) error    { return metaLayout.decode(b, h) }
 func (h *MetaHeader) Encode(b []byte) error    { return metaLayout.encode(b, h) }
@@ -402,9 +402,9 @@ func (r *InodeLVB) Encode(b []byte) error      { return inodeLVBLayout.encode(b,
 func (q *QuotaLVB) Decode(b []byte) error      { return quotaLVBLayout.decode(b, q) }
 func (q *QuotaLVB) Encode(b []byte) error      { return quotaLVBLayout.encode(b, q) }
 
-// Fields returns the table of the structure that starts a block of type t,
-// including its meta header; nil for types without one of their own (the meta
-// header is all they have).
+// Fields returns the fields of the structure that starts a block of type t, including its meta
+// header. For a type that has no structure of its own, it returns only the meta header. For an
+// unknown type, it returns nil.
 func Fields(t MetaType) []FieldInfo {
 	switch t {
 	case TypeSB:
@@ -425,20 +425,20 @@ func Fields(t MetaType) []FieldInfo {
 	return nil
 }
 
-// RindexFields is the table of an entry of rindex.
+// RindexFields returns the fields of an rindex entry.
 func RindexFields() []FieldInfo { return rindexLayout.infos() }
 
-// QuotaFields is the table of an entry of the quota file.
+// QuotaFields returns the fields of an entry in the quota file.
 func QuotaFields() []FieldInfo { return quotaLayout.infos() }
 
-// StatfsFields is the table of the content of statfs.
+// StatfsFields returns the fields of the statfs file.
 func StatfsFields() []FieldInfo { return statfsLayout.infos() }
 
-// InumRangeFields is the table of the content of inum_rangeN.
+// InumRangeFields returns the fields of an inum_rangeN file.
 func InumRangeFields() []FieldInfo { return inumRangeLayout.infos() }
 
-// DirentFields is the table of a directory entry.
+// DirentFields returns the fields of a directory entry.
 func DirentFields() []FieldInfo { return direntLayout.infos() }
 
-// EAFields is the table of the header of an extended attribute.
+// EAFields returns the fields of an extended attribute header.
 func EAFields() []FieldInfo { return eaLayout.infos() }
