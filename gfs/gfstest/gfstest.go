@@ -1,5 +1,5 @@
-// Package gfstest gives tests of gfs/... images that the kernel wrote (see
-// data/make/README.md) and fresh ones of ours. Only tests import it.
+// Package gfstest provides filesystem images for the tests of gfs/...: images that the kernel wrote
+// (see data/make/README.md), and new ones created by gfs/mkfs.
 package gfstest
 
 import (
@@ -39,8 +39,8 @@ type chunk struct {
 	data []byte
 }
 
-// unpacked keeps images once they are decompressed: that takes seconds under
-// the race detector, and tests load the same few over and over.
+// unpacked caches decompressed images. Decompression takes seconds under the race detector, and
+// tests load the same few images repeatedly.
 var unpacked struct {
 	sync.Mutex
 	chunks map[string][]chunk
@@ -82,7 +82,7 @@ func unpack(name string) ([]chunk, int64, error) {
 	return out, off, nil
 }
 
-// Load writes a copy of a kernel image to a file of t's own and returns its path.
+// Load copies a kernel image to a temporary file of t and returns its path.
 func Load(t testing.TB, name string) string {
 	t.Helper()
 	chunks, size, err := unpack(name)
@@ -105,8 +105,8 @@ func Load(t testing.TB, name string) string {
 	return path
 }
 
-// Sums is the md5 of every regular file of a kernel image, by its path below
-// the root directory.
+// Sums returns the MD5 of every regular file in a kernel image, keyed by its path below the root
+// directory.
 func Sums(t testing.TB, name string) map[string]string {
 	t.Helper()
 	f, err := data.Open("data/" + name + ".md5.bz2")
@@ -126,7 +126,7 @@ func Sums(t testing.TB, name string) map[string]string {
 	return out
 }
 
-// Make makes a filesystem of ours in a new file of size bytes.
+// Make creates a filesystem with gfs/mkfs in a new file of size bytes and returns the path.
 func Make(t testing.TB, size int64, c mkfs.Config) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "img")
@@ -151,9 +151,9 @@ func Make(t testing.TB, size int64, c mkfs.Config) string {
 	return path
 }
 
-// File is an image file whose Flush does nothing: who looks at it afterwards
-// reads the same page cache, and hundreds of fsyncs would be all that a test run
-// waits for. What must be flushed when is powercut's to judge.
+// File is an image file whose Flush does nothing. Later readers see the same page cache, and
+// hundreds of fsyncs would dominate the test time. Package powercut verifies that flushes happen at
+// the right points.
 type File struct{ *disk.File }
 
 // Flush implements disk.Device.
@@ -174,8 +174,8 @@ func Open(t testing.TB, path string) File {
 	return File{d}
 }
 
-// Cuts is how many writes of an epoch a test of power cuts looks at: few in make
-// test, every one in make prove.
+// Cuts returns how many writes per epoch a power cut test examines: few under make test, and all of
+// them under make prove.
 func Cuts(t testing.TB, few int) int {
 	t.Helper()
 	if testproc.Count(t, 0) > 0 {
@@ -184,8 +184,7 @@ func Cuts(t testing.TB, few int) int {
 	return few
 }
 
-// FsckClean fails the test unless fsck.gfs2 -n finds nothing and says nothing
-// on stderr.
+// FsckClean fails the test unless fsck.gfs2 -n finds no problems and prints nothing to stderr.
 func FsckClean(t testing.TB, path string) {
 	t.Helper()
 	testproc.Need(t, "fsck.gfs2")
@@ -198,7 +197,7 @@ func FsckClean(t testing.TB, path string) {
 	}
 }
 
-// Sparse makes an empty file of size bytes.
+// Sparse creates a sparse file of size bytes and returns its path.
 func Sparse(t testing.TB, size int64) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "img")

@@ -1,5 +1,5 @@
-// Package census reads every file of a filesystem, to compare what is there before and after a repair. Only
-// tests import it.
+// Package census reads every file of a filesystem, so that tests can compare the content before and
+// after a repair.
 package census
 
 import (
@@ -13,23 +13,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// File is a file with its names, sorted, and a sum over its size, kind, and all bytes that are not zero.
+// File holds a file's sorted names and a checksum of its size, type and nonzero blocks.
 type File struct {
 	Names []string
 	Sum   uint32
 }
 
-// Census is the files of a filesystem by the block of their inode.
+// Census holds the files of a filesystem, keyed by the block of their dinode.
 type Census map[uint64]*File
 
 var (
 	be    = binary.BigEndian
-	table = crc32.MakeTable(crc32.Castagnoli) // in hardware
+	table = crc32.MakeTable(crc32.Castagnoli) // hardware accelerated
 	zero  [ondisk.MaxBlock]byte
 )
 
-// Take goes through all directories below the root. It passes over what it cannot read, so that a damaged
-// filesystem can be looked at too.
+// Take walks all directories below the root. It skips anything unreadable, so it also works on a
+// damaged filesystem.
 func Take(dev fs.Reader) (Census, error) {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -44,7 +44,7 @@ func Take(dev fs.Reader) (Census, error) {
 	var walk func(dir *fs.Inode, path string)
 	walk = func(dir *fs.Inode, path string) {
 		var list []fs.Entry
-		_ = dir.EachEntry(func(e fs.Entry) error { // what comes before damage counts
+		_ = dir.EachEntry(func(e fs.Entry) error { // keep the entries before any damage
 			list = append(list, e)
 			return nil
 		})
@@ -77,7 +77,7 @@ func Take(dev fs.Reader) (Census, error) {
 	return c, nil
 }
 
-// sum of a file whose tree cannot be read is that of what can be.
+// sum returns a file's checksum. If the tree is damaged, it covers only the readable part.
 func sum(f *fs.FS, ip *fs.Inode) uint32 {
 	g := f.Geometry()
 	var head [20]byte
@@ -102,7 +102,7 @@ func sum(f *fs.FS, ip *fs.Inode) uint32 {
 		add(0, b[ondisk.DinodeSize:])
 		return s
 	}
-	left := 1 << 20 // blocks: a damaged tree may lead in circles
+	left := 1 << 20 // blocks; a damaged tree may contain cycles
 	var tree func(b []byte, level int, base uint64)
 	tree = func(b []byte, level int, base uint64) {
 		for i := 0; 8*i < len(b) && left > 0; i++ {
@@ -130,8 +130,8 @@ func sum(f *fs.FS, ip *fs.Inode) uint32 {
 	return s
 }
 
-// Lost is what after has lost of the files of before that other has saved: their bytes, or one of their names.
-// A nil other has saved everything.
+// Lost describes the files of before whose content or names are missing from after although other
+// preserved them. If other is nil, it reports every loss.
 func (before Census) Lost(after, other Census) (lost []string) {
 	for a, x := range before {
 		if other != nil && (other[a] == nil || other[a].Sum != x.Sum) {
@@ -153,7 +153,7 @@ func (before Census) Lost(after, other Census) (lost []string) {
 	return lost
 }
 
-// holds tells whether list has all names.
+// holds reports whether list contains all of names.
 func holds(list, names []string) bool {
 	return !slices.ContainsFunc(names, func(n string) bool { return !slices.Contains(list, n) })
 }

@@ -10,16 +10,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Device is what Disk damages.
+// Device is the device that Disk damages.
 type Device interface {
 	io.ReaderAt
 	io.WriterAt
 	Size() int64
 }
 
-// Disk does to a device what disks, controllers and cables do: it loses a stretch of 512 bytes to 1 MiB, tears
-// a write, swaps two blocks, writes one to the place of another as well, or turns a bit. It hits metadata,
-// every type as often, in the blocks that Blocks has found. It says what it did.
+// Disk injects one fault of the kind that disks, controllers and cables cause. It zeroes a range of
+// 512 bytes to 1 MiB, tears a write, swaps two blocks, duplicates a block over another, or flips a
+// bit. It targets the metadata blocks that Blocks found, choosing each type equally often, and
+// returns a description of the fault.
 func Disk(rng *rand.Rand, dev Device, blockSize int, blocks map[ondisk.MetaType][]uint64) (string, error) {
 	types := slices.Sorted(maps.Keys(blocks))
 	draw := func() (ondisk.MetaType, uint64) {
@@ -55,7 +56,7 @@ func Disk(rng *rand.Rand, dev Device, blockSize int, blocks map[ondisk.MetaType]
 		at -= at % n
 		_, err := dev.WriteAt(make([]byte, min(n, dev.Size()-at)), at)
 		return fmt.Sprintf("%d bytes zeroed at %s", n, what), err
-	case 5: // the end of it is another's
+	case 5: // the end of the block comes from another block
 		at := 512 * rng.IntN(blockSize/512)
 		if at == 0 {
 			at = blockSize / 2
@@ -71,7 +72,7 @@ func Disk(rng *rand.Rand, dev Device, blockSize int, blocks map[ondisk.MetaType]
 		return fmt.Sprintf("%s written to the place of %s as well", what, with), write(other, b)
 	default:
 		at := rng.IntN(blockSize)
-		if kind == 8 { // where the fields are
+		if kind == 8 { // within the header fields
 			at = rng.IntN(256)
 		}
 		bit := byte(1) << rng.IntN(8)

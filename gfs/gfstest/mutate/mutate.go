@@ -1,5 +1,5 @@
-// Package mutate damages filesystems one field at a time, to see what checkers say.
-// Only tests import it.
+// Package mutate damages filesystems one field at a time, so that tests can see what the checkers
+// report.
 package mutate
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Mutation is one field of one structure with another value.
+// Mutation replaces the value of one field of one structure.
 type Mutation struct {
 	What  string
 	Addr  uint64 // block
@@ -19,8 +19,8 @@ type Mutation struct {
 	Value []byte
 }
 
-// Draw picks n of them for a filesystem: every kind of block, every
-// field, values that look innocent as well as wild ones. The same seed gives the same.
+// Draw picks n mutations for a filesystem. They cover every kind of block and every field, with
+// both plausible and extreme values. The same seed produces the same mutations.
 func Draw(t testing.TB, f *fs.FS, n int, seed uint64) []Mutation {
 	t.Helper()
 	byType := Blocks(t, f)
@@ -38,7 +38,7 @@ func Draw(t testing.TB, f *fs.FS, n int, seed uint64) []Mutation {
 			t.Fatal(err)
 		}
 		fields := ondisk.Fields(typ)
-		if i/len(types)%3 == 2 { // behind the header: pointers, entries, bitmaps
+		if i/len(types)%3 == 2 { // after the header: pointers, entries, bitmaps
 			size := map[ondisk.MetaType]int{ondisk.TypeDI: ondisk.DinodeSize, ondisk.TypeRG: ondisk.RgrpSize, ondisk.TypeLF: ondisk.LeafSize}[typ]
 			if size == 0 {
 				size = ondisk.MetaHeaderSize
@@ -69,8 +69,8 @@ func Draw(t testing.TB, f *fs.FS, n int, seed uint64) []Mutation {
 	return out
 }
 
-// Blocks is where the metadata of a filesystem lies, by type, in the order of addresses. What journals hold
-// is left out.
+// Blocks returns the addresses of a filesystem's metadata blocks, grouped by type and sorted. It
+// excludes the content of journals.
 func Blocks(t testing.TB, f *fs.FS) map[ondisk.MetaType][]uint64 {
 	t.Helper()
 	byType := map[ondisk.MetaType][]uint64{}

@@ -1,8 +1,8 @@
-// Package populate fills a fresh filesystem with files, a million a minute, so
-// that checkers can be compared on something that looks used: files from empty to
-// 1 MiB, three levels of directories, one directory with a tenth of all files,
-// extended attributes on every twentieth. File data is holes in the image (all
-// zeroes), metadata is complete. Only tests and benchmarks import it.
+// Package populate fills a new filesystem with files, at about a million per minute, so that tests
+// and benchmarks can compare checkers on a realistic filesystem. It creates files from empty to 1
+// MiB, three levels of directories, one directory with a tenth of all files, and extended
+// attributes on every twentieth file. The metadata is complete, but file data is left as holes in
+// the image (all zeros).
 package populate
 
 import (
@@ -21,13 +21,13 @@ var be = binary.BigEndian
 // perDir is how many files a directory of the third level holds.
 const perDir = 250
 
-// Fill makes n files in the root directory of the empty filesystem on dev. now
-// is in seconds since 1970. Power must not fail meanwhile: it writes in place.
+// Fill creates n files below the root directory of the empty filesystem on dev. now is the Unix
+// time in seconds. Fill writes in place and is not crash-safe.
 func Fill(dev journal.Device, n int, now int64) error {
 	return run(dev, now, func(p *populator, root *fs.Inode) error { return p.tree(root, n) })
 }
 
-// run opens the filesystem, lets fill work below its root directory and brings the counters up to date.
+// run opens the filesystem, calls fill with its root directory, and then updates the counters.
 func run(dev journal.Device, now int64, fill func(p *populator, root *fs.Inode) error) error {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -135,7 +135,7 @@ func (p *populator) dir(parent *fs.Inode, name string) (*fs.Inode, error) {
 	return ip, parent.AddEntry(name, ip.Num, ondisk.DTDir)
 }
 
-// blocks is the size of the nth file in data blocks; 0 = it fits into the dinode.
+// blocks returns the size of the nth file in data blocks, or 0 if it fits in the dinode.
 func blocks(n int) int {
 	switch {
 	case n%500 == 0:
@@ -184,7 +184,7 @@ func (p *populator) file(dir *fs.Inode) error {
 	return dir.AddEntry(fmt.Sprintf("file-with-a-name-%07d", p.made), ip.Num, ondisk.DTRegular)
 }
 
-// attribute gives ip one block with user.comment in it.
+// attribute adds an EA block with the attribute user.comment to ip.
 func (p *populator) attribute(ip *fs.Inode) error {
 	a, err := p.s.Alloc(false)
 	if err != nil {
@@ -208,8 +208,8 @@ func (p *populator) attribute(ip *fs.Inode) error {
 	return nil
 }
 
-// store hands out blocks in order and keeps one resource group's bitmap at a
-// time: fs.Tx, made for small changes, is ten times slower here.
+// store allocates blocks sequentially and keeps only one resource group's bitmap at a time. fs.Tx
+// is designed for small changes and is ten times slower for this workload.
 type store struct {
 	*fs.FS
 	dev            journal.Device
@@ -284,7 +284,7 @@ func (s *store) Alloc(dinode bool) (uint64, error) {
 	return 0, fs.ErrNoSpace
 }
 
-// leave writes the resource group at hand.
+// leave writes the header and bitmap of the current resource group.
 func (s *store) leave() error {
 	if s.bits == nil {
 		return nil

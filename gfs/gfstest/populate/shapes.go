@@ -11,9 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// Shapes makes a directory "shapes" with what Fill leaves out: files with real content, with holes and tall
-// trees, journaled data, the longest names, a chain of directories, links, access lists and large attributes,
-// and a quota file with entries. The same seed gives the same bytes.
+// Shapes creates a directory "shapes" with the cases that Fill omits: files with real content,
+// files with holes and tall trees, journaled data, maximum-length names, deeply nested directories,
+// links, ACLs and large attributes. It also adds entries to the quota file. The same seed produces
+// the same bytes.
 func Shapes(dev journal.Device, seed uint64, now int64) error {
 	return run(dev, now, func(p *populator, root *fs.Inode) error {
 		top, err := p.dir(root, "shapes")
@@ -44,7 +45,7 @@ func (m *maker) bytes(n int) []byte {
 	return b
 }
 
-// entry makes an inode with a name; fill gives it what is in it.
+// entry creates an inode and its directory entry. fill writes the inode's content.
 func (m *maker) entry(dir *fs.Inode, name string, mode uint32, fill func(ip *fs.Inode) error) (*fs.Inode, error) {
 	ip, err := m.inode(mode, ondisk.Inum{})
 	if err != nil {
@@ -56,7 +57,7 @@ func (m *maker) entry(dir *fs.Inode, name string, mode uint32, fill func(ip *fs.
 	return ip, dir.AddEntry(name, ip.Num, ondisk.DirentType(mode))
 }
 
-// text is an entry with a few words in it.
+// text creates an entry that contains a few words.
 func (m *maker) text(dir *fs.Inode, name string, mode uint32, links uint32) (*fs.Inode, error) {
 	return m.entry(dir, name, mode, func(ip *fs.Inode) error {
 		ip.Nlink = links
@@ -65,7 +66,7 @@ func (m *maker) text(dir *fs.Inode, name string, mode uint32, links uint32) (*fs
 	})
 }
 
-// solid makes files without holes; the data of every other one is journaled.
+// solid creates files without holes. Every second file has journaled data.
 func (m *maker) solid() error {
 	for i := range 4 {
 		if _, err := m.entry(m.top, fmt.Sprint("solid", i), ondisk.ModeRegular|0o600, func(ip *fs.Inode) error {
@@ -81,13 +82,13 @@ func (m *maker) solid() error {
 	return nil
 }
 
-// sparse makes files of a few scattered pieces, up to a terabyte long.
+// sparse creates files of up to a terabyte that consist of a few scattered pieces.
 func (m *maker) sparse() error {
 	for i, size := range []int64{1 << 20, 60 << 20, 7 << 30, 1 << 40} {
 		if _, err := m.entry(m.top, fmt.Sprint("sparse", i), ondisk.ModeRegular|0o640, func(ip *fs.Inode) error {
 			for k := range 40 {
 				at := m.rng.Int64N(size)
-				if k >= 30 { // some of them side by side
+				if k >= 30 { // make some pieces adjacent
 					at = size/2 + int64(k)*3000
 				}
 				if _, err := ip.WriteAt(m.bytes(3000), at); err != nil {
@@ -134,7 +135,7 @@ func (m *maker) chain() error {
 	return up.Put()
 }
 
-// links makes files with three names in two directories, and symbolic links to them.
+// links creates files with three names in two directories, and symbolic links.
 func (m *maker) links() error {
 	other, err := m.dir(m.top, "other")
 	if err != nil {
@@ -156,7 +157,8 @@ func (m *maker) links() error {
 	return other.Put()
 }
 
-// attributes makes files with an access list beside a value that needs blocks of its own.
+// attributes creates files that have an ACL and an attribute value large enough to need its own
+// blocks.
 func (m *maker) attributes() error {
 	for i := range 10 {
 		if _, err := m.entry(m.top, fmt.Sprint("listed", i), ondisk.ModeRegular|0o660, func(ip *fs.Inode) error {
@@ -171,13 +173,13 @@ func (m *maker) attributes() error {
 	return nil
 }
 
-// ACL is the access list of files that WithACL has made: user 7 may write, the group may not read.
+// ACL is the POSIX ACL that WithACL sets. User 7 may write, and the group may not read.
 var ACL = []byte("\x02\x00\x00\x00" +
 	"\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x06\x00\x07\x00\x00\x00" + "\x04\x00\x00\x00\xff\xff\xff\xff" +
 	"\x10\x00\x06\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff")
 
-// WithACL gives an inode without attributes an access list, and user.large, whose value of up to two blocks
-// lies outside the attribute block.
+// WithACL adds an ACL and the attribute user.large to an inode that has no attributes. The value of
+// user.large may take up to two blocks and is stored outside the attribute block.
 func WithACL(ip *fs.Inode, large []byte) error {
 	a, err := ip.S.Alloc(false)
 	if err != nil {
@@ -223,7 +225,7 @@ func WithACL(ip *fs.Inode, large []byte) error {
 	return nil
 }
 
-// quota gives 300 users a limit each.
+// quota sets a limit for each of 300 users.
 func (m *maker) quota() error {
 	sys, err := m.s.System("quota")
 	if err != nil {
@@ -239,7 +241,7 @@ func (m *maker) quota() error {
 		if err := q.Encode(b); err != nil {
 			return err
 		}
-		// Users and groups take turns.
+		// User and group entries alternate.
 		if _, err := ip.WriteAt(b, int64(2*id*ondisk.QuotaSize)); err != nil {
 			return err
 		}
@@ -247,7 +249,7 @@ func (m *maker) quota() error {
 	return ip.Put()
 }
 
-// Many makes a directory "many" with n empty files in it.
+// Many creates a directory "many" that contains n empty files.
 func Many(dev journal.Device, n int, now int64) error {
 	return run(dev, now, func(p *populator, root *fs.Inode) error {
 		dir, err := p.dir(root, "many")
@@ -267,8 +269,8 @@ func Many(dev journal.Device, n int, now int64) error {
 	})
 }
 
-// Late leaves a directory "late" with n files in journal j alone, as a node does that dies before anything
-// of it is in place.
+// Late creates a directory "late" with n files that exists only in journal j. It simulates a node
+// that fails before writing any of the transaction in place.
 func Late(dev journal.Device, j, n int, now int64) error {
 	f, err := fs.Open(dev)
 	if err != nil {
@@ -320,7 +322,8 @@ func Late(dev journal.Device, j, n int, now int64) error {
 	return journal.Commit(&dying{Device: dev}, tx, j)
 }
 
-// dying loses what is written after the second flush, which is the one that commits.
+// dying discards all writes after the second flush, which is the flush that commits the
+// transaction.
 type dying struct {
 	journal.Device
 	flushes int

@@ -1,7 +1,6 @@
-// Package powercut records what a program writes to a device and gives back the
-// states that a power cut could leave: everything before the last completed
-// flush, and any part, in any order, of what was written since. Only tests
-// import it.
+// Package powercut records the writes to a device so that tests can examine the states that a power
+// failure could leave. Such a state contains everything before the last completed flush, plus any
+// subset of the later writes in any order.
 package powercut
 
 import (
@@ -18,8 +17,8 @@ type Base interface {
 	Size() int64
 }
 
-// Recorder is a device over base that remembers the order of writes and
-// flushes. Base is not written.
+// Recorder is a device on top of base that records the order of writes and flushes. It never writes
+// to base.
 type Recorder struct {
 	*disk.Overlay
 	base   Base
@@ -31,7 +30,7 @@ type write struct {
 	data []byte
 }
 
-// New records over base.
+// New returns a Recorder on top of base.
 func New(base Base) *Recorder {
 	return &Recorder{Overlay: disk.NewOverlay(base), base: base, epochs: [][]write{nil}}
 }
@@ -49,7 +48,7 @@ func (r *Recorder) Flush() error {
 	return nil
 }
 
-// Writes counts all writes.
+// Writes returns the total number of writes.
 func (r *Recorder) Writes() int {
 	n := 0
 	for _, e := range r.epochs {
@@ -60,12 +59,12 @@ func (r *Recorder) Writes() int {
 
 const (
 	sector = 512
-	random = 20 // subsets of an epoch, at most
+	random = 20 // maximum number of random subsets per epoch
 )
 
-// Each gives f the states after a cut, with a text that says which: for each
-// epoch nothing of it, each write of it alone and missing (at most limit of
-// each), and random torn subsets. f gets a device that it may write.
+// Each calls f with a description and a writable device for each simulated power failure. For each
+// epoch, the states are: none of its writes, each write alone, all writes but one (both sampled
+// down to about limit writes), and random subsets with torn writes.
 func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Overlay)) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	done := []write{}
@@ -98,7 +97,7 @@ func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Over
 				switch rng.IntN(3) {
 				case 0:
 					part = append(part, w)
-				case 1: // torn: single sectors of it
+				case 1: // torn write: only some of its sectors
 					for o := 0; o < len(w.data); o += sector {
 						if rng.IntN(2) == 0 {
 							part = append(part, write{w.off + int64(o), w.data[o:min(o+sector, len(w.data))]})
@@ -107,7 +106,7 @@ func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Over
 				}
 			}
 			rng.Shuffle(len(part), func(a, b int) {
-				// The order shows only where writes overlap, and there any order counts.
+				// The order matters only where writes overlap, and there every order is possible.
 				part[a], part[b] = part[b], part[a]
 			})
 			if err := state(fmt.Sprintf("epoch %d: random part %d (seed %d)", i, k, seed), part); err != nil {
