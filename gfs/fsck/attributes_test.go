@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// TestOneAttribute: a damaged attribute costs itself alone. Where that was the access list, or where nobody
-// knows, the owner alone keeps access: the list's mask stood in the bits of the group.
+// TestOneAttribute checks that only the damaged attribute is lost. If that attribute was the ACL,
+// or may have been, only the owner keeps access, because the group bits held the ACL mask.
 func TestOneAttribute(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -24,7 +24,7 @@ func TestOneAttribute(t *testing.T) {
 		t.Fatal(err)
 	}
 	const (
-		first  = ondisk.MetaHeaderSize // the access list
+		first  = ondisk.MetaHeaderSize // the ACL
 		second = first + 80            // user.large
 		acl    = "posix_acl_access"
 		large  = "large"

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// place is a structure somewhere on the disk.
+// place is the location of a structure on the disk.
 type place struct {
 	name   string // as in the table of differences
 	addr   uint64
@@ -28,7 +28,7 @@ type place struct {
 	fields []ondisk.FieldInfo
 }
 
-// places names one of each structure, dinodes in all their forms.
+// places returns one instance of each structure, including every form of dinode.
 func places(t *testing.T, f *fs.FS) []place {
 	t.Helper()
 	var out []place
@@ -107,7 +107,7 @@ func places(t *testing.T, f *fs.FS) []place {
 
 const differences = "testdata/differences.md"
 
-// known reads the table of differences: structure and field.
+// known returns the structures and fields that are listed in the table of differences.
 func known(t *testing.T) map[string]bool {
 	t.Helper()
 	b, err := os.ReadFile(differences)
@@ -121,9 +121,9 @@ func known(t *testing.T) map[string]bool {
 	return out
 }
 
-// TestEveryField damages each field of each structure: everything that fsck.gfs2
-// reports we report, nothing makes us panic or hang, and what we have repaired is
-// clean for both. Where we differ on purpose the page of differences says why.
+// TestEveryField damages each field of each structure. The check must report everything that
+// fsck.gfs2 reports and must not panic or hang, and both checkers must find the repaired filesystem
+// clean. testdata/differences.md explains the intentional differences.
 func TestEveryField(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -141,7 +141,7 @@ func TestEveryField(t *testing.T) {
 		}
 		for i, fd := range p.fields {
 			if fd.Size > 8 {
-				continue // names and the UUID of the superblock are anybody's
+				continue // any name or UUID in the superblock is valid
 			}
 			old := fd.Uint(b[p.off:])
 			top := uint64(1) << (8*fd.Size - 1)
@@ -186,7 +186,7 @@ func TestEveryField(t *testing.T) {
 	}
 }
 
-// damage applies m to a copy of base and returns what is not as it should be.
+// damage applies m to a copy of base and returns the failed expectations.
 func damage(t *testing.T, base string, m mutate.Mutation) (bad []string) {
 	path := copyOf(t, base)
 	defer os.Remove(path)
@@ -203,14 +203,14 @@ func damage(t *testing.T, base string, m mutate.Mutation) (bad []string) {
 		if fsckGFS2(t, m, path) == "" {
 			say("%v, and fsck.gfs2 finds nothing", err)
 		}
-		return bad // both leave it alone
+		return bad // both checkers leave it unchanged
 	}
 	if err != nil {
 		say("%v", err)
 		return bad
 	}
 	if res.Problems == 0 && res.Replayed == 0 {
-		// Only here can fsck.gfs2 report what we do not.
+		// Only in this case can fsck.gfs2 report a problem that Check missed.
 		if out := fsckGFS2(t, m, path); out != "" {
 			say("we find nothing, fsck.gfs2 says %s", out)
 		}
@@ -229,9 +229,9 @@ func damage(t *testing.T, base string, m mutate.Mutation) (bad []string) {
 	return bad
 }
 
-// fsckGFS2 returns what fsck.gfs2 -n reports, "" for nothing. Some damage sends it into
-// an endless loop: the limit is on CPU time, of which a sound image takes 0.05 s,
-// whatever else runs.
+// fsckGFS2 returns the report of fsck.gfs2 -n, or "" if it finds nothing. Some damage sends
+// fsck.gfs2 into an infinite loop. The limit is on CPU time, so it does not depend on the system
+// load. An intact image takes 0.05 s.
 func fsckGFS2(t *testing.T, m mutate.Mutation, path string) string {
 	out, err := exec.Command("prlimit", "--cpu=10", "fsck.gfs2", "-n", path).CombinedOutput()
 	var exit *exec.ExitError

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// check runs our fsck and returns its lines too.
+// check runs Check and returns its result and the reported lines.
 func check(t testing.TB, d journal.Device, repair bool) (fsck.Result, string) {
 	t.Helper()
 	var lines []string
@@ -31,7 +31,7 @@ func check(t testing.TB, d journal.Device, repair bool) (fsck.Result, string) {
 	return res, strings.Join(lines, "\n")
 }
 
-// TestClean: nothing is wrong with what mkfs and the kernel leave.
+// TestClean checks that filesystems written by mkfs and by the kernel have no problems.
 func TestClean(t *testing.T) {
 	t.Parallel()
 	for _, c := range []mkfs.Config{{}, {BlockSize: 512, Journals: 5}, {BlockSize: 1024, Journals: 3, RGMB: 32}, {SUnit: 65536, SWidth: 262144}, {Format: 1801}} {
@@ -46,8 +46,8 @@ func TestClean(t *testing.T) {
 	}
 }
 
-// TestDirty: a dirty journal is replayed in memory, and nothing is wrong then;
-// fsck.gfs2 -n reports errors on the same image (row 1 of gfs/fsck/testdata/pains.md).
+// TestDirty checks that a dirty journal is replayed in memory and that no problems remain.
+// fsck.gfs2 -n reports errors for the same image (row 1 of gfs/fsck/testdata/pains.md).
 func TestDirty(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -74,12 +74,12 @@ func TestDirty(t *testing.T) {
 	}
 }
 
-// wound is a kind of damage: it changes an image and says what must be reported.
+// wound is one kind of damage. do modifies an image, and want is the expected report.
 type wound struct {
 	name string
 	want string
 	do   func(t *testing.T, d journal.Device, f *fs.FS)
-	// Some damage costs files: then only the filesystem is judged.
+	// Some damage destroys files. In that case only the filesystem's consistency is checked.
 }
 
 func edit(t testing.TB, d journal.Device, f *fs.FS, addr uint64, change func(b []byte)) {
@@ -135,7 +135,7 @@ func sysfile(t testing.TB, f *fs.FS, path ...string) *fs.Inode {
 	return ip
 }
 
-// setState changes a bitmap and leaves the counters.
+// setState changes a bitmap without updating the counters.
 func setState(t testing.TB, d journal.Device, f *fs.FS, addr uint64, s ondisk.BlockState) {
 	t.Helper()
 	rgs, err := f.RGs()
@@ -204,7 +204,7 @@ func firstLeaf(t testing.TB, ip *fs.Inode) uint64 {
 	return table[0]
 }
 
-// missing clears a system inode.
+// missing returns a function that zeroes a system inode.
 func missing(name string) func(t *testing.T, d journal.Device, f *fs.FS) {
 	return func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, name).Num.Addr, func(b []byte) { clear(b) })
@@ -446,8 +446,8 @@ var wounds = []wound{
 	}},
 }
 
-// TestWounds: each damage is reported, repaired so that neither we nor fsck.gfs2
-// find anything left, and most files survive.
+// TestWounds checks that each kind of damage is reported and repaired, that neither Check nor
+// fsck.gfs2 finds a problem afterward, and that most files survive.
 func TestWounds(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -486,8 +486,8 @@ func copyOf(t testing.TB, path string) string {
 	return out
 }
 
-// TestRefuses: newer and older formats are left alone; a format that never was is
-// damage, and repaired.
+// TestRefuses checks that newer and older formats are left unchanged, and that a format number that
+// never existed is repaired as damage.
 func TestRefuses(t *testing.T) {
 	t.Parallel()
 	for format, want := range map[uint32]error{1803: ondisk.ErrNewFormat, 4242: nil, 1309: ondisk.ErrGFS1} {

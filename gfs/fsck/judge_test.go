@@ -28,15 +28,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// made is a filesystem of mkfs.gfs2.
+// made describes a filesystem that mkfs.gfs2 creates.
 type made struct {
 	name  string
 	args  string
-	grown bool // made smaller, and grown when half full
-	dirty bool // a node has died and left its journal
+	grown bool // created smaller, and grown when half full
+	dirty bool // a failed node has left a dirty journal
 }
 
-// makes differ in what the options of mkfs.gfs2 can change; the first few are in every run.
+// makes covers the variations that the options of mkfs.gfs2 allow. The first few are part of every
+// run.
 var makes = []made{
 	{name: "4096", args: "-b 4096 -j 2 -J 8"},
 	{name: "1024", args: "-b 1024 -j 2 -J 8 -r 32", dirty: true},
@@ -61,7 +62,7 @@ var makes = []made{
 	{name: "1801, not aligned", args: "-b 4096 -j 4 -J 8 -o format=1801,align=0", dirty: true},
 }
 
-// used is a filesystem full of files that may be damaged.
+// used is a populated filesystem to be damaged.
 type used struct {
 	name      string
 	path      string
@@ -70,7 +71,7 @@ type used struct {
 	blocks    map[ondisk.MetaType][]uint64
 }
 
-// use makes and fills filesystem i of makes.
+// use creates and populates filesystem i of makes.
 func use(t *testing.T, i int) *used {
 	t.Helper()
 	m := makes[i]
@@ -133,7 +134,7 @@ func use(t *testing.T, i int) *used {
 	return u
 }
 
-// hurt gives a damaged copy, in memory, and what the damage is.
+// hurt returns a damaged in-memory copy and a description of the damage.
 func (u *used) hurt(t *testing.T, seed uint64) (*disk.Overlay, string) {
 	t.Helper()
 	d := disk.NewOverlay(gfstest.Open(t, u.path))
@@ -149,7 +150,7 @@ func (u *used) hurt(t *testing.T, seed uint64) (*disk.Overlay, string) {
 	return d, fmt.Sprintf("seed %d on %s: %s", seed, u.name, strings.Join(list, "; "))
 }
 
-// onDisk writes a copy to a file, for programs that need one.
+// onDisk writes a copy to a file, for external tools.
 func (u *used) onDisk(t *testing.T, d *disk.Overlay) string {
 	t.Helper()
 	path := copyOf(t, u.path)
@@ -167,8 +168,8 @@ func (u *used) onDisk(t *testing.T, d *disk.Overlay) string {
 	return path
 }
 
-// peer runs fsck.gfs2 -y and gives what it has saved: nothing where it crashes or does not end. A tenth of a
-// second is what it needs for these.
+// peer runs fsck.gfs2 -y and returns the files that survive, or none if it crashes or hangs. It
+// normally needs a tenth of a second for these images.
 func peer(t *testing.T, path string) census.Census {
 	t.Helper()
 	err := exec.Command("prlimit", "--cpu=3", "--fsize=1099511627776", "fsck.gfs2", "-y", path).Run()
@@ -183,7 +184,8 @@ func peer(t *testing.T, path string) census.Census {
 	return c
 }
 
-// repairOf runs ours on a device and gives what is saved; bad says what is not as it should be.
+// repairOf repairs a device and returns the files that survive. bad describes any failed
+// expectation.
 func repairOf(t *testing.T, d journal.Device) (saved census.Census, lines []string, bad string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
@@ -203,7 +205,7 @@ func repairOf(t *testing.T, d journal.Device) (saved census.Census, lines []stri
 	return saved, lines, bad
 }
 
-// some is the beginning and the end of a long list.
+// some returns the beginning and the end of a long list.
 func some(list []string) string {
 	const each = 15
 	n := len(list)
@@ -213,13 +215,13 @@ func some(list []string) string {
 	return fmt.Sprintf("%d: %.5000s", n, strings.Join(list, "\n\t"))
 }
 
-// TestNoWorseThanPeer damages filesystems as disks do. Each file that fsck.gfs2 saves, with name and bytes, we
-// save as well; and what we have repaired is clean, for both. Some repairs are also ended in the middle of
-// their writes.
+// TestNoWorseThanPeer injects typical disk faults. Check must preserve the name and content of
+// every file that fsck.gfs2 preserves, and both checkers must find the repaired filesystem clean.
+// Some repairs are also interrupted in the middle of their writes.
 func TestNoWorseThanPeer(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2", "mkfs.gfs2", "prlimit")
-	first, _ := strconv.Atoi(os.Getenv("BLOCKHOUSE_SEED")) // 0 without
+	first, _ := strconv.Atoi(os.Getenv("BLOCKHOUSE_SEED")) // 0 if unset
 	last, makes := first+testproc.Count(t, 20), makes
 	if testproc.Count(t, 0) == 0 {
 		makes = makes[:5]
@@ -271,8 +273,8 @@ func (u *used) judge(t *testing.T, seed uint64) {
 	}
 }
 
-// kill ends a repair in the middle of its writes, in a few ways, and repairs again: that saves what the repair
-// would have saved.
+// kill interrupts a repair in the middle of its writes in several ways, and repairs again. The
+// second repair must preserve every file that an uninterrupted repair preserves.
 func (u *used) kill(t *testing.T, seed uint64) {
 	t.Helper()
 	states := 2
@@ -308,7 +310,7 @@ func (u *used) kill(t *testing.T, seed uint64) {
 	}
 }
 
-// cutOff wants a device that ends within the filesystem to be refused, wherever that is.
+// cutOff checks that a device that is truncated at any point within the filesystem is refused.
 func (u *used) cutOff(t *testing.T, seed uint64) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 5))

@@ -22,7 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// filled is a filesystem with files of every kind, and a list of them.
+// filled returns a filesystem with files of every kind, and a census of those files.
 func filled(t *testing.T, c mkfs.Config) (gfstest.File, census.Census) {
 	t.Helper()
 	d := gfstest.Open(t, gfstest.Make(t, 100<<20, c))
@@ -41,7 +41,8 @@ func filesOf(t *testing.T, d journal.Device) census.Census {
 	return c
 }
 
-// repairKeeps repairs a filesystem, which then is clean and has all files that it had, but for those named.
+// repairKeeps repairs a filesystem and checks that it is then clean and still has all its files,
+// except those named in but.
 func repairKeeps(t *testing.T, d journal.Device, had census.Census, but ...string) (lines string) {
 	t.Helper()
 	res, lines := check(t, d, true)
@@ -64,7 +65,8 @@ func repairKeeps(t *testing.T, d journal.Device, had census.Census, but ...strin
 	return lines
 }
 
-// mountable wants what the kernel reads at a mount: clean journals, and the nodes' quota files without a hole.
+// mountable checks what the kernel requires at mount time: clean journals, and per-node quota files
+// without holes.
 func mountable(t *testing.T, d journal.Device) {
 	t.Helper()
 	f, err := fs.Open(d)
@@ -96,13 +98,13 @@ func mountable(t *testing.T, d journal.Device) {
 	}
 }
 
-// TestSharedTree: a wrong pointer makes a part of one file's tree that of another as well. The other keeps
-// every byte, whether the two trees are equally high or not.
+// TestSharedTree damages a pointer so that one file's tree includes part of another's. The other
+// file must keep every byte, whether or not the two trees have the same height.
 func TestSharedTree(t *testing.T) {
 	t.Parallel()
 	for size, files := range map[int][]string{4096: {"sparse1", "sparse2", "sparse3"}, 1024: {"solid0", "solid1", "solid2"}} {
 		base, had := filled(t, mkfs.Config{BlockSize: size})
-		if size == 1024 { // what a block leads to may lie before it
+		if size == 1024 { // a child block may be stored before its parent
 			for _, name := range files {
 				moveLast(t, base, name)
 			}
@@ -131,7 +133,8 @@ func TestSharedTree(t *testing.T) {
 	}
 }
 
-// moveLast puts the last block that the dinode of a file in shapes leads to at the end of its resource group.
+// moveLast moves the last block that the dinode of a file in shapes points to, to the end of its
+// resource group.
 func moveLast(t *testing.T, d journal.Device, name string) {
 	t.Helper()
 	f, err := fs.Open(d)
@@ -168,7 +171,7 @@ func moveLast(t *testing.T, d journal.Device, name string) {
 	setState(t, d, f, to, ondisk.Used)
 }
 
-// lastPointer is where a dinode has its last pointer.
+// lastPointer returns the offset of the last pointer in a dinode.
 func lastPointer(b []byte) int {
 	at := 0
 	for off := ondisk.DinodeSize; off+8 <= len(b); off += 8 {
@@ -179,8 +182,8 @@ func lastPointer(b []byte) int {
 	return at
 }
 
-// TestQuotaChangeHeader: the kernel does not mount with a node's quota file that has a block without its
-// header.
+// TestQuotaChangeHeader checks the repair of a damaged block header in a per-node quota file, with
+// which the kernel refuses to mount.
 func TestQuotaChangeHeader(t *testing.T) {
 	t.Parallel()
 	base, had := filled(t, mkfs.Config{Journals: 2})
@@ -206,8 +209,8 @@ func TestQuotaChangeHeader(t *testing.T) {
 	}
 }
 
-// TestUnlinkedByMistake: files that the bitmap calls unlinked are no deleted ones, whether they still have a
-// name or not; nor is the root directory.
+// TestUnlinkedByMistake checks that files that the bitmap wrongly marks as unlinked are not treated
+// as deleted, whether or not they still have a name. The same applies to the root directory.
 func TestUnlinkedByMistake(t *testing.T) {
 	t.Parallel()
 	base, had := filled(t, mkfs.Config{})
@@ -263,8 +266,9 @@ func TestUnlinkedByMistake(t *testing.T) {
 	}
 }
 
-// TestClaimedInode: the header of a resource group is lost, and with it the word that a block is an inode; a
-// wrong pointer of another file claims the block. Its own address and its name say whose it is.
+// TestClaimedInode destroys a resource group header, and with it the bitmap that marks a block as
+// an inode. A damaged pointer in another file claims the block. The inode must be recognized by its
+// own address and its directory entry.
 func TestClaimedInode(t *testing.T) {
 	t.Parallel()
 	base, had := filled(t, mkfs.Config{RGMB: 32})
@@ -284,8 +288,8 @@ func TestClaimedInode(t *testing.T) {
 	repairKeeps(t, d, had, "/shapes/solid0")
 }
 
-// TestCopiesInJournals: a journal in use is full of old copies of inodes. They are none, also where the bitmap
-// that covers it is garbage.
+// TestCopiesInJournals checks that the old copies of dinodes in a used journal are not treated as
+// inodes, even when the bitmap that covers the journal is garbage.
 func TestCopiesInJournals(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096))
@@ -321,13 +325,13 @@ func TestCopiesInJournals(t *testing.T) {
 			t.Fatal(err)
 		}
 		edit(t, d, f, rgs[i].Addr, func(b []byte) { copy(b, bytes.Repeat([]byte{garbage}, len(b))) })
-		setState(t, d, f, j.Inode().Num.Addr, ondisk.Free) // so that the copies are seen before it
+		setState(t, d, f, j.Inode().Num.Addr, ondisk.Free) // so that the copies are found first
 		repairKeeps(t, d, had)
 	}
 }
 
-// TestSystemPointers: whatever is wrong with a pointer in the tree of a system file, or with the block that it
-// leads to, the file is repaired and no other pays for it.
+// TestSystemPointers damages a pointer in the tree of a system file, or the block that it leads to.
+// The file must be repaired without harming any other file.
 func TestSystemPointers(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{512, 4096} {
@@ -385,7 +389,7 @@ func TestSystemPointers(t *testing.T) {
 	}
 }
 
-// dying is a device with a stretch that can be read a few times.
+// dying is a device with a range that becomes unreadable after a few reads.
 type dying struct {
 	*disk.Overlay
 	from, to int64
@@ -399,8 +403,9 @@ func (d dying) ReadAt(p []byte, off int64) (int, error) {
 	return d.Overlay.ReadAt(p, off)
 }
 
-// TestUnreadable: what a device does not give back is not damaged. Whichever structure it is, and whenever that
-// begins, the repair ends with the device's error and has written nothing.
+// TestUnreadable checks that unreadable data is not treated as damage. Whichever structure becomes
+// unreadable, and at whatever point, the repair must fail with the device's error and write
+// nothing.
 func TestUnreadable(t *testing.T) {
 	t.Parallel()
 	base, _ := filled(t, mkfs.Config{Journals: 2, JournalMB: 8})
@@ -409,7 +414,8 @@ func TestUnreadable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	edit(t, hurt, f, lookup(t, f, "shapes", "solid0").Num.Addr, field(t, ondisk.TypeDI, "di_nlink", 9)) // something to write
+	// Give the repair something to write.
+	edit(t, hurt, f, lookup(t, f, "shapes", "solid0").Num.Addr, field(t, ondisk.TypeDI, "di_nlink", 9))
 	rgs, err := f.RGs()
 	if err != nil {
 		t.Fatal(err)
@@ -421,7 +427,7 @@ func TestUnreadable(t *testing.T) {
 	for _, path := range []string{"jindex", "per_node", "rindex", "quota", "inum", "statfs", "jindex/journal0", "per_node/statfs_change1", "per_node/quota_change0"} {
 		ip := sysfile(t, f, strings.Split(path, "/")...)
 		blocks[path] = ip.Num.Addr
-		if !ip.Stuffed() && path != "quota" { // that is data
+		if !ip.Stuffed() && path != "quota" { // quota blocks are plain data
 			if blocks[path+", its first block"], err = ip.Map(0); err != nil {
 				t.Fatal(err)
 			}
@@ -433,7 +439,7 @@ func TestUnreadable(t *testing.T) {
 			d.left.Store(times)
 			_, err := fsck.Check(context.Background(), d, fsck.Config{Repair: true})
 			if d.left.Load() >= 0 && times > 0 {
-				break // it was not read so often
+				break // the check reads the block fewer times
 			}
 			if !errors.Is(err, syscall.EIO) || d.Pages() > 0 {
 				t.Errorf("%s can be read %d times: %v, %d pages written", what, times, err, d.Pages())

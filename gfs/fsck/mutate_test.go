@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestMutations is TestEveryField with fields, values and bytes behind the headers
-// drawn at random.
+// TestMutations is like TestEveryField, but picks fields, values and bytes after the headers at
+// random.
 func TestMutations(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestRepairGrown: resource groups of several sizes, as gfs2_grow leaves them, are
-// found again when headers and rindex entries are lost.
+// TestRepairGrown checks that resource groups of different sizes, as gfs2_grow leaves them, are
+// found again after headers and rindex entries are lost.
 func TestRepairGrown(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 200<<20, mkfs.Config{RGMB: 32})
@@ -68,7 +68,7 @@ func TestRepairGrown(t *testing.T) {
 	}
 }
 
-// TestHugeDirectory: a directory with more than 100 000 entries keeps them all, also
+// TestHugeDirectory checks that a directory with more than 100,000 entries keeps all of them, even
 // through a repair.
 func TestHugeDirectory(t *testing.T) {
 	t.Parallel()
@@ -82,7 +82,7 @@ func TestHugeDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// All are links to one file; only the directory is large.
+	// All entries link to one file, so only the directory is large.
 	tx, err := f.Begin()
 	if err != nil {
 		t.Fatal(err)
@@ -128,8 +128,8 @@ func TestHugeDirectory(t *testing.T) {
 	gfstest.FsckClean(t, path)
 }
 
-// TestMemoryOfEmpty: memory goes with what is in use, not with the size. It is not
-// parallel, for it measures the whole heap.
+// TestMemoryOfEmpty checks that memory use depends on the space in use, not on the size. It does
+// not run in parallel, because it measures the whole heap.
 func TestMemoryOfEmpty(t *testing.T) {
 	d := gfstest.Open(t, gfstest.Make(t, 1<<40, mkfs.Config{JournalMB: 8, RGMB: 2048}))
 	peak := uint64(0)
@@ -144,13 +144,14 @@ func TestMemoryOfEmpty(t *testing.T) {
 	if err != nil || res.Problems != 0 {
 		t.Fatalf("%+v %v", res, err)
 	}
-	// fsck.gfs2 takes 99 MiB for it.
+	// fsck.gfs2 needs 99 MiB for this filesystem.
 	if peak == 0 || peak > 20<<20 {
 		t.Errorf("%d MiB", peak>>20)
 	}
 }
 
-// TestPains: every row of the page of known pains names a test that exists.
+// TestPains checks that every row of the table of known problems (testdata/pains.md) names an
+// existing test.
 func TestPains(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("testdata/pains.md")

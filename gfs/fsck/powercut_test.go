@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestPowerCut: a repair that is cut at any write can be done again, and ends
-// clean.
+// TestPowerCut checks that a repair that loses power at any write can be repeated and then leaves a
+// clean filesystem.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Load(t, gfstest.Clean4096)
@@ -61,8 +61,8 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-// TestLargeRepair: a repair that is larger than a journal is made at once, too. Wherever it is cut, the next one
-// saves all that this one would have saved.
+// TestLargeRepair checks that a repair that is larger than a journal is atomic too. Wherever it is
+// interrupted, the next repair must preserve everything that the first would have preserved.
 func TestLargeRepair(t *testing.T) {
 	t.Parallel()
 	const files, names = 2400, 6000
@@ -81,7 +81,9 @@ func TestLargeRepair(t *testing.T) {
 	}
 	edit(t, hurt, f, lookup(t, f, "many").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*9, 1<<45) })
 
-	more := disk.NewOverlay(hurt) // the groups in which there is a place for it are not known by then
+	// Also destroy the rindex, so that the device does not list the groups that have space for the
+	// temporary journal.
+	more := disk.NewOverlay(hurt)
 	edit(t, more, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { clear(b) })
 	repairKeeps(t, more, had)
 
@@ -111,7 +113,7 @@ func TestLargeRepair(t *testing.T) {
 	t.Logf("%d states", all)
 }
 
-// TestBrokenOff: a repair that is ended in any pass has written nothing.
+// TestBrokenOff checks that a repair that is canceled in any pass has written nothing.
 func TestBrokenOff(t *testing.T) {
 	t.Parallel()
 	hurt := disk.NewOverlay(gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096)))
@@ -148,7 +150,8 @@ func TestBrokenOff(t *testing.T) {
 	}
 }
 
-// TestShortDevice: what lies behind the end of a device is not lost, and nothing is repaired.
+// TestShortDevice checks that data beyond the end of a device is not treated as lost, and that
+// nothing is repaired.
 func TestShortDevice(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Load(t, gfstest.Clean4096)

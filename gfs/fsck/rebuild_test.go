@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestSystemInodes: any inode below master, master and root can be wiped, on
-// filesystems whose rindex or master is too long for a dinode too. What is made anew
-// satisfies fsck.gfs2, and no file is lost.
+// TestSystemInodes wipes master, root and each inode below master, including on filesystems whose
+// rindex or master does not fit in a dinode. fsck.gfs2 must accept the recreated inodes, and no
+// file may be lost.
 func TestSystemInodes(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -100,7 +100,7 @@ func TestSystemInodes(t *testing.T) {
 	}
 }
 
-// firstNamed finds the sub-directory with n entries.
+// firstNamed returns the name of the subdirectory with n entries.
 func firstNamed(t *testing.T, dir *fs.Inode, n uint32) string {
 	t.Helper()
 	name := ""
@@ -119,9 +119,9 @@ func firstNamed(t *testing.T, dir *fs.Inode, n uint32) string {
 	return name
 }
 
-// TestBeginningLost: what is written to the beginning of a wrong device takes the superblock and the header of
-// the first resource group; the next stands far behind. With the directories on which everything hangs gone
-// too, in any combination, and the rindex, every file is still found.
+// TestBeginningLost simulates an accidental write to the start of the wrong device. It destroys the
+// superblock and the first resource group header, and the next header is far away. Every file must
+// still be found, even if master, root and the rindex are lost too, in any combination.
 func TestBeginningLost(t *testing.T) {
 	t.Parallel()
 	for _, more := range []string{"", "root rindex", "master", "master root", "master root rindex"} {

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// TestOneRecord: whatever is wrong with one record of a directory, no name is lost: the hash says what it
-// was, and the records behind it are found.
+// TestOneRecord checks that no name is lost when one directory record is damaged in any way. The
+// hash restores the record's name, and the records after it are still found.
 func TestOneRecord(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -82,8 +82,9 @@ func TestOneRecord(t *testing.T) {
 	}
 }
 
-// TestLostLeaf: a leaf of which nothing is left costs the names that were in it, and the rest of the directory
-// is not touched. Where the pointer to it was wrong, the file whose data it leads to keeps that.
+// TestLostLeaf checks that a destroyed leaf loses only the names in it, and that the rest of the
+// directory is unchanged. If a damaged leaf pointer leads to a file's data, the file must keep that
+// data.
 func TestLostLeaf(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -103,7 +104,7 @@ func TestLostLeaf(t *testing.T) {
 		dir := lookup(t, f, "many")
 		leaf, entries := uint64(0), 0
 		if err := dir.EachLeaf(func(a uint64, _ []byte, lf *ondisk.Leaf) error {
-			leaf, entries = a, int(lf.Entries) // the last: "." and ".." are in others
+			leaf, entries = a, int(lf.Entries) // the last leaf, which holds neither "." nor ".."
 			return nil
 		}); err != nil {
 			t.Fatal(err)
