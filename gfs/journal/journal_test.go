@@ -30,7 +30,7 @@ func open(t testing.TB, d fs.Reader) *fs.FS {
 	return f
 }
 
-// sums gives the md5 of every regular file.
+// sums returns the MD5 of every regular file.
 func sums(f *fs.FS) (map[string]string, error) {
 	out := map[string]string{}
 	var walk func(path string, addr uint64) error
@@ -59,8 +59,8 @@ func sums(f *fs.FS) (map[string]string, error) {
 	return out, walk("", f.Super.Root.Addr)
 }
 
-// afterKill is what the tree of a dirty image must hold once its journal is
-// replayed: see gfs/gfstest/data/make/README.md.
+// afterKill returns the files that a dirty image must contain after its journal is replayed. See
+// gfs/gfstest/data/make/README.md.
 func afterKill(t testing.TB, name string) map[string]string {
 	want := maps.Clone(gfstest.Sums(t, name))
 	for i := 1; i <= 60; i++ {
@@ -75,9 +75,9 @@ func afterKill(t testing.TB, name string) map[string]string {
 	return want
 }
 
-// TestKernelJournal: what a killed kernel left, replayed by us: fsck.gfs2 finds
-// nothing, every file that was synced is there, and statfs is right, which
-// fsck.gfs2's own replay gets wrong (row 2 of gfs/fsck/testdata/pains.md).
+// TestKernelJournal replays the journal of a killed kernel. fsck.gfs2 must find no problems, every
+// synced file must exist, and statfs must be correct. fsck.gfs2's own replay gets statfs wrong (row
+// 2 of gfs/fsck/testdata/pains.md).
 func TestKernelJournal(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{gfstest.Dirty4096, gfstest.Dirty1024} {
@@ -100,8 +100,8 @@ func TestKernelJournal(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Only fsync promised anything after the sync; the log may hold less
-			// of the last rounds' data, never of the metadata.
+			// After the sync, only data that was fsynced is guaranteed. The data of the last rounds
+			// may be incomplete, but their metadata must be in the log.
 			want := afterKill(t, name)
 			for p := range want {
 				if strings.HasPrefix(p, "after/") && p != "after/1/f" {
@@ -146,8 +146,8 @@ func checkStatfs(t testing.TB, f *fs.FS) {
 	}
 }
 
-// TestReplayPowerCut: recovery cut at any write, then done again, ends in the
-// same filesystem.
+// TestReplayPowerCut checks that a recovery that loses power at any write produces the same
+// filesystem when it is repeated.
 func TestReplayPowerCut(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Load(t, gfstest.Dirty4096))
@@ -184,8 +184,8 @@ func TestReplayPowerCut(t *testing.T) {
 	}
 }
 
-// TestCommitPowerCut: a transaction cut at any write is there whole or not at
-// all.
+// TestCommitPowerCut checks that a transaction that loses power at any write is applied completely
+// or not at all.
 func TestCommitPowerCut(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{Journals: 2}))
@@ -203,7 +203,7 @@ func TestCommitPowerCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 200 { // enough for a hashed directory: many blocks
+	for i := range 200 { // enough for a hashed directory with many blocks
 		a, err := tx.Alloc(true)
 		if err != nil {
 			t.Fatal(err)
@@ -248,7 +248,7 @@ func TestCommitPowerCut(t *testing.T) {
 	if seen[0] == 0 || seen[200] == 0 {
 		t.Errorf("states seen: %v", seen)
 	}
-	// The end state, judged by the real tool.
+	// Check the final state with fsck.gfs2.
 	path := gfstest.Make(t, 64<<20, mkfs.Config{Journals: 2})
 	d := gfstest.Open(t, path)
 	buf := make([]byte, 1<<20)
@@ -263,8 +263,8 @@ func TestCommitPowerCut(t *testing.T) {
 	gfstest.FsckClean(t, path)
 }
 
-// TestTooBig: a transaction that the log cannot hold is refused and changes
-// nothing that counts.
+// TestTooBig checks that a transaction that does not fit in the log is rejected and has no visible
+// effect.
 func TestTooBig(t *testing.T) {
 	t.Parallel()
 	d := gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -290,8 +290,8 @@ func TestTooBig(t *testing.T) {
 	}
 }
 
-// TestDamagedJournal: no damage to a dirty journal makes recovery panic, hang
-// or write outside the filesystem; it replays or says why not.
+// TestDamagedJournal checks that no damage to a dirty journal makes recovery panic, hang or write
+// outside the filesystem. Recovery must either replay the journal or return an error.
 func TestDamagedJournal(t *testing.T) {
 	t.Parallel()
 	base := gfstest.Open(t, gfstest.Load(t, gfstest.Dirty4096))
