@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// tree gives the md5 of every regular file, and the inodes by path.
+// tree returns the MD5 of every regular file, and the inodes by path.
 func tree(t testing.TB, s fs.Store, root uint64) (map[string]string, map[string]*fs.Inode) {
 	sums, inodes := map[string]string{}, map[string]*fs.Inode{}
 	var walk func(path string, addr uint64)
@@ -58,8 +58,8 @@ func tree(t testing.TB, s fs.Store, root uint64) (map[string]string, map[string]
 	return sums, inodes
 }
 
-// TestKernelTree: what the kernel wrote, we read: every file's content, the
-// hashed directory, attributes inline, in data blocks and indirect.
+// TestKernelTree reads an image that the kernel wrote: the content of every file, the hashed
+// directory, and attributes that are inline, in data blocks or indirect.
 func TestKernelTree(t *testing.T) {
 	t.Parallel()
 	f, err := fs.Open(gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096)))
@@ -108,7 +108,7 @@ func TestKernelTree(t *testing.T) {
 		t.Error("f3000 has no indirect EA block: the image proves nothing")
 	}
 
-	// Blocks of inodes, the bitmaps and the counters agree.
+	// The blocks of the inodes must agree with the bitmaps and the counters.
 	used := map[uint64]ondisk.BlockState{}
 	count := func(ip *fs.Inode) {
 		used[ip.Num.Addr] = ondisk.DinodeSt
@@ -163,7 +163,7 @@ func TestKernelTree(t *testing.T) {
 	}
 }
 
-// TestReadOnly: an FS refuses every change.
+// TestReadOnly checks that an FS rejects every change.
 func TestReadOnly(t *testing.T) {
 	t.Parallel()
 	f, err := fs.Open(gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{})))
@@ -185,8 +185,8 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// TestTxDirectory: a directory grows through all its forms and shrinks again,
-// in a Tx, against a map; the allocation counters stay right.
+// TestTxDirectory grows a directory through all its forms and shrinks it again within a Tx,
+// comparing it with a map. The allocation counters must stay correct.
 func TestTxDirectory(t *testing.T) {
 	t.Parallel()
 	f, err := fs.Open(gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{BlockSize: 512})))
