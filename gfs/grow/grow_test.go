@@ -27,7 +27,7 @@ func open(t testing.TB, d fs.Reader) *fs.FS {
 	return f
 }
 
-// larger enlarges the file under an image.
+// larger enlarges an image file.
 func larger(t testing.TB, path string, size int64) {
 	t.Helper()
 	if err := os.Truncate(path, size); err != nil {
@@ -74,8 +74,9 @@ func statfs(t testing.TB, f *fs.FS) uint64 {
 	return want.Total
 }
 
-// TestGrow: sizes and block sizes; fsck.gfs2 finds nothing, several times in a
-// row, also from few resource groups (rows 9 and 10 of gfs/fsck/testdata/pains.md).
+// TestGrow grows filesystems of various sizes and block sizes several times in a row, including
+// ones with few resource groups (rows 9 and 10 of gfs/fsck/testdata/pains.md). fsck.gfs2 must find
+// no problems.
 func TestGrow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -113,7 +114,7 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// TestGrowFull: a filesystem without one free block grows.
+// TestGrowFull checks that a filesystem without any free block can grow.
 func TestGrowFull(t *testing.T) {
 	t.Parallel()
 	// 40 resource groups fill the stuffed rindex to its last entry.
@@ -193,8 +194,8 @@ func fill(t testing.TB, d journal.Device, f *fs.FS) {
 	}
 }
 
-// TestGrowHalfEntry: an rindex that gfs2_grow left with part of an entry
-// (row 11 of gfs/fsck/testdata/pains.md).
+// TestGrowHalfEntry grows a filesystem whose rindex ends with a partial entry from gfs2_grow (row
+// 11 of gfs/fsck/testdata/pains.md).
 func TestGrowHalfEntry(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})
@@ -228,7 +229,7 @@ func TestGrowHalfEntry(t *testing.T) {
 	gfstest.FsckClean(t, path)
 }
 
-// judge writes a crash state to a file, and lets fsck.gfs2 look.
+// judge writes a crash state to a file and checks it with fsck.gfs2.
 func judge(t *testing.T, what string, d *disk.Overlay) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "state")
@@ -263,8 +264,8 @@ func judge(t *testing.T, what string, d *disk.Overlay) {
 	}
 }
 
-// cut runs a change on an image, cuts the power everywhere, recovers and checks
-// that ok is true of the result; fsck.gfs2 judges every nth state.
+// cut runs a change on an image and simulates a power failure at every point. It recovers each
+// state and checks that ok returns true. fsck.gfs2 checks every nth state.
 func cut(t *testing.T, path string, limit int, change func(d journal.Device, f *fs.FS) error, ok func(f *fs.FS) bool) {
 	base := gfstest.Open(t, path)
 	rec := powercut.New(base)
@@ -321,8 +322,8 @@ func addJournals(n, mb int) func(d journal.Device, f *fs.FS) error {
 	}
 }
 
-// TestAddJournals: the new journals are clean and whole, and can carry a
-// transaction; fsck.gfs2 finds nothing.
+// TestAddJournals checks that the new journals are clean and complete and can carry a transaction,
+// and that fsck.gfs2 finds no problems.
 func TestAddJournals(t *testing.T) {
 	t.Parallel()
 	for _, bs := range []int{512, 1024, 4096} {
@@ -380,8 +381,8 @@ func TestAddJournalsPowerCut(t *testing.T) {
 	}
 }
 
-// TestAddJournalsNoSpace: too little space is known before anything is written
-// (row 12 of gfs/fsck/testdata/pains.md), and an aged filesystem gets its journals in pieces.
+// TestAddJournalsNoSpace checks that a lack of space is detected before anything is written (row 12
+// of gfs/fsck/testdata/pains.md), and that a fragmented filesystem gets fragmented journals.
 func TestAddJournalsNoSpace(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})
@@ -390,7 +391,7 @@ func TestAddJournalsNoSpace(t *testing.T) {
 	if p, err := grow.PlanJournals(f, 5, 32, 1); !errors.Is(err, grow.ErrSpace) || p.Need <= p.Free {
 		t.Errorf("%+v %v", p, err)
 	}
-	// Every third block in use: no run of three.
+	// Mark every third block as used, so that no three free blocks are adjacent.
 	tx, err := f.Begin()
 	if err != nil {
 		t.Fatal(err)
