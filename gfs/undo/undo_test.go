@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// memory is a device.
+// memory is an in-memory device.
 type memory struct{ b []byte }
 
 func (m *memory) ReadAt(p []byte, off int64) (int, error)  { return copy(p, m.b[off:]), nil }
@@ -17,12 +17,12 @@ func (m *memory) WriteAt(p []byte, off int64) (int, error) { return copy(m.b[off
 func (m *memory) Size() int64                              { return int64(len(m.b)) }
 func (m *memory) Flush() error                             { return nil }
 
-// Whatever was written, and wherever the file was cut off by a crash: a device that was not written
-// behind the cut is again what it was.
+// TestRestore truncates the undo file at various points, as a crash would. Restore must return the
+// device to its original content, provided that the writes after that point never reached it.
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	rnd := rand.New(rand.NewPCG(1, 1))
-	old := make([]byte, 1<<20+512) // its last page is a part of one
+	old := make([]byte, 1<<20+512) // ends with a partial page
 	for i := range old {
 		old[i] = byte(rnd.Uint32())
 	}
