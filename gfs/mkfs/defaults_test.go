@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestZeroConfig: each filesystem has an identity and a time of its own.
+// TestZeroConfig checks that each filesystem gets its own UUID and creation time by default.
 func TestZeroConfig(t *testing.T) {
 	t.Parallel()
 	began := time.Now().Unix()

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// A filesystem for two hosts in an image file.
+// This example creates a filesystem for two nodes in an image file.
 func Example() {
 	image, err := os.CreateTemp("", "gfs2")
 	if err != nil {

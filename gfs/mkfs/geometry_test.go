@@ -100,7 +100,8 @@ func makeOurs(t testing.TB, path string, c Config) (Result, error) {
 	return Make(context.Background(), d, l, nil)
 }
 
-// Times, the uuid and the random start of journals may differ, nothing else.
+// volatile matches the only values that may differ: times, the UUID and the random start sequence
+// of the journals.
 var volatile = regexp.MustCompile(`(?m)^  (di_[acm]time|uuid|rg_crc) .*$|Seq: 0x[0-9a-f]+`)
 
 func views(t testing.TB, path string, what ...string) string {
@@ -128,7 +129,7 @@ func fsckClean(t testing.TB, path string) {
 	}
 }
 
-// TestGeometry: the same input gives the geometry of mkfs.gfs2.
+// TestGeometry checks that the same input produces the same geometry as mkfs.gfs2.
 func TestGeometry(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2", "gfs2_edit", "fsck.gfs2")
@@ -165,7 +166,8 @@ func compare(t *testing.T, c combo) {
 	fsckClean(t, ours)
 }
 
-// combos are the corners first, then a walk over the product of the options.
+// combos returns n combinations of options: first the corner cases, then a sample of the product of
+// all options.
 func combos(n int) []combo {
 	d := combo{size: 1 << 30, j: 1, align: -1}
 	with := func(f func(c *combo)) combo { c := d; f(&c); return c }
@@ -186,7 +188,8 @@ func combos(n int) []combo {
 		with(func(c *combo) { c.size, c.J, c.j = 200<<20, 25, 5 }),
 		with(func(c *combo) { c.blocks = 100000 }),
 		with(func(c *combo) { c.format = 1801 }),
-		with(func(c *combo) { c.size, c.r = 1280<<20, 32 }), // 40 resource groups: rindex at the edge of stuffed
+		// 40 resource groups just fill a stuffed rindex.
+		with(func(c *combo) { c.size, c.r = 1280<<20, 32 }),
 	}
 	sizes := []int64{100 << 20, 257 << 20, 513 << 20, 1<<30 + 12345*512, 3 << 30, 9 << 30, 70 << 30}
 	bs := []int{512, 1024, 2048, 4096, 0}
@@ -194,7 +197,7 @@ func combos(n int) []combo {
 	jm := []int{0, 8, 13, 32, 64}
 	rs := []int{0, 32, 33, 100, 512, 2048}
 	st := [][2]uint64{{0, 0}, {0, 0}, {65536, 65536 * 4}, {4096, 4096 * 7}, {1 << 20, 1 << 20}, {524288, 524288 * 3}}
-	// Primes as strides visit the product evenly whatever n is.
+	// Prime strides sample the product evenly for any n.
 	for i := 0; len(out) < n; i++ {
 		s := st[i*13%len(st)]
 		c := combo{size: sizes[i*5%len(sizes)], b: bs[i*7%len(bs)], j: js[i/3%len(js)], J: jm[i/2%len(jm)], r: rs[i*11/4%len(rs)],
@@ -207,7 +210,7 @@ func combos(n int) []combo {
 		}
 		out = append(out, c)
 	}
-	if n >= 100 { // slow ones: many journals, many resource groups
+	if n >= 100 { // slow cases: many journals, many resource groups
 		out = append(out[:n-4],
 			with(func(c *combo) { c.b, c.j, c.J, c.size = 512, 40, 8, 1<<30 }),
 			with(func(c *combo) { c.b, c.j, c.J, c.size = 1024, 60, 8, 2<<30 }),

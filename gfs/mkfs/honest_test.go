@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestHonest: speed does not come from writing less. An image takes as much space as
-// that of mkfs.gfs2, within 5 %, and every block of every journal has a valid header.
+// TestHonest checks that the speed does not come from writing less. An image must take as much
+// space as that of mkfs.gfs2, within 5%, and every block of every journal must have a valid header.
 func TestHonest(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2")

@@ -6,8 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// TestHugeSmallBlocks: 18.55 TB in blocks of 512 bytes, where mkfs.gfs2 once crashed:
-// all of it is in resource groups that do not overlap, and their index is built.
+// TestHugeSmallBlocks plans 18.55 TB with 512-byte blocks, on which mkfs.gfs2 once crashed. The
+// resource groups must cover all of it without overlapping, and the rindex must be built.
 func TestHugeSmallBlocks(t *testing.T) {
 	t.Parallel()
 	const size = 18_550_000_000_000
@@ -39,8 +39,8 @@ func TestHugeSmallBlocks(t *testing.T) {
 	}
 }
 
-// TestTopology: only a sensible optimal I/O size becomes the block size, and only a
-// sensible stripe aligns resource groups.
+// TestTopology checks that only a plausible optimal I/O size becomes the block size, and that only
+// a plausible stripe is used to align resource groups.
 func TestTopology(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -50,7 +50,8 @@ func TestTopology(t *testing.T) {
 	}{
 		{Topology{}, 4096, Align{}},
 		{Topology{Logical: 512, Physical: 512, MinIO: 512, OptIO: 0}, 4096, Align{}},
-		{Topology{Logical: 512, Physical: 512, MinIO: 512, OptIO: 1024}, 4096, Align{}}, // USB sticks say such things
+		// USB sticks report values like these.
+		{Topology{Logical: 512, Physical: 512, MinIO: 512, OptIO: 1024}, 4096, Align{}},
 		{Topology{Logical: 512, Physical: 4096, MinIO: 4096, OptIO: 33553920}, 4096, Align{}},
 		{Topology{Logical: 512, Physical: 512, MinIO: 65536, OptIO: 262144}, 4096, Align{Base: 64, Off: 16}},
 		{Topology{Logical: 512, Physical: 512, MinIO: 524288, OptIO: 524288 * 23}, 4096, Align{Base: 128 * 23, Off: 128}}, // a wide RAID
