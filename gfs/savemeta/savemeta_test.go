@@ -50,7 +50,7 @@ func restore(t testing.TB, saved []byte) string {
 
 var times = regexp.MustCompile(`\r\d+ percent complete\.\r|\d+\.\d+s|/\S+/img|'[^']*'|file-number-\d+|\(\w+ leaf\)`)
 
-// fsck is what fsck.gfs2 -n says, without times and names.
+// fsck returns the output of fsck.gfs2 -n, without times and names.
 func fsck(t testing.TB, path string) string {
 	t.Helper()
 	cmd := exec.Command("fsck.gfs2", "-n", path)
@@ -62,9 +62,9 @@ func fsck(t testing.TB, path string) string {
 	return fmt.Sprintf("%s\nexit %d", times.ReplaceAll(out, nil), cmd.ProcessState.ExitCode())
 }
 
-// TestRoundTrip: fsck.gfs2 says the same of the filesystem made from the saved
-// file as of the original, with a journal to replay, with names or without. (Of a
-// clean one TestWhole proves more.)
+// TestRoundTrip checks that fsck.gfs2 reports the same for a restored filesystem as for the
+// original. It uses images with a dirty journal, saved with and without names. TestWhole checks a
+// clean image more thoroughly.
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -79,8 +79,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// secrets are parts of what users stored in an image, long enough not to be
-// there by accident.
+// secrets returns samples of the user data in an image that are too long to occur by accident.
 func secrets(t testing.TB, path string) (content, names [][]byte) {
 	t.Helper()
 	f, err := fs.Open(gfstest.Open(t, path))
@@ -101,7 +100,8 @@ func secrets(t testing.TB, path string) (content, names [][]byte) {
 		if err != nil {
 			return
 		}
-		_ = ip.EachEA(func(_ string, v []byte) error { some(v); return nil }) // a dirty image lacks some
+		// Ignore errors, because some blocks are missing from a dirty image.
+		_ = ip.EachEA(func(_ string, v []byte) error { some(v); return nil })
 		if !ip.IsDir() {
 			if b, err := ip.ReadAll(1 << 30); err == nil {
 				some(b)
@@ -122,7 +122,7 @@ func secrets(t testing.TB, path string) (content, names [][]byte) {
 	return content, names
 }
 
-// finder looks for many pieces of 8 bytes and more at once.
+// finder searches for many byte strings of at least 8 bytes at once.
 type finder struct {
 	first [1 << 16]bool
 	by8   map[[8]byte][][]byte
@@ -137,8 +137,8 @@ func newFinder(pieces [][]byte) *finder {
 	return f
 }
 
-// in returns the pieces that b holds. It looks at every byte of tens of megabytes,
-// which is no work for the race detector.
+// in returns the byte strings that occur in b. It scans every byte of tens of megabytes, so it is
+// exempt from the race detector.
 //
 //go:norace
 func (f *finder) in(b []byte) map[string]bool {
@@ -155,7 +155,7 @@ func (f *finder) in(b []byte) map[string]bool {
 	return out
 }
 
-// blocks is everything that a saved file holds, without the zeroes.
+// blocks returns all blocks of a saved file, without their trailing zeros.
 func blocks(t testing.TB, saved []byte) []byte {
 	t.Helper()
 	var all []byte
@@ -168,9 +168,9 @@ func blocks(t testing.TB, saved []byte) []byte {
 	return all
 }
 
-// TestNothingLeaks: no file data, stuffed or not, no link target and no value of
-// an attribute is in the saved file, also not from the journals (row 24 of gfs/fsck/testdata/pains.md);
-// with NoNames no name either.
+// TestNothingLeaks checks that the saved file contains no file data (stuffed or not), link targets
+// or attribute values, including copies in the journals (row 24 of gfs/fsck/testdata/pains.md).
+// With NoNames it must contain no names either.
 func TestNothingLeaks(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]Options{gfstest.Clean4096: {}, gfstest.Dirty4096: {NoNames: true}, gfstest.Dirty1024: {NoNames: true}} {
@@ -194,7 +194,7 @@ func TestNothingLeaks(t *testing.T) {
 		if len(found) > 0 {
 			t.Fatalf("%s: holds names: %v", name, found)
 		}
-		// Names of removed files, and of attributes.
+		// Also check the names of deleted files and of attributes.
 		for _, p := range []string{"file-number", "attr0"} {
 			if i := bytes.Index(all, []byte(p)); i >= 0 {
 				t.Errorf("%s: holds a name: %q", name, all[i:i+20])
@@ -203,8 +203,8 @@ func TestNothingLeaks(t *testing.T) {
 	}
 }
 
-// TestWhole: chained leaves, attributes with their data blocks and every
-// directory are there: the restored tree has the inodes of the original.
+// TestWhole checks that the restored tree has all inodes of the original, including every
+// directory, chained leaves, and attributes with their data blocks.
 func TestWhole(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Load(t, gfstest.Clean4096)
@@ -256,9 +256,9 @@ func TestWhole(t *testing.T) {
 	}
 }
 
-// TestRestoreFails: a file that is cut off or has a flipped bit, a small device
-// and one that fails or lies are errors (row 30 of gfs/fsck/testdata/pains.md), and the first two are
-// seen before anything is written.
+// TestRestoreFails checks that Restore fails for a truncated file, a flipped bit, a device that is
+// too small, and a device that fails or drops writes (row 30 of gfs/fsck/testdata/pains.md). It
+// must detect the first two before it writes anything.
 func TestRestoreFails(t *testing.T) {
 	t.Parallel()
 	saved, _ := save(t, gfstest.Make(t, 64<<20, mkfs.Config{}), Options{})
@@ -276,7 +276,7 @@ func TestRestoreFails(t *testing.T) {
 		}
 		dev := &dev{size: h.Size}
 		if _, err := Restore(dev, bytes.NewReader(bad)); err == nil && !bytes.Equal(bad[headerSize+4:headerSize+10], saved[headerSize+4:headerSize+10]) {
-			continue // gzip's own header has a time and an operating system that nobody reads
+			continue // the time and OS fields of the gzip header are never read
 		} else if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) || dev.writes > 0 {
 			t.Errorf("round %d: %v, %d writes", i, err, dev.writes)
 		}
@@ -293,7 +293,7 @@ func TestRestoreFails(t *testing.T) {
 
 var errIO = errors.New("input/output error")
 
-// dev is a device in memory that may fail at a write or forget one.
+// dev is an in-memory device that can fail or silently drop a write.
 type dev struct {
 	size   int64
 	writes int
@@ -306,8 +306,7 @@ func (d *dev) Flush() error                           { return nil }
 func (d *dev) ReadAt(p []byte, _ int64) (int, error)  { clear(p); return len(p), nil }
 func (d *dev) WriteAt(p []byte, _ int64) (int, error) { d.writes++; return len(p), d.fail }
 
-// TestDamaged: whatever is wrong with a filesystem, it is saved and nothing of
-// the files leaks.
+// TestDamaged checks that a filesystem with any damage can be saved without leaking file content.
 func TestDamaged(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Load(t, gfstest.Clean4096)
@@ -337,7 +336,7 @@ func TestDamaged(t *testing.T) {
 			if !errors.Is(err, fs.ErrCorrupt) && !errors.Is(err, fs.ErrRange) {
 				t.Error(err)
 			}
-			continue // rindex itself
+			continue // the rindex itself is damaged
 		}
 		for p := range find.in(blocks(t, b.Bytes())) {
 			t.Errorf("holds user data: %q", p)
