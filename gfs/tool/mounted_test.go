@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestFindMount: mount points with blanks (row 29 of gfs/fsck/testdata/pains.md), by device and by
-// path, and the sysfs directory by the device number.
+// TestFindMount looks up a mount by device and by path, including a mount point with spaces (row 29
+// of gfs/fsck/testdata/pains.md). The sysfs directory must be found by the device number.
 func TestFindMount(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
