@@ -23,8 +23,8 @@ func open(t *testing.T, path string) (gfstest.File, *fs.FS) {
 	return d, f
 }
 
-// TestEveryField: each field of each structure takes a value of its kind, reads
-// back as it, and nothing else of the block changes but checksums.
+// TestEveryField sets each field of each structure and reads it back. Nothing else in the block may
+// change except checksums.
 func TestEveryField(t *testing.T) {
 	t.Parallel()
 	d, f := open(t, gfstest.Load(t, gfstest.Clean4096))
@@ -36,7 +36,7 @@ func TestEveryField(t *testing.T) {
 		}
 		for _, x := range s.Fields {
 			if x.Name == "mh_magic" || x.Name == "mh_type" || addr == 16 && !strings.HasPrefix(x.Name, "sb_lock") && x.Name != "uuid" {
-				continue // the block would be something else from then on
+				continue // changing these would alter the kind of block
 			}
 			to, want := "0x7", any(uint64(7))
 			switch x.Info.Kind {
@@ -87,8 +87,8 @@ func TestEveryField(t *testing.T) {
 	}
 }
 
-// TestRefused: a wrong field, type or range changes nothing, also not the right
-// ones beside it.
+// TestRefused checks that an invalid field, type or value prevents the whole change, including the
+// valid fields in it.
 func TestRefused(t *testing.T) {
 	t.Parallel()
 	d, f := open(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -102,7 +102,7 @@ func TestRefused(t *testing.T) {
 		{"root", Set{"di_nlink", "0x100000000"}, ErrValue},
 		{"root", Set{"di_nlink", "-1"}, ErrValue},
 		{"root", Set{"di_height", "65536"}, ErrValue},
-		{"sb", Set{"no_addr", "1"}, ErrField}, // two of them
+		{"sb", Set{"no_addr", "1"}, ErrField}, // ambiguous
 		{"sb", Set{"uuid", "1"}, ErrValue},
 		{"sb", Set{"sb_lockproto", strings.Repeat("x", 64)}, ErrValue},
 		{"0", Set{"x", "1"}, ErrField},
@@ -123,7 +123,7 @@ func TestRefused(t *testing.T) {
 			t.Errorf("view %q", v)
 		}
 	}
-	// The content of system files, by name.
+	// The content of system files can be edited by field name.
 	addr, err := Find(f, "statfs")
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestJSON: fields are an object in the order of the disk.
+// TestJSON checks that fields are encoded as an object in on-disk order.
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	_, f := open(t, gfstest.Load(t, gfstest.Clean4096))
