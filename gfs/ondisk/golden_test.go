@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestRealImage reads an image of the real mkfs.gfs2 block by block: every
-// checksum is right, every bitmap agrees with its header, and
-// every structure survives decode and encode unchanged.
+// TestRealImage reads an image from the real mkfs.gfs2 block by block. Every checksum must be
+// valid, every bitmap must agree with its header, and every structure must survive decoding and
+// encoding unchanged.
 func TestRealImage(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2")
@@ -117,8 +117,8 @@ func checkImage(t *testing.T, img []byte) {
 			}
 			v = new(MetaHeader)
 		}
-		// mkfs leaves reserved bytes zero, so the encoding over zeroes is the
-		// original, at least as far as the structure reaches.
+		// mkfs leaves reserved bytes zero, so encoding into a zeroed buffer must reproduce the
+		// original up to the end of the structure.
 		if err := v.Decode(b); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ type codec interface {
 	Encode([]byte) error
 }
 
-// structures lists every structure: its size, a maker and its table.
+// structures lists every structure with its size, a constructor and its fields.
 var structures = []struct {
 	name   string
 	size   int
@@ -40,8 +40,8 @@ var structures = []struct {
 	{"quota_lvb", 32, func() codec { return new(QuotaLVB) }, quotaLVBLayout.infos()},
 }
 
-// TestTables: fields lie inside their structure and do not overlap, and the
-// sizes are those of the kernel's include/uapi/linux/gfs2_ondisk.h.
+// TestTables checks that fields stay within their structure and do not overlap, and that the sizes
+// match the kernel's include/uapi/linux/gfs2_ondisk.h.
 func TestTables(t *testing.T) {
 	for _, s := range structures {
 		used := make([]string, s.size)
@@ -65,8 +65,8 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestRoundTrip: decode then encode gives the bytes back, over any background;
-// reserved bytes of the target survive.
+// TestRoundTrip checks that decoding and then encoding reproduces the bytes and preserves the
+// reserved bytes of the destination, whatever they contain.
 func TestRoundTrip(t *testing.T) {
 	for _, s := range structures {
 		t.Run(s.name, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestFieldUint(t *testing.T) {
 	})
 }
 
-// TestNameHash: values from directories that mkfs.gfs2 made (gfs2_edit -p master).
+// TestNameHash checks hashes taken from directories that mkfs.gfs2 created (gfs2_edit -p master).
 func TestNameHash(t *testing.T) {
 	for name, want := range map[string]uint32{".": 0x0ED4E242, "..": 0x9608161C, "journal0": 0xFC7745EB} {
 		if got := NameHash([]byte(name)); got != want {
@@ -155,8 +155,8 @@ func TestGeometryNumbers(t *testing.T) {
 	}
 }
 
-// TestBitmap: Set and Get agree with a plain slice over all header blocks of a
-// resource group, and the counts add up.
+// TestBitmap checks SetState and GetState against a model over all header blocks of a resource
+// group, and that the counts add up.
 func TestBitmap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g, _ := NewGeometry(512 << rapid.IntRange(0, 3).Draw(t, "shift"))
@@ -200,7 +200,7 @@ func TestBitmap(t *testing.T) {
 	})
 }
 
-// TestDirBlock: a directory block against a map.
+// TestDirBlock checks the operations on a directory block against a map.
 func TestDirBlock(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := make([]byte, 512<<rapid.IntRange(0, 3).Draw(t, "shift"))
@@ -249,7 +249,7 @@ func TestDirBlock(t *testing.T) {
 	})
 }
 
-// FuzzBlock: nothing in a block of any content makes a decoder panic or loop.
+// FuzzBlock checks that no block content makes a decoder panic or loop.
 func FuzzBlock(f *testing.F) {
 	for t := TypeNone; t <= TypeQC; t++ {
 		b := make([]byte, 512)
