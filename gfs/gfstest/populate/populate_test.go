@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// TestFill: both checkers accept what it makes, over several resource groups and
+// TestFill checks that both checkers accept a populated filesystem with several resource groups and
 // hashed directories.
 func TestFill(t *testing.T) {
 	t.Parallel()
