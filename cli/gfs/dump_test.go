@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// What gfs2_edit 3.5.0 prints and we print otherwise, or not. Everything else
-// is the same to the byte, but for empty lines and blanks at the end of a line.
+// These rules list the intentional differences from the output of gfs2_edit 3.5.0. Everything else
+// is identical byte for byte, except for empty lines and trailing spaces.
 var (
 	editTheirs = []struct {
 		re, why, with string
@@ -36,7 +36,7 @@ var (
 	upper  = regexp.MustCompile("\x01[0-9A-F]+")
 )
 
-// TestLikeGfs2Edit: who knows gfs2_edit -p finds the same in ours.
+// TestLikeGfs2Edit checks that gfs2_edit -p prints the same output as the original.
 func TestLikeGfs2Edit(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "gfs2_edit")
@@ -62,24 +62,24 @@ func TestLikeGfs2Edit(t *testing.T) {
 			t.Errorf("gfs2_edit -p %s: exit %d %s, -real +ours\n%s", v, got.rc, got.err, d)
 		}
 	}
-	// A dirty journal, without the first line.
+	// Compare the dump of a dirty journal.
 	dirty := gfstest.Load(t, gfstest.Dirty4096)
 	if d := cmp.Diff(norm(theirs(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil), norm(ours(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil)); d != "" {
 		t.Errorf("journal0: %s", d)
 	}
-	// Without a view it shows the superblock, as the manual of the real one says.
+	// Without a view, the command shows the superblock, as the original's manual specifies.
 	if r := ours(t, "", "gfs2_edit", "-p", img); r.rc != 0 || !strings.Contains(r.out, "sb_bsize") {
 		t.Errorf("%+v", r)
 	}
-	// Where the real one invents: it prints a group of zeroes, and reads the
-	// value of an attribute as the next one.
+	// The original prints bogus output in these cases. It shows a nonexistent group as zeros, and
+	// parses the value of an attribute as the next attribute.
 	if r := ours(t, "", "gfs2_edit", "-p", "rg", "99", img); r.rc != 1 || !strings.Contains(r.err, "there are 3 resource groups, 0 to 2") {
 		t.Errorf("%+v", r)
 	}
 	if r := ours(t, "", "gfs2_edit", "-p", "0x20bc", img); strings.Count(r.out, "ea_rec_len") != 2 || !strings.Contains(r.out, "user.big\n") {
 		t.Errorf("%+v", r)
 	}
-	// A change, and the real one reads it.
+	// Change a field and read it back with the original.
 	if r := ours(t, "", "gfs2_edit", "-p", "4657", "field", "di_nlink", "5", img); r.rc != 0 {
 		t.Errorf("%+v", r)
 	}

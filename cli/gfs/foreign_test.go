@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
 )
 
-// What is written on a disk that somebody brings stays text.
+// TestForeignNamesStayText checks that no command prints control characters from an untrusted disk.
 func TestForeignNamesStayText(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{LockTable: "alpha:forgedxxxx", Journals: 1})

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
 )
 
-// TestFsck: exit statuses and the last line for each way to call it.
+// TestFsck checks the exit status and the last line of output for each mode.
 func TestFsck(t *testing.T) {
 	t.Parallel()
 	run := func(stdin string, rc int, want string, args ...string) {
@@ -46,7 +46,7 @@ func TestFsck(t *testing.T) {
 	run("", 0, ": no errors.\n", "-n", dirty)
 	gfstest.FsckClean(t, dirty)
 
-	// Preen touches no cluster filesystem that a node may have mounted.
+	// Preen must not modify a cluster filesystem that a node may have mounted.
 	shared := gfstest.Load(t, gfstest.Dirty4096)
 	d := gfstest.Open(t, shared)
 	if err := tool.EditSuper(d, func(sb *ondisk.Superblock) error {
@@ -81,8 +81,8 @@ func TestFsck(t *testing.T) {
 	}
 }
 
-// TestFsckShort: a device that ends within its filesystem, as one that was reduced does, is left alone by
-// every way to call it, also by the one that a boot uses.
+// TestFsckShort checks that no mode, including the one used at boot, modifies a device that is
+// smaller than its filesystem, such as a shrunk volume.
 func TestFsckShort(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 100<<20, mkfs.Config{RGMB: 32})
@@ -108,10 +108,10 @@ func TestFsckShort(t *testing.T) {
 	}
 }
 
-// TestUndo: a repair is taken back byte for byte.
+// TestUndo checks that a repair is rolled back byte for byte.
 func TestUndo(t *testing.T) {
 	t.Parallel()
-	hurt := gfstest.Load(t, gfstest.Dirty4096) // replays count, too
+	hurt := gfstest.Load(t, gfstest.Dirty4096) // the journal replay is undone too
 	f, err := fs.Open(gfstest.Open(t, hurt))
 	if err != nil {
 		t.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// TestGrowJadd: the two commands on an unmounted filesystem, which the
-// originals refuse (row 14 of gfs/fsck/testdata/pains.md).
+// TestGrowJadd runs gfs2_grow and gfs2_jadd on an unmounted filesystem, which the originals refuse
+// (row 14 of gfs/fsck/testdata/pains.md).
 func TestGrowJadd(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{})

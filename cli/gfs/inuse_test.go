@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 )
 
-// TestInUse: what writes asks clusterd first, and leaves a filesystem alone that
-// a node has mounted.
+// TestInUse checks that commands query clusterd before they write, and do not modify a filesystem
+// that a node has mounted.
 func TestInUse(t *testing.T) {
 	sock := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", sock)
@@ -58,7 +58,7 @@ func TestInUse(t *testing.T) {
 	run(0, "", "mkfs-gfs", "-O", "-t", "shop:data")
 }
 
-// TestServed: a file that clusterd serves as a disk is a host's.
+// TestServed checks that commands refuse to write to a file that clusterd exports as a disk.
 func TestServed(t *testing.T) {
 	t.Parallel()
 	img := filepath.Join(t.TempDir(), "img")

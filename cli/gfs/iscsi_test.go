@@ -12,12 +12,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestISCSI: mkfs on a LUN of tgtd through our initiator; fsck.gfs2 reads the
-// backing file.
+// TestISCSI runs mkfs on a tgtd LUN through the built-in initiator, and checks the backing file
+// with fsck.gfs2.
 func TestISCSI(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgtd", "tgtadm", "fsck.gfs2")
-	dir, err := os.MkdirTemp("", "gfs") // Unix socket paths are short
+	dir, err := os.MkdirTemp("", "gfs") // Unix socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,8 @@ func TestISCSI(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	if strings.TrimSpace(up) != "Portal: "+portal+",1" {
-		t.Fatalf("tgtd did not get its port: %s", up) // another process took it: tgtd falls back to 3260
+		// tgtd falls back to port 3260 if another process has taken the port.
+		t.Fatalf("tgtd did not get its port: %s", up)
 	}
 	img := filepath.Join(dir, "lun")
 	if err := os.WriteFile(img, nil, 0o600); err != nil {

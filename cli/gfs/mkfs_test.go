@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// result is what a command did.
+// result holds the exit status and output of a command.
 type result struct {
 	rc       int
 	out, err string
@@ -60,8 +60,8 @@ func image(t testing.TB, size int64) string {
 	return p
 }
 
-// TestRefused: the text and the exit status of mkfs.gfs2 3.5.0. Ours may add
-// lines that say what to type.
+// TestRefused checks that error messages and exit statuses match mkfs.gfs2 3.5.0. Additional hint
+// lines are allowed.
 func TestRefused(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2")
@@ -107,8 +107,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestStricter: inputs that mkfs.gfs2 takes and misreads, or that no kernel can
-// mount.
+// TestStricter checks the rejection of inputs that mkfs.gfs2 accepts but misparses, or whose result
+// no kernel can mount.
 func TestStricter(t *testing.T) {
 	t.Parallel()
 	for args, text := range map[string]string{
@@ -138,8 +138,8 @@ func TestStricter(t *testing.T) {
 
 var uuidRE = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`)
 
-// TestOutput: the same lines as mkfs.gfs2, including the prompt, for each kind
-// of answer.
+// TestOutput checks that the output, including the prompt, matches mkfs.gfs2 for each kind of user
+// response.
 func TestOutput(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2")
@@ -150,7 +150,7 @@ func TestOutput(t *testing.T) {
 	} {
 		img := image(t, 64<<20)
 		args := append(strings.Fields(c.args), img)
-		// The second run finds what the first has made.
+		// The second run detects the filesystem that the first run created.
 		for run := range 2 {
 			want := theirs(t, c.stdin, "mkfs.gfs2", args...)
 			if run == 0 {
@@ -167,7 +167,7 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// TestGFS1Face: gfs_mkfs as in the tutorial.
+// TestGFS1Face runs gfs_mkfs as in the tutorial.
 func TestGFS1Face(t *testing.T) {
 	t.Parallel()
 	img := image(t, 1<<30)
@@ -207,7 +207,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// head is the start of an image, where mkfs would write first.
+// head returns the start of an image, which mkfs would overwrite first.
 func head(t *testing.T, path string) []byte {
 	b := make([]byte, 1<<20)
 	f, err := os.Open(path)
@@ -223,8 +223,8 @@ func head(t *testing.T, path string) []byte {
 	return b
 }
 
-// TestProbe: everything in the signature table is named before it is destroyed,
-// and where the real program is there it agrees.
+// TestProbe checks that mkfs names every content type in the signature table before destroying it,
+// and that the original agrees if it is installed.
 func TestProbe(t *testing.T) {
 	t.Parallel()
 	put := func(off int64, b string) func(t *testing.T, p string) {
@@ -290,7 +290,7 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// lun is a block.Device over a file, and counts what a filesystem maker asks of it.
+// lun is a file-backed block.Device that records what mkfs does with it.
 type lun struct {
 	f                *os.File
 	unmapped, closed bool
@@ -329,8 +329,8 @@ func (l *lun) Extents(_ context.Context, off, n int64) ([]block.Extent, error) {
 }
 func (l *lun) Close() error { l.closed = true; return l.f.Close() }
 
-// TestLUN: a filesystem on a block.Device, opened by its URL; a write error is
-// reported and leaves no filesystem behind.
+// TestLUN creates a filesystem on a block.Device that is opened by URL. A write error must be
+// reported and must leave no filesystem behind.
 func TestLUN(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")

@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// loop makes a block device of an image.
+// loop attaches an image to a loop device.
 func loop(t *testing.T, img string) string {
 	t.Helper()
 	testproc.NeedRoot(t, "to attach a loop device")
@@ -36,8 +36,8 @@ func loop(t *testing.T, img string) string {
 	return dev
 }
 
-// TestMountRefusals: each reason why a host may not mount a cluster's filesystem
-// now, with the next command; the kernel is asked only when there is none.
+// TestMountRefusals covers each reason for refusing to mount a cluster filesystem, and its hint.
+// mount(2) must be called only if no reason applies.
 func TestMountRefusals(t *testing.T) {
 	t.Parallel()
 	dev := loop(t, gfstest.Make(t, 64<<20, mkfs.Config{LockTable: "gfscluster:gfslv", LockProto: "lock_dlm"}))
@@ -47,7 +47,7 @@ func TestMountRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name, args string
 		change     func(s *api.Status)
-		err        error // of clusterd
+		err        error // from clusterd
 		kernel     error
 		rc         int
 		text, data string
@@ -96,7 +96,8 @@ func TestMountRefusals(t *testing.T) {
 	}
 }
 
-// A signal that ends the kernel's wait for the other hosts fails a mount only if it was meant to.
+// TestMountInterrupted checks that a signal during the kernel's wait for the other nodes fails the
+// mount only if the signal was meant to stop the command.
 func TestMountInterrupted(t *testing.T) {
 	t.Parallel()
 	dev := loop(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -123,7 +124,7 @@ func TestMountInterrupted(t *testing.T) {
 	}
 }
 
-// TestMargs: arguments are for the next mount that succeeds, and for it only.
+// TestMargs checks that saved arguments apply to the next successful mount and to no later one.
 func TestMargs(t *testing.T) {
 	t.Parallel()
 	dev := loop(t, gfstest.Make(t, 64<<20, mkfs.Config{}))
@@ -144,7 +145,7 @@ func TestMargs(t *testing.T) {
 			t.Errorf("%q: exit %d\n%s", args, rc, e.String())
 		}
 	}
-	run(0, "mount.gfs", dev, "/x", "-f") // no folder yet
+	run(0, "mount.gfs", dev, "/x", "-f") // the directory does not exist yet
 	run(1, "gfs_tool", "margs", "nosuch=1")
 	run(1, "gfs_tool", "margs")
 	run(0, "gfs_tool", "margs", "lockproto=lock_nolock,noacl,noatime")

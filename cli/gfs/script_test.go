@@ -14,7 +14,7 @@ func TestMain(m *testing.M) {
 	for _, f := range Faces() {
 		name := f.Name
 		if name == "mkfs.gfs2" || name == "fsck.gfs2" || name == "tunegfs2" || name == "gfs2_edit" {
-			continue // scripts mean the real one
+			continue // in scripts, these names run the original tools
 		}
 		cmds[name] = func() { os.Exit(Main(name, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }
 	}

@@ -32,7 +32,7 @@ func HideSecrets(args []string, out, errs io.Writer) (io.Writer, io.Writer) {
 		hidden := a
 		for _, re := range urlSecrets {
 			m := re.FindStringSubmatchIndex(hidden)
-			// an IQN, as in initiator.ParseURL
+			// A colon in an IQN is part of the initiator name, as in initiator.ParseURL.
 			if m != nil && !(hidden[m[2]-1] == ':' && strings.HasPrefix(hidden, "iscsi://iqn.")) {
 				hidden = hidden[:m[2]] + "…" + hidden[m[3]:]
 			}

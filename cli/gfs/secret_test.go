@@ -13,7 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
-// TestSecretsStayHidden: the secret of a URL reaches the initiator, and no output.
+// TestSecretsStayHidden checks that the secret in a URL reaches the initiator but appears in no
+// output.
 func TestSecretsStayHidden(t *testing.T) {
 	img := filepath.Join(t.TempDir(), "img")
 	if err := os.WriteFile(img, nil, 0o600); err != nil {
@@ -69,7 +70,8 @@ func TestSecretFromFile(t *testing.T) {
 	}
 }
 
-// TestColonHidden: also a password behind a colon is one, and an initiator's name has none.
+// TestColonHidden checks that a password after a colon is redacted, and that the colon in an
+// initiator name is not mistaken for one.
 func TestColonHidden(t *testing.T) {
 	for url, want := range map[string]string{
 		"iscsi://iqbal:correct-horse@h/iqn.2026-01.x:t/1":    "iscsi://iqbal:…@h/iqn.2026-01.x:t/1",

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestTunegfs2: the same script on the same filesystem gives the same answers
-// and the same superblock as the real tool.
+// TestTunegfs2 checks that the same commands on the same filesystem produce the same output and
+// superblock as the original tool.
 func TestTunegfs2(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tunegfs2", "fsck.gfs2")
@@ -47,7 +47,7 @@ func TestTunegfs2(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The real one leaves the rest of a longer name behind the new one.
+		// The original leaves the tail of a longer old name after the new name.
 		if err := tool.SetName(&s.LockTable, ondisk.CString(s.LockTable[:])); err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +57,7 @@ func TestTunegfs2(t *testing.T) {
 		t.Error(d)
 	}
 	gfstest.FsckClean(t, img[1])
-	// Where the real one says nothing and does nothing.
+	// The original silently ignores these invalid arguments.
 	for args, want := range map[string]string{"-U zz": "Invalid UUID 'zz'", "-o foo=1": "Invalid option 'foo'"} {
 		if r := ours(t, "", "tunegfs2", append(strings.Fields(args), img[1])...); r.rc != 65 || !strings.HasPrefix(r.err, want) {
 			t.Errorf("%s: %+v", args, r)
@@ -65,7 +65,7 @@ func TestTunegfs2(t *testing.T) {
 	}
 }
 
-// TestGfsTool: gfs_tool on a device; the layout of df is GFS1's.
+// TestGfsTool runs gfs_tool on a device. The df output must have the GFS1 layout.
 func TestGfsTool(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{LockTable: "gfscluster:gfslv", Journals: 2})
