@@ -32,21 +32,21 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var now = time.Date(2026, 11, 5, 9, 8, 7, 0, time.UTC)
 
-// fake is a daemon with scripted answers: the leader is n2, this host is n3.
+// fake is a clusterd with scripted responses. The leader is n2, and the local node is n3.
 type fake struct {
 	socket string
 	mu     sync.Mutex
 	status func(asked int) any // api.Status or *api.Error
 	asked  int
 	leave  any
-	answer any // to a kill or an import
+	answer any // response to a kill or an import
 	posted []string
 	groups *fakeGroups
 }
 
 func newFake(t *testing.T, status func(int) any) *fake {
 	t.Helper()
-	// Not t.TempDir: its path may be longer than a socket's name may be.
+	// Avoid t.TempDir, whose path may exceed the length limit of a socket name.
 	dir, err := os.MkdirTemp("", "cm")
 	if err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// The nodes stand out of order, as lists by name do.
+// nodes is not in node ID order, just like a list that is sorted by name.
 var nodes = []api.Node{
 	{Name: "n10", Index: 10, State: api.NodeOnline, Incarnation: 123456, Vote: "nonvoter", Raft: "192.0.2.10:7421", API: "192.0.2.10:7420", Since: now.Add(-time.Minute)},
 	{Name: "n1", Index: 1, State: api.NodeLost, Incarnation: 4, Vote: "voter", Raft: "192.0.2.1:7421", Since: now.Add(-3 * time.Minute)},
@@ -212,7 +212,7 @@ func inquorate() api.Status {
 
 func quorate(int) any { return status() }
 
-// The layouts, to the column.
+// TestGolden compares the output with golden files, column for column.
 func TestGolden(t *testing.T) {
 	t.Parallel()
 	ok, lost := newFake(t, quorate), newFake(t, func(int) any { return inquorate() })
@@ -261,8 +261,8 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// What the originals' format strings give, by hand: a golden file that nobody read
-// would prove nothing.
+// TestLayouts checks lines that were derived by hand from the originals' format strings, because an
+// unreviewed golden file proves nothing.
 func TestLayouts(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -292,8 +292,8 @@ func TestLayouts(t *testing.T) {
 	has("clustat -x", `    <node name="n3" state="1" local="1" estranged="0" rgmanager="0" rgmanager_master="0" qdisk="0" nodeid="0x00000003"/>`, `  <quorum quorate="1" groupmember="0"/>`)
 }
 
-// Exit statuses and words of the originals; what is refused names the command
-// that does it.
+// TestAnswers checks that exit statuses and messages match the originals, and that each refusal
+// names the command to use instead.
 func TestAnswers(t *testing.T) {
 	t.Parallel()
 	ok, lost := newFake(t, quorate), newFake(t, func(int) any { return inquorate() })
@@ -337,7 +337,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// A member is fenced on an operator's word, by either name.
+// TestKill checks that an operator can fence a member with either cman_tool kill or fence_node.
 func TestKill(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -347,7 +347,8 @@ func TestKill(t *testing.T) {
 	if diff := cmp.Diff([]string{`{"node":"n2","reason":"cman_tool kill","confirm":"n2"}`, `{"node":"n10","reason":"cman_tool kill","confirm":"n10"}`}, f.posted); diff != "" {
 		t.Error(diff)
 	}
-	// The history knows of a fence of n10 in incarnation 3, and it is 123456: not that one.
+	// The history has a fence of n10 in incarnation 3. It must not count for the current
+	// incarnation, 123456.
 	f = newFake(t, func(int) any {
 		s := status()
 		s.Fences = append(s.Fences, api.Fence{Node: "n10", Waiting: "an operator who has reset it: clusteradm fence_manual n10"})
@@ -373,7 +374,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// cman_tool version -r takes the host's cluster.conf over.
+// TestReload checks that cman_tool version -r imports the local cluster.conf.
 func TestReload(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -408,7 +409,7 @@ func TestReload(t *testing.T) {
 	}
 }
 
-// Two voters with an arbiter are a two_node cluster.
+// TestTwoNode checks that two voters with an arbiter are shown as a two_node cluster.
 func TestTwoNode(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, func(int) any {
@@ -425,7 +426,7 @@ func TestTwoNode(t *testing.T) {
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, func(n int) any {
-		if n > 3 { // the first look, and two while waiting
+		if n > 3 { // after the initial request and two polls
 			return api.Status{Health: api.HealthUninit, Node: "n3"}
 		}
 		return status()
@@ -447,12 +448,12 @@ func TestLeave(t *testing.T) {
 	}
 }
 
-// clustat -i shows until it is stopped.
+// TestRefresh checks that clustat -i keeps refreshing until it is stopped.
 func TestRefresh(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
 	const page = "\x1b[H\x1b[2JCluster Status"
-	ctx, out := testout.Until(t, "\n"+page) // the second one
+	ctx, out := testout.Until(t, "\n"+page) // the second page
 	code := appOn(f.socket, out, io.Discard).Run(ctx, "clustat", []string{"-i", "1"})
 	if code > 1 || !strings.HasPrefix(out.String(), page) || strings.Count(out.String(), page) < 2 {
 		t.Errorf("exit %d, %q", code, out)

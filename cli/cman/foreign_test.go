@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
 )
 
-// Names of others stay text, whatever prints them.
+// TestForeignNamesStayText checks that no command prints control characters from untrusted names.
 func TestForeignNamesStayText(t *testing.T) {
 	t.Parallel()
 	bad := printabletest.Spoil(t, status(), "n3", "online", "voter", "leader")

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// fakeGroups are services that do at once what is asked for, where they can. fake holds its lock.
+// fakeGroups simulates services that apply each request immediately, if they can. It is guarded by
+// the lock of fake.
 type fakeGroups struct {
 	all    []api.Service
 	locked bool
@@ -68,7 +69,7 @@ func (g *fakeGroups) answer(r *http.Request) any {
 	case s.For == api.ForNode || s.For == api.ForFence || s.For == api.ForPerson:
 	case !starts:
 		s.State, s.Node, s.For = api.ServiceDisabled, "", api.ForStart
-	case q.To == "n10": // where nothing starts
+	case q.To == "n10": // no service can start on n10
 		s.For, s.Why = api.ForNode, "it is to move to n10, and cannot"
 	case q.To != "" && q.To == s.Node:
 		s.For = ""
@@ -81,7 +82,7 @@ func (g *fakeGroups) answer(r *http.Request) any {
 	return *s
 }
 
-// What clustat prints of services, to the column.
+// TestClustatShowsServices checks clustat's service output, column for column.
 func TestClustatShowsServices(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -108,7 +109,8 @@ func TestClustatShowsServices(t *testing.T) {
 	}
 }
 
-// The exit status of clustat -s is the state's number, unless it runs.
+// TestClustatOfOneService checks that clustat -s exits with the number of the service's state,
+// unless the service is running.
 func TestClustatOfOneService(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -124,14 +126,14 @@ func TestClustatOfOneService(t *testing.T) {
 	}
 }
 
-// What clusvcadm says, and its exit status, are what scripts of old clusters read.
+// TestClusvcadm checks the output and exit statuses that existing scripts depend on.
 func TestClusvcadm(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		argv string
 		code int
 		out  string
-		errs string // part of it
+		errs string // part of stderr
 	}{
 		{"-e old", 0, "Local machine trying to enable service:old...Success\nservice:old is now running on n3\n", ""},
 		{"-e old -F", 0, "Local machine trying to enable service:old...Success\nservice:old is now running on \n", ""},
@@ -168,7 +170,7 @@ func TestClusvcadm(t *testing.T) {
 	} {
 		f := newFake(t, quorate)
 		f.groups = someGroups()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // it waits as long as it takes
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // clusvcadm has no timeout
 		code, out, errs := runOn(ctx, f.socket, append([]string{"clusvcadm"}, strings.Fields(c.argv)...)...)
 		cancel()
 		if code != c.code || out != c.out || !strings.Contains(errs, c.errs) || c.errs == "" && errs != "" {
@@ -177,7 +179,8 @@ func TestClusvcadm(t *testing.T) {
 	}
 }
 
-// While services are locked, none can be enabled; and a move that could not be is not left pending.
+// TestClusvcadmLeavesNothingBehind checks that no service can be enabled while services are locked,
+// and that a failed move does not stay pending.
 func TestClusvcadmLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
@@ -192,7 +195,8 @@ func TestClusvcadmLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-// What is refused is not done later, when the node is fenced.
+// TestClusvcadmRefusesAndChangesNothing checks that a refused request cannot take effect later,
+// when the node is fenced.
 func TestClusvcadmRefusesAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]int{"stuck": 254, "lost": 243} {
@@ -207,7 +211,8 @@ func TestClusvcadmRefusesAndChangesNothing(t *testing.T) {
 	}
 }
 
-// A service that is where it is to go is left alone.
+// TestClusvcadmRelocatesToTheOwner checks that a service that already runs on the target node is
+// not restarted.
 func TestClusvcadmRelocatesToTheOwner(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)

@@ -12,7 +12,7 @@ const twoServices = `<cluster name="a" config_version="1"><clusternodes><cluster
 <service name="web" domain="d"><script name="sh" file="/x"/><fs name="data" device="/dev/sdb" mountpoint="/srv"><script name="in" file="/i"/></fs><ip address="192.0.2.1"/></service>
 <service name="old"><ip address="192.0.2.2"/></service></rm></cluster>`
 
-// The order in which services start and stop, as people check a cluster.conf.
+// TestRgTest checks the start and stop order that rg_test prints for a cluster.conf.
 func TestRgTest(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -26,7 +26,7 @@ func TestRgTest(t *testing.T) {
 	for _, c := range []struct {
 		argv string
 		code int
-		out  string // "…" stands for what is before and behind
+		out  string // "…" matches any text before or after
 		errs string
 	}{
 		{"noop " + file + " start service web", 0, "Starting web...\n[start] service:web\n[start] fs:data\n[start] script:in\n[start] ip:192.0.2.1\n[start] script:sh\nStart of web complete\n", "test mode"},
