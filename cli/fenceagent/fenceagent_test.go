@@ -26,8 +26,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// shape lists the elements of a metadata document with their attributes, in order of
-// first sight: "resource-agent>parameters>parameter@name".
+// shape returns the set of element and attribute paths in a metadata document, such as
+// "resource-agent>parameters>parameter@name".
 func shape(t *testing.T, doc []byte) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}
@@ -54,8 +54,8 @@ func shape(t *testing.T, doc []byte) map[string]bool {
 	}
 }
 
-// Our metadata have the elements and attributes that ClusterLabs' own agents have, and
-// every one that all of those have.
+// TestMetadataShape checks that the metadata uses only elements and attributes that ClusterLabs
+// agents use, and includes all that those agents have in common.
 func TestMetadataShape(t *testing.T) {
 	t.Parallel()
 	peers := []string{"fence_dummy", "fence_scsi", "fence_sbd", "fence_ipmilan"}
@@ -85,7 +85,8 @@ func TestMetadataShape(t *testing.T) {
 			}
 		}
 		for k, n := range all {
-			if n == len(peers) && !got[k] && (s != &manual || !strings.HasSuffix(k, "@automatic")) { // which only "on" has
+			// Only the "on" action has the attribute "automatic".
+			if n == len(peers) && !got[k] && (s != &manual || !strings.HasSuffix(k, "@automatic")) {
 				t.Errorf("%s lacks %s", s.name, k)
 			}
 		}
@@ -114,16 +115,16 @@ func TestForms(t *testing.T) {
 	})
 }
 
-// daemon is a clusterd whose cluster has one node n2, in a state that the test sets.
+// daemon is a fake clusterd with a node n2 whose state the test sets.
 type daemon struct {
 	socket string
 	mu     sync.Mutex
 	node   api.Node
 	stale  bool
-	refuse *api.Error // what posts get
+	refuse *api.Error // response to POST requests
 	posts  []string
 	polls  int         // status requests so far
-	onPoll func(n int) // called with mu held before the nth status request is answered
+	onPoll func(n int) // called with mu held before the nth status response
 }
 
 // expiring is a context whose deadline expires when the embedded context is canceled.
@@ -170,7 +171,7 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(d.refuse.Code.HTTP())
 		_ = json.NewEncoder(w).Encode(api.ErrorBody{APIVersion: api.Version, Error: d.refuse})
 		if d.refuse.Code == api.CodeNoQuorum {
-			d.refuse = nil // an election is over by the next time
+			d.refuse = nil // the election is over by the next request
 		}
 		return
 	}
@@ -217,7 +218,7 @@ func TestStatus(t *testing.T) {
 		{"action=status\nplug=n9", false, 1, "no node is called n9"}, {"action=status", false, 1, "no node is given"}, {"action=monitor", false, 0, ""},
 		{"action=list", false, 0, "n1,\nn2,\n"}, {"action=list-status", false, 0, "n1,,on\nn2,,off\n"}, {"action=reboot\nplug=n2", false, 1, "no action"},
 		{"action=validate-all\nplug=n2", false, 0, ""},
-		// Without a quorum nobody says that a node is off.
+		// Without quorum, the agent must not report a node as off.
 		{"action=status\nplug=n2", true, 1, "no quorum"}, {"action=monitor", true, 1, "no quorum"},
 	} {
 		d.mu.Lock()
@@ -229,7 +230,8 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// off is done when the cluster has the proof, and not before; an election is no failure.
+// TestClusterdOff checks that the off action succeeds only after the fence is confirmed, and that a
+// leader election does not make it fail.
 func TestClusterdOff(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
@@ -237,7 +239,7 @@ func TestClusterdOff(t *testing.T) {
 		t.Errorf("power_timeout=0.2: exit %d after %v: %s", st, time.Since(began), out)
 	}
 
-	// The time is up when the agent has seen the node online, however long that takes.
+	// The deadline expires only after the agent has seen the node online, however long that takes.
 	ctx, expire := context.WithCancel(t.Context())
 	defer expire()
 	d := newDaemon(t, api.NodeOnline)
@@ -269,7 +271,8 @@ func TestClusterdOff(t *testing.T) {
 	}
 }
 
-// fence_manual waits: for an operator's word, or for the node's next life.
+// TestManualOff checks that fence_manual waits for manual confirmation or for the node's next
+// incarnation.
 func TestManualOff(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
