@@ -11,25 +11,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// request is what a caller asked for. do may run several times.
+// request describes one I/O call on the device. Its do function may run several times.
 type request struct {
 	op      string
 	off, n  int64
-	writes  bool // changes [off, off+n)
+	writes  bool // the request modifies [off, off+n)
 	durable bool // a write with FUA
-	last    bool // of Close itself
+	last    bool // the final flush, issued by Close
 	do      func(context.Context, *initiator.Device) error
 }
 
 var errClosed = fmt.Errorf("multipath: %w", block.ErrClosed)
 
-// Between two attempts that both reached the logical unit.
+// Limits of the backoff between two attempts that both reached the logical unit.
 const (
 	pauseFirst = 2 * time.Millisecond
 	pauseMost  = 100 * time.Millisecond
 )
 
-// drainMost is how long a call whose context ended, or whose device is closed, waits until its write is settled.
+// drainMost is how long a call keeps waiting for its in-doubt write to settle after its context is
+// done or the device is closed.
 const drainMost = 10 * time.Second
 
 func (d *Device) enter() error {
@@ -94,11 +95,12 @@ func (d *Device) call(ctx context.Context, r request) error {
 	d.dirty.Store(true)
 	var doubt *leg
 	err = d.attempts(ctx, &r, &doubt)
-	d.dirty.Store(true) // a flush that began meanwhile may not have met it
+	d.dirty.Store(true) // a flush that began in the meantime may not cover this write
 	if doubt == nil {
 		d.ranges.unlock(s)
 	} else {
-		// Nobody knows yet what becomes of it: its blocks stay shut until somebody does.
+		// The write may still execute on the lost path. Keep its range locked until that is no
+		// longer possible.
 		d.wg.Go(func() {
 			d.settled(doubt, nil)
 			d.ranges.unlock(s)
@@ -110,10 +112,11 @@ func (d *Device) call(ctx context.Context, r request) error {
 	return nil
 }
 
-// attempts runs r on one path after the other until the logical unit has answered. A
-// write that may still be done on a lost path when it gives up leaves that in doubt.
+// attempts runs r on one path after another until the logical unit returns a final result. If
+// attempts gives up while a write may still execute on a lost session, it stores that session in
+// *doubt.
 func (d *Device) attempts(ctx context.Context, r *request, doubt **leg) error {
-	var since time.Time // of the first failure
+	var since time.Time // time of the first failure
 	var last error
 	pause := pauseFirst
 	for try := 0; ; try++ {
@@ -162,7 +165,7 @@ func (d *Device) attempts(ctx context.Context, r *request, doubt **leg) error {
 	}
 }
 
-// over is why a call gives up.
+// over returns the reason why a call gives up.
 func (d *Device) over(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -175,7 +178,7 @@ func (d *Device) over(ctx context.Context) error {
 	}
 }
 
-// left is what remains of NoPathTimeout.
+// left returns how much of NoPathTimeout remains, counted from since.
 func (d *Device) left(since time.Time) time.Duration {
 	if d.o.NoPathTimeout < 0 {
 		return 1 << 62
@@ -183,7 +186,8 @@ func (d *Device) left(since time.Time) time.Duration {
 	return max(0, d.o.NoPathTimeout-time.Since(since))
 }
 
-// acquire waits for a usable path and counts the call in there.
+// acquire waits for a usable path, adds the call to the path's in-flight counters and returns the
+// path's session.
 func (d *Device) acquire(ctx context.Context, r *request, since *time.Time, last error) (*leg, error) {
 	closing := d.closing
 	if r.last {
@@ -238,10 +242,13 @@ func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
 	load := p.bytes
 	d.mu.Unlock()
 	began := time.Now()
-	// Whoever serves the logical unit may have changed without a word to this path.
+	// If the call is slow, check all paths. Another port may have taken over the logical unit
+	// without any notification on this path.
 	long := time.AfterFunc(slow, func() { d.waiting.Add(1); d.hurryUp() })
 	if r.off+r.n > l.dev.Info().Size {
-		_ = l.dev.Ready(ctx) // it grew, and this path was not told: the attention is met here
+		// The logical unit has grown, and this path still has the old size. TEST UNIT READY picks
+		// up the unit attention that updates it.
+		_ = l.dev.Ready(ctx)
 	}
 	err := r.do(ctx, l.dev)
 	if !long.Stop() {
@@ -261,8 +268,9 @@ func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
 	return err
 }
 
-// rescan asks for the capacity, on one path after the other until r fits: not every target tells when it
-// changes, and a port that does not serve the logical unit may learn of it later than the one that does.
+// rescan reads the capacity on one path after another until r is within range. Not every target
+// reports a capacity change, and a port that does not serve the logical unit may see the change
+// later than the port that does.
 func (d *Device) rescan(ctx context.Context, r *request) {
 	d.mu.Lock()
 	var legs []*leg
@@ -292,7 +300,7 @@ func (d *Device) rescan(ctx context.Context, r *request) {
 	}
 }
 
-// sizeLocked takes the capacity over from a path that was told another one.
+// sizeLocked updates the device's capacity if the capacity reported on l has changed.
 func (d *Device) sizeLocked(l *leg, i block.Info) {
 	if i.Size != l.size {
 		l.size = i.Size
@@ -300,8 +308,8 @@ func (d *Device) sizeLocked(l *leg, i block.Info) {
 	}
 }
 
-// final tells whether an error is the logical unit's own, so that another path would say
-// the same.
+// final reports whether err comes from the logical unit itself, so that another path would return
+// the same error.
 func final(err error, lost bool) bool {
 	var se *initiator.StatusError
 	if !errors.As(err, &se) {
@@ -318,7 +326,8 @@ func final(err error, lost bool) bool {
 	case scsi.NotReady, scsi.UnitAttention, scsi.AbortedCommand:
 		return false
 	case scsi.IllegalRequest:
-		// This port does not have the logical unit (any more); others may.
+		// "Logical unit not supported" is not final. This port does not have the logical unit, or
+		// no longer has it, but other ports may.
 		return se.Sense.Code != scsi.ASCLUNotSupported
 	}
 	return true

@@ -6,27 +6,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Selector says which path of a group takes the next command.
+// Selector is the policy that picks a path within a path group for the next command.
 type Selector uint8
 
-// Selectors, by the names that dm-multipath has for them.
+// The selectors have the same names as in dm-multipath.
 const (
-	ServiceTime Selector = iota // least bytes in flight, by the throughput of the path
+	ServiceTime Selector = iota // fewest bytes in flight, relative to the path's throughput
 	QueueLength                 // fewest calls in flight
 	RoundRobin
 )
 
-// Failback says when commands return to a better group of paths that came back. What is
-// in flight is never touched.
+// Failback determines when commands return to a higher-priority path group that has recovered.
+// Commands in flight are never affected.
 type Failback time.Duration
 
-// Failback policies; any positive one waits for so long (deferred).
+// Failback policies. A positive value means deferred failback after that duration.
 const (
 	FailbackImmediate Failback = 0
-	FailbackManual    Failback = -1 // on FailbackNow, or when the present group is lost
+	FailbackManual    Failback = -1 // on FailbackNow, or when the current group is lost
 )
 
-// priority is that of multipathd's alua prioritizer.
+// priority returns the path priority that multipathd's alua prioritizer would assign.
 func priority(s scsi.AccessState, preferred bool) int {
 	p := 0
 	switch s {
@@ -43,24 +43,24 @@ func priority(s scsi.AccessState, preferred bool) int {
 	return p
 }
 
-// active tells whether a port in this state does I/O.
+// active reports whether a port in state s serves I/O.
 func active(s scsi.AccessState) bool {
 	return s == scsi.AccessOptimized || s == scsi.AccessNonOptimized
 }
 
-// chooser is what the choice of a path remembers.
+// chooser holds the state of path selection.
 type chooser struct {
 	group  int       // priority of the group in use, 0 = none yet
-	better time.Time // since when there is a better one
+	better time.Time // when a better group became available
 	turn   int
 }
 
-// pickLocked is the path for a command of n bytes, or nil if none is usable.
+// pickLocked returns the path for a command of n bytes, or nil if no path is usable.
 func (d *Device) pickLocked(n int64) *path {
 	now := time.Now()
 	c := &d.mu.chooser
 	best, current := 0, false
-	// A marginal path counts only where there is no other.
+	// Marginal paths are considered only if no other path is usable.
 	for _, marginal := range []bool{false, true} {
 		for _, p := range d.mu.paths {
 			if p.usableLocked() && p.marginalLocked(now) == marginal {
@@ -115,12 +115,13 @@ func (d *Device) selectLocked(n int64, group int, marginal bool, now time.Time) 
 	return out
 }
 
-// overhead is what a command costs beside its data, in bytes, so that small ones count.
+// overhead is the fixed cost of a command in bytes. It is added to the data length so that small
+// commands count as load.
 const overhead = 4096
 
-// tookLocked learns the throughput of a path from a call that found load bytes in
-// flight, its own included, when it began: by the time that it was answered they were
-// all served.
+// tookLocked updates the path's throughput estimate from a completed call. load is the number of
+// bytes in flight when the call began, including its own. The estimate assumes that all of them
+// were transferred by the time the call completed.
 func (p *path) tookLocked(load int64, took time.Duration) {
 	s := float64(load) / max(took.Seconds(), 1e-6)
 	if p.speed == 0 {

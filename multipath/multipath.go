@@ -1,51 +1,48 @@
-// Package multipath gives one block.Device over several iSCSI paths to the same
-// logical unit, in user space. Where the kernel's dm-multipath is present it does that
-// work, and this package is not needed.
+// Package multipath provides one block.Device over several iSCSI paths to the same logical unit, in
+// user space. It is not needed where the kernel's dm-multipath is available.
 //
-// A path is a portal, a target and a LUN. What is found there must carry the same
-// designator in VPD page 83h as the other paths. Paths are grouped by the access state
-// that REPORT TARGET PORT GROUPS gives their port; commands go to the best group that
-// has a usable path, and inside it to the path that the selector names.
+// A path is a portal, a target and a LUN. The logical unit on each path must have the same
+// designator in VPD page 83h. Paths are grouped by the access state that REPORT TARGET PORT GROUPS
+// returns for their port. Commands go to the best group that has a usable path, and the selector
+// picks the path within that group.
 //
-// A command that a path did not do is repeated on another one. The caller sees an error
-// when the logical unit itself says one (medium, illegal request, reservation), or when
-// there was no way to it for Options.NoPathTimeout.
+// A command that could not be completed on one path is retried on another. The caller gets an error
+// if the logical unit itself reports one (medium error, illegal request, reservation conflict), or
+// if the logical unit was unreachable for Options.NoPathTimeout.
 //
 // # Writes in doubt
 //
-// When a path is lost, a write on it may have been done, or may be done yet: it may
-// wait in a buffer of the network or of the target. Sent again on another path at once,
-// it could be followed there by a younger write to the same blocks, and then be
-// overtaken by its own older copy. So before the same bytes are sent again it has to be
-// certain that the old path does no more:
+// When a path is lost, a write on it may have been executed, or it may still be waiting in a buffer
+// of the network or the target. If the write were retried on another path immediately, a newer
+// write to the same blocks could follow it there and then be overwritten by the delayed original. A
+// write is therefore retried only when it is certain that the old path executes nothing more. That
+// is the case when one of these conditions holds:
 //
-//   - the path logged in again under its ISID, at its portal or at another one of the
-//     same portal group: session reinstatement ends the old session's commands
-//     (RFC 7143 section 6.3.5);
-//   - another port serves the logical unit and says that the lost port does not: the
-//     volume's epoch has shut the former one out. Blockhouse's targets alone;
-//   - Options.Silence has passed: Blockhouse's targets reset connections that say
-//     nothing and do not run what came on them.
+//   - The path has logged in again with its ISID, at its own portal or at another portal of the
+//     same portal group. Session reinstatement terminates the old session's commands (RFC 7143
+//     section 6.3.5).
+//   - Another port serves the logical unit and reports that the lost port does not. The volume's
+//     new epoch has then fenced the lost port. This applies only to Blockhouse targets.
+//   - Options.Silence has elapsed. Blockhouse targets reset unresponsive connections and do not
+//     execute the commands that arrived on them.
 //
-// Until then, and until the write is answered, no other write to its blocks starts.
+// No other write to the same blocks starts until then, and until the write has completed.
 //
 // # Writes that the target has lost
 //
-// A target that lost power reports 29/00. If it had acknowledged writes that no flush has
-// covered, the next flush fails, and so does every later one.
+// A target that lost power reports the unit attention 29/00. If it had acknowledged writes that no
+// flush has covered, the next flush fails, and so does every later one.
 //
-//	multipath.go  Options, Device
-//	call.go       one call over as many paths as it takes
-//	path.go       a path: login, checks, loss, fence
-//	choose.go     groups, selectors, failback
-//	unflushed.go  writes that a power loss of the target may take
-//	ranges.go     order of writes
-//	url.go        iscsi:// URLs with several portals
+//	multipath.go   Options, Device
+//	call.go        retrying a call across paths
+//	path.go        one path: login, health checks, loss, fencing of lost sessions
+//	choose.go      path groups, selectors, failback
+//	unflushed.go   tracking of writes that a power loss at the target could discard
+//	ranges.go      ordering of overlapping writes
+//	url.go         iscsi:// URLs with several portals
 //
-// Goroutines: one for each path. Close returns when all are gone. Lock order: ranges.mu
-// and Device.mu are leaves; neither is held while a session is called.
-//
-// Storage row: it imports initiator, block, scsi, iscsi and nothing of the cluster.
+// Each path has one goroutine, and Close returns when all of them have exited. ranges.mu and
+// Device.mu are leaf locks, and neither is held during a call into a session.
 package multipath
 
 import (
@@ -65,47 +62,48 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Target is where one path leads.
+// Target is the destination of one path.
 type Target struct {
 	Portal string // ADDRESS[:PORT]
 	IQN    string
 	LUN    scsi.LUN
 }
 
-// Options of Open. The zero value of a field means its default.
+// Options configures Open. The zero value of a field selects its default.
 type Options struct {
 	Paths []Target
 
-	// Session is how paths log in. Its Path is that of the first path; the others count
-	// on from it, so that each has an ISID of its own that never changes. NopInterval
-	// and NopTimeout are 1 s here, LoginTimeout is 5 s.
+	// Session is the login configuration of all paths. Session.Path applies to the first path and
+	// is incremented for each further path, so that every path has its own stable ISID. In this
+	// package NopInterval and NopTimeout default to 1 s, and LoginTimeout defaults to 5 s.
 	Session initiator.Config
 
 	Selector Selector
 	Failback Failback
 
-	// CheckInterval is the time between two checks of a path in order; 1 s. While a
-	// command waits for a path, or for its answer, all paths are checked 50 times a
+	// CheckInterval is the time between two checks of a healthy path. The default is 1 s. While a
+	// command is waiting for a path or for a slow response, all paths are checked 50 times a
 	// second.
 	CheckInterval time.Duration
-	// NoPathTimeout is how long a command waits for a path before its caller gets
-	// block.ErrUnreachable; 120 s. Negative = for ever.
+	// NoPathTimeout is how long a command waits for a path before it fails with
+	// block.ErrUnreachable. The default is 120 s. A negative value waits indefinitely.
 	NoPathTimeout time.Duration
-	// Silence is how long after the loss of a path its target surely does not do what
-	// came on it. 0 = 3 s with Blockhouse's targets, which reset a connection after 2 s of
-	// silence, and never with others.
+	// Silence is the time after the loss of a path from which its target is guaranteed not to
+	// execute commands sent on that path. Zero means 3 s for Blockhouse targets, which reset a
+	// connection after 2 s of silence. For other targets, zero means that elapsed time is never
+	// such a guarantee.
 	Silence time.Duration
 
 	Logger *zap.Logger
 
-	careless bool          // tests: lost sessions are not ended
-	drain    time.Duration // drainMost
+	careless bool          // for tests: do not reinstate lost sessions at another portal
+	drain    time.Duration // defaults to drainMost
 }
 
 const (
-	hurry  = 20 * time.Millisecond  // between checks while a command waits
-	slow   = 250 * time.Millisecond // an answer that takes longer makes paths be checked
-	vendor = "BLKHOUSE"             // of Blockhouse's logical units
+	hurry  = 20 * time.Millisecond  // check interval while a command is waiting
+	slow   = 250 * time.Millisecond // a slower response triggers path checks
+	vendor = "BLKHOUSE"             // INQUIRY vendor of Blockhouse's logical units
 )
 
 func (o *Options) defaults() error {
@@ -149,10 +147,10 @@ func (t Target) check() error {
 	return nil
 }
 
-// Device is a logical unit over several paths.
+// Device is a logical unit that is accessed over several paths.
 type Device struct {
 	o    Options
-	ctx  context.Context // ends with Close, after the last call
+	ctx  context.Context // canceled by Close after the last call has returned
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
@@ -160,7 +158,7 @@ type Device struct {
 	info     atomic.Pointer[block.Info]
 	flushErr atomic.Pointer[error] // sticky, see block.Device
 	dirty    atomic.Bool           // something was written since the last flush
-	waiting  atomic.Int32          // calls that wait for a path, or long for an answer
+	waiting  atomic.Int32          // calls waiting for a path or for a slow response
 	closing  chan struct{}
 
 	mu struct {
@@ -172,8 +170,8 @@ type Device struct {
 		calls   int
 		idle    chan struct{}
 		chooser
-		// deposed is when a target port group was last known not to serve the logical
-		// unit while another one did.
+		// deposed records, for each target port group, the last time at which the group was known
+		// not to serve the logical unit while another group did.
 		deposed map[uint16]time.Time
 		unflushed
 	}
@@ -181,8 +179,9 @@ type Device struct {
 
 var _ block.Device = (*Device)(nil)
 
-// Open opens the logical unit. It returns when one path is usable; the others follow by
-// themselves. When no path leads to a logical unit at all the error says why of each.
+// Open opens the logical unit. It returns as soon as one path is usable, and the other paths
+// connect in the background. If no path reaches a logical unit, the error includes the reason for
+// each path.
 func Open(ctx context.Context, o Options) (*Device, error) {
 	if err := o.defaults(); err != nil {
 		return nil, err
@@ -206,8 +205,8 @@ func Open(ctx context.Context, o Options) (*Device, error) {
 	return d, nil
 }
 
-// Add gives the device one more path, for instance to a node that has got a copy of the volume. One that it
-// has already changes nothing.
+// Add adds a path to the device, for example to a node that has received a replica of the volume.
+// Adding an existing path has no effect.
 func (d *Device) Add(t Target) error {
 	if err := t.check(); err != nil {
 		return err
@@ -229,8 +228,8 @@ func (d *Device) addLocked(t Target) {
 	d.wg.Go(p.run)
 }
 
-// opened waits for the first usable path. It gives up when every path was refused once:
-// a name or a secret that is wrong now is wrong later.
+// opened waits for the first usable path. It gives up when every path has failed once, because
+// retrying does not fix a wrong name or secret.
 func (d *Device) opened(ctx context.Context) error {
 	limit := time.NewTimer(d.o.Session.LoginTimeout * 3)
 	defer limit.Stop()
@@ -261,7 +260,7 @@ func (d *Device) opened(ctx context.Context) error {
 	}
 }
 
-// ID is the designator that all paths share, as TYPE.HEX of VPD page 83h (naa.6…).
+// ID returns the VPD page 83h designator that all paths share, in the form TYPE.HEX (naa.6…).
 func (d *Device) ID() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -308,8 +307,8 @@ func (d *Device) Extents(ctx context.Context, off, n int64) (out []block.Extent,
 	return out, err
 }
 
-// Flush implements block.Device: what was written on any path is in the one cache of the
-// logical unit.
+// Flush implements block.Device. Flushing on one path is enough, because writes from all paths
+// share the logical unit's cache.
 func (d *Device) Flush(ctx context.Context) error {
 	if e := d.flushErr.Load(); e != nil {
 		return fmt.Errorf("multipath: flush: %w: %w", block.ErrFlushFailed, *e)
@@ -329,9 +328,8 @@ func (d *Device) Flush(ctx context.Context) error {
 	return err
 }
 
-// Close implements block.Device. Calls that wait for a path end with block.ErrClosed.
-// What was written and not flushed is flushed, if there is a path within
-// Session.LogoutTimeout.
+// Close implements block.Device. Calls that are waiting for a path fail with block.ErrClosed.
+// Unflushed writes are flushed if a path is available within Session.LogoutTimeout.
 func (d *Device) Close() error {
 	d.mu.Lock()
 	if d.mu.closed {
@@ -366,20 +364,20 @@ func (d *Device) Close() error {
 	return err
 }
 
-// PathState is what a path is now.
+// PathState is the current state of a path.
 type PathState struct {
 	Target
-	State    scsi.AccessState // of its port, valid while Up
-	Up       bool             // logged in, and the right logical unit is there
-	Usable   bool             // takes reads and writes
-	Marginal bool             // was lost too often lately: used when there is no other
-	Priority int              // as multipathd's alua prioritizer
+	State    scsi.AccessState // access state of the port, valid while Up
+	Up       bool             // logged in, and the logical unit is the expected one
+	Usable   bool             // accepts reads and writes
+	Marginal bool             // lost too often recently; used only as a last resort
+	Priority int              // as computed by multipathd's alua prioritizer
 	InFlight int              // calls
 	Losses   int              // since Open
 	Err      error            // why it is not usable, nil if it is
 }
 
-// Paths tells what the paths are, in the order of Options.Paths.
+// Paths returns the state of each path, in the order of Options.Paths.
 func (d *Device) Paths() (out []PathState) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -397,20 +395,20 @@ func (d *Device) Paths() (out []PathState) {
 	return out
 }
 
-// FailbackNow returns to the best path group, as `multipathd switchgroup` would.
+// FailbackNow switches back to the best path group, like `multipathd switchgroup`.
 func (d *Device) FailbackNow() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.group = 0
 }
 
-// changeLocked wakes whoever waits for a path.
+// changeLocked wakes all goroutines that are waiting for a path to change.
 func (d *Device) changeLocked() {
 	close(d.mu.changed)
 	d.mu.changed = make(chan struct{})
 }
 
-// hurryUp has all paths checked now.
+// hurryUp triggers an immediate check of all paths.
 func (d *Device) hurryUp() {
 	d.mu.Lock()
 	paths := d.mu.paths

@@ -15,40 +15,42 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// A path that was lost flapsMost times within flapsIn is marginal for as long.
+// A path is marginal while it has been lost at least flapsMost times within the last flapsIn.
 const (
 	flapsMost = 4
 	flapsIn   = time.Minute
 )
 
-// silence is after how long Blockhouse's targets do nothing more of a connection that
-// its initiator gave up: they ping after 1 s, reset after 1 s more, and a worker that was
-// stopped resets all connections before it reads on.
+// silence is the time after which a Blockhouse target executes no more commands from a connection
+// that the initiator has abandoned. The target pings after 1 s and resets the connection after
+// another second. A storage worker that was paused resets all its connections before it reads from
+// them again.
 const silence = 3 * time.Second
 
-// grace is how long the answers of a port that no longer serves may take to arrive.
+// grace is how long to wait for outstanding responses from a port that no longer serves the logical
+// unit.
 const grace = 100 * time.Millisecond
 
-// path is one way to the logical unit. What stands below leg is guarded by Device.mu.
+// path is one route to the logical unit. The fields from leg onward are guarded by Device.mu.
 type path struct {
 	d     *Device
 	index int
 	to    Target
-	kick  chan struct{} // check now
-	dials int           // that failed in a row
+	kick  chan struct{} // requests an immediate check
+	dials int           // consecutive failed dials
 
 	leg       *leg // nil: not logged in
 	state     scsi.AccessState
 	preferred bool
-	tried     bool  // logged in, or failed to, once
+	tried     bool  // at least one login has succeeded or failed
 	err       error // why it is not usable
 	inFlight  int   // calls
-	bytes     int64 // of them
+	bytes     int64 // load of the calls in flight
 	speed     float64
 	losses    int
 	flaps     []time.Time
-	// shut is when the path's sessions with a portal group were last known to be over at
-	// the target, by group tag.
+	// shut records, by portal group tag, when the path's earlier sessions with that portal group
+	// were last known to be terminated at the target.
 	shut map[uint16]time.Time
 	// powerOn is when the target last reported 29/00 to any session of the path. Device.mu guards it.
 	powerOn time.Time
@@ -60,14 +62,14 @@ type leg struct {
 	s     *initiator.Session
 	dev   *initiator.Device
 	group uint16 // target port group, by VPD page 83h
-	ours  bool   // Blockhouse's target
+	ours  bool   // the target is a Blockhouse target
 	moved chan struct{}
 
 	// guarded by Device.mu
 	size    int64
 	lostAt  time.Time
-	alive   time.Time // when the latest command was sent that the target has answered
-	deposed time.Time // since when another port serves the logical unit instead
+	alive   time.Time // send time of the latest command that the target completed
+	deposed time.Time // when another port was first seen to have taken over
 }
 
 var errNotYet = errors.New("not connected yet")
@@ -122,7 +124,7 @@ func (p *path) fields(more ...zap.Field) []zap.Field {
 	return append([]zap.Field{zap.String("portal", p.to.Portal), zap.String("iqn", p.to.IQN), zap.Uint16("lun", uint16(p.to.LUN))}, more...)
 }
 
-// sleep waits, no longer than until somebody needs the path.
+// sleep waits for t, or until the path is needed if that is sooner.
 func (p *path) sleep(t time.Duration) {
 	least := time.NewTimer(min(t, hurry))
 	defer least.Stop()
@@ -143,7 +145,7 @@ func (p *path) sleep(t time.Duration) {
 	}
 }
 
-// session is how the path logs in, wherever that is.
+// session returns the path's login configuration, which is the same for any portal.
 func (p *path) session() initiator.Config {
 	c := p.d.o.Session
 	c.Path += uint16(p.index)
@@ -151,8 +153,8 @@ func (p *path) session() initiator.Config {
 	if dial == nil {
 		dial = (&net.Dialer{}).DialContext
 	}
-	// A host that is gone does not answer at all. It may be back soon, and the kernel's
-	// next SYN late.
+	// A host that is down does not respond at all. Limit the dial time, because the host may return
+	// long before the kernel retransmits the SYN.
 	limit := min(time.Second<<min(p.dials, 8), c.LoginTimeout)
 	c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -164,7 +166,8 @@ func (p *path) session() initiator.Config {
 		}
 		p.dials = 0
 		if t, ok := conn.(*net.TCPConn); ok {
-			// What was not sent when the path is given up shall not be sent later.
+			// Discard unsent data on close, so that it is not delivered after the path has been
+			// abandoned.
 			_ = t.SetLinger(0)
 		}
 		return conn, nil
@@ -172,7 +175,7 @@ func (p *path) session() initiator.Config {
 	return c
 }
 
-// connect logs in and looks whether the right logical unit is there.
+// connect logs in and verifies that the path leads to the expected logical unit.
 func (p *path) connect() (*leg, error) {
 	d := p.d
 	if !d.o.careless {
@@ -193,10 +196,10 @@ func (p *path) connect() (*leg, error) {
 	i := l.dev.Info()
 	d.mu.Lock()
 	l.size = i.Size
-	if known := d.info.Load(); known == nil || known.Size < i.Size { // it may have grown while no path was there
+	if known := d.info.Load(); known == nil || known.Size < i.Size { // it may have grown while no path was up
 		d.info.Store(&i)
 	}
-	p.state, p.err = scsi.AccessTransitioning, nil // so that it is asked for
+	p.state, p.err = scsi.AccessTransitioning, nil // makes check query the state
 	d.mu.Unlock()
 	p.check(l)
 	d.mu.Lock()
@@ -208,8 +211,8 @@ func (p *path) connect() (*leg, error) {
 	return l, nil
 }
 
-// over notes that no command of an earlier session of this path with the portal group
-// runs any more.
+// over records that no command from an earlier session of this path with the portal group can still
+// execute.
 func (p *path) over(group uint16) {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
@@ -220,9 +223,9 @@ func (p *path) over(group uint16) {
 	p.d.changeLocked()
 }
 
-// reinstate logs in for a path that was lost at the portal of another one of the same
-// portal group, so that the target ends the lost session: its own portal may be out of
-// reach for long.
+// reinstate makes the target terminate this path's lost session. It logs in with this path's ISID
+// at the portal of another path in the same portal group, because this path's own portal may stay
+// unreachable for a long time.
 func (p *path) reinstate() {
 	d := p.d
 	d.mu.Lock()
@@ -248,7 +251,7 @@ func (p *path) reinstate() {
 	}
 }
 
-// identify opens the logical unit and compares it with that of the other paths.
+// identify opens the logical unit and checks that it is the same as on the other paths.
 func (l *leg) identify(ctx context.Context) error {
 	d := l.p.d
 	attend := func(c scsi.ASC) {
@@ -299,7 +302,7 @@ func (l *leg) identify(ctx context.Context) error {
 	return nil
 }
 
-// designator is the logical unit's name that all its ports share, the best that there is.
+// designator returns the best available identifier of the logical unit that all its ports share.
 func designator(ds []scsi.Designator) string {
 	for _, k := range []struct {
 		typ  uint8
@@ -318,7 +321,7 @@ func designator(ds []scsi.Designator) string {
 	return ""
 }
 
-// keep checks the path until its session is over.
+// keep checks the path periodically until its session ends.
 func (p *path) keep(l *leg) {
 	d := p.d
 	last := time.Now()
@@ -332,7 +335,7 @@ func (p *path) keep(l *leg) {
 		case <-t.C:
 		case <-p.kick:
 			t.Stop()
-			// Many calls may ask at once.
+			// Limit the rate, because many calls may request a check at once.
 			if gap := hurry/5 - time.Since(last); gap > 0 {
 				time.Sleep(gap)
 			}
@@ -364,13 +367,13 @@ func (p *path) lost(l *leg) {
 	p.losses++
 	p.flaps = append(p.flaps, now)
 	marginal := p.marginalLocked(now)
-	p.shut[l.s.TPGT()] = time.Time{} // not known any more
+	p.shut[l.s.TPGT()] = time.Time{} // the lost session may still be alive at the target
 	d.changeLocked()
 	d.mu.Unlock()
 	d.o.Logger.Warn("path was lost", p.fields(zap.Bool("marginal", marginal), zap.Error(why))...)
 }
 
-// check asks the port whether it does I/O, and what it knows of the other ports.
+// check tests whether the port serves I/O and, if needed, queries the states of all port groups.
 func (p *path) check(l *leg) {
 	d := p.d
 	ctx, cancel := context.WithTimeout(d.ctx, d.o.Session.NopInterval+d.o.Session.NopTimeout)
@@ -378,7 +381,7 @@ func (p *path) check(l *leg) {
 	sent := time.Now()
 	ready := l.dev.Ready(ctx)
 	d.mu.Lock()
-	d.sizeLocked(l, l.dev.Info()) // of a disk that nobody reads it is learnt here alone
+	d.sizeLocked(l, l.dev.Info()) // the only place where an idle device notices a resize
 	if ready == nil {
 		l.alive = sent
 	}
@@ -394,9 +397,9 @@ func (p *path) check(l *leg) {
 	}
 	gs, err := l.dev.PortGroups(ctx)
 	if l.s.Err() != nil {
-		return // keep sees it
+		return // keep handles the lost session
 	}
-	state, preferred := scsi.AccessOptimized, false // of a target that knows no groups
+	state, preferred := scsi.AccessOptimized, false // default for a target without port groups
 	for _, g := range gs {
 		if g.Group == l.group {
 			state, preferred = g.State, g.Preferred
@@ -405,14 +408,14 @@ func (p *path) check(l *leg) {
 	var why error
 	switch s, ok := notReady(ready); {
 	case ready == nil && err != nil && final(err, false):
-		// It does not know the command.
+		// The target does not support REPORT TARGET PORT GROUPS.
 	case ready == nil:
 		why = err
 	case ok:
 		state = s
 	default:
-		// The port says that it is active and does no I/O: the port is believed that
-		// does something.
+		// TEST UNIT READY failed without giving an access state. Treat the path as unusable even if
+		// the port reports that it is active.
 		why = ready
 	}
 	i := l.dev.Info()
@@ -432,7 +435,7 @@ func (p *path) check(l *leg) {
 	}
 }
 
-// notReady finds the access state that a NOT READY tells.
+// notReady returns the access state that a NOT READY error indicates, if any.
 func notReady(err error) (scsi.AccessState, bool) {
 	var s *scsi.Sense
 	if !errors.As(err, &s) || s.Key != scsi.NotReady {
@@ -449,9 +452,10 @@ func notReady(err error) (scsi.AccessState, bool) {
 	return 0, false
 }
 
-// servesLocked takes what the port that serves the logical unit said, at sent or later,
-// of ports that do not: what was sent to them and not done never will be. A path whose
-// port still owes answers then is cut.
+// servesLocked processes the port group states gs, which the port that serves the logical unit
+// reported at time sent or later. Commands that were sent to an inactive port and have not executed
+// yet never will. If a path to such a port still has commands outstanding after the grace period,
+// its session is dropped.
 func (d *Device) servesLocked(l *leg, gs []scsi.PortGroup, sent time.Time) {
 	for _, g := range gs {
 		if g.Group == l.group || active(g.State) {
@@ -484,8 +488,8 @@ func (d *Device) servesLocked(l *leg, gs []scsi.PortGroup, sent time.Time) {
 	}
 }
 
-// demote takes the path out of use if the error says that its port does no I/O now. The
-// next check may put it back.
+// demote takes the path out of use if err shows that its port does not currently serve I/O, and
+// reports whether err shows that. The next check may restore the path.
 func (l *leg) demote(err error) bool {
 	d, p := l.p.d, l.p
 	s, ok := notReady(err)
@@ -498,8 +502,10 @@ func (l *leg) demote(err error) bool {
 	return ok
 }
 
-// settled waits until nothing of a lost session can run at the target any more. It gives up when the device
-// ends, and if limit is not nil, then and soon after Close, which waits for the caller.
+// settled waits until no command of the lost session l can execute at the target, and then returns
+// true. It returns false when the device's context is canceled. If limit is not nil, it also
+// returns false when limit fires or shortly after Close is called, because Close waits for the
+// caller.
 func (d *Device) settled(l *leg, limit <-chan time.Time) bool {
 	<-l.s.Done()
 	d.waiting.Add(1)

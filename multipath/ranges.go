@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// ranges orders calls that change overlapping blocks by their arrival.
+// ranges serializes calls that modify overlapping blocks, in order of arrival.
 type ranges struct {
 	mu   sync.Mutex
 	list []*span // granted and waiting, in order of arrival
@@ -16,7 +16,7 @@ type ranges struct {
 type span struct {
 	from, to int64
 	granted  bool
-	wake     chan struct{} // closed when granted; nil if it was at once
+	wake     chan struct{} // closed when granted; nil if granted immediately
 }
 
 func (a *span) overlaps(b *span) bool { return a.from < b.to && b.from < a.to }
@@ -47,14 +47,14 @@ func (r *ranges) lock(ctx context.Context, closing <-chan struct{}, off, n int64
 	return nil, err
 }
 
-// unlock takes a span out, granted or not.
+// unlock removes a span, whether or not it was granted.
 func (r *ranges) unlock(s *span) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := slices.Index(r.list, s)
 	r.list = slices.Delete(r.list, i, i+1)
 next:
-	for j := i; j < len(r.list); j++ { // those in front do not wait for s
+	for j := i; j < len(r.list); j++ { // earlier spans do not wait for s
 		e := r.list[j]
 		if e.granted || !e.overlaps(s) {
 			continue

@@ -12,13 +12,15 @@ import (
 // unflushed records the acknowledged writes that no flush has covered. Device.mu guards it.
 type unflushed struct {
 	writes map[*leg]acknowledged
-	// restarted is the session that served a command after its path had most recently received
-	// 29/00, and restartedAt is when it received that. A standby port that restarts loses no writes.
+	// restarted is the session that served a command after its path received the most recent 29/00
+	// (power on), and restartedAt is when that unit attention arrived. Only sessions that serve
+	// commands count, because a standby port that restarts loses no writes.
 	restarted   *leg
 	restartedAt time.Time
 }
 
-// acknowledged is when a session's first and last unflushed write were acknowledged.
+// acknowledged holds the times at which a session's first and last unflushed writes were
+// acknowledged.
 type acknowledged struct{ first, last time.Time }
 
 // served records a command that l completed. volatile is set for a write that needs a flush.
@@ -51,8 +53,8 @@ func (d *Device) flushed(ctx context.Context, began time.Time) error {
 	restarted, at := d.mu.restarted, d.mu.restartedAt
 	var doubtful []*leg
 	for l, a := range d.mu.writes {
-		// A first login also gets 29/00 from most targets. The session that has written shows
-		// whether the target has restarted: it would not have survived that.
+		// Most targets also report 29/00 on a first login. The session that did the writes shows
+		// whether the target really restarted, because it would not have survived a restart.
 		if a.first.Before(at) && (l == restarted || l.alive.Before(at)) {
 			doubtful = append(doubtful, l)
 		}

@@ -11,12 +11,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// ParseURL reads an iscsi:// URL (initiator.URL) whose host may be a list:
+// ParseURL parses an iscsi:// URL (see initiator.URL) whose host may be a list:
 //
 //	iscsi://[user[%password]@]host[:port][,host[:port]...]/target-iqn/lun[?option=value&...]
 //
-// There is one URL for each host, in order. A number behind a comma is the portal group
-// tag of the host in front of it, as elsewhere.
+// It returns one URL for each host, in order. A number after a comma is the portal group tag of the
+// preceding host, as in any portal address.
 func ParseURL(s string) ([]*initiator.URL, error) {
 	scheme, rest, ok := strings.Cut(s, "://")
 	host, path, _ := strings.Cut(rest, "/")
@@ -47,9 +47,9 @@ func ParseURL(s string) ([]*initiator.URL, error) {
 	return us, nil
 }
 
-// OpenURL opens the logical unit of an iscsi:// URL: over all its portals if it names
-// several, and else as initiator.OpenURL does. What the URL says of CHAP and digests
-// goes before o.Session. o.Paths is not looked at.
+// OpenURL opens the logical unit of an iscsi:// URL. If the URL lists several portals, the device
+// uses all of them; otherwise OpenURL behaves like initiator.OpenURL. The URL's CHAP and digest
+// settings override o.Session. o.Paths is ignored.
 func OpenURL(ctx context.Context, s string, o Options) (block.Device, error) {
 	us, err := ParseURL(s)
 	if err != nil {
