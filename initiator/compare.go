@@ -8,13 +8,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// ErrMiscompare is a COMPARE AND WRITE that found something else and wrote nothing.
+// ErrMiscompare means that COMPARE AND WRITE found different data and wrote nothing.
 var ErrMiscompare = errors.New("the blocks hold something else")
 
-// CompareAndWrite puts now in the place of old at off, if old is what stands there, in
-// one step that no other command can come between (SBC-4 5.5). Both are whole blocks,
-// at most as many as the target takes. ErrMiscompare: nothing was written. Any other
-// error may leave it done or not.
+// CompareAndWrite atomically replaces the data at off with now if that data equals old (SBC-4 5.5).
+// Both buffers must be whole blocks and must not exceed the target's limit. ErrMiscompare means
+// that nothing was written. After any other error the write may or may not have happened.
 func (d *Device) CompareAndWrite(ctx context.Context, off int64, old, now []byte) error {
 	if len(old) != len(now) {
 		return fmt.Errorf("compare and write %s lun %d: %d bytes against %d", d.s.target, d.lun, len(old), len(now))
@@ -41,7 +40,7 @@ func (d *Device) CompareAndWrite(ctx context.Context, off int64, old, now []byte
 	return nil
 }
 
-// Identify gives the designators of the logical unit (VPD page 83h).
+// Identify returns the designators of the logical unit (VPD page 83h).
 func (d *Device) Identify(ctx context.Context) ([]scsi.Designator, error) {
 	buf := make([]byte, 4096)
 	c := scsi.InquiryVPD(scsi.VPDDeviceID, uint16(len(buf)))

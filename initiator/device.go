@@ -14,16 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// maxTransfer is what one READ or WRITE moves at most, in bytes, where the logical
-// unit allows it: longer ones only make other commands wait.
+// maxTransfer is the maximum size of one READ or WRITE in bytes, unless the logical unit has a
+// lower limit. Longer transfers would only delay other commands.
 const maxTransfer = 1 << 20
 
 // parallel is how many commands one long ReadAt or WriteAt has in flight.
 const parallel = 4
 
-// How often and how long a command is repeated that the target did not do: each unit
-// attention is reported once per nexus, so a handful may be pending; a busy or
-// transitioning target gets time.
+// Retry limits for commands that the target did not execute. Each unit attention is reported once
+// per nexus, so several may be pending. A busy or transitioning target is retried with backoff.
 const (
 	maxAttentions = 16
 	maxAborted    = 3
@@ -34,10 +33,10 @@ const (
 
 // Device is a logical unit as a block.Device. It does not own the session.
 //
-// What a target did not do is repeated: unit attentions, BUSY, TASK SET FULL, a
-// transition (02/04/01, 02/04/0A) for up to 30 s, ABORTED COMMAND three times. What
-// it failed is reported as block's errors. A changed capacity (06/2A/09) is read
-// again.
+// Device retries commands that the target did not execute. It retries after unit attentions, for up
+// to 30 s after BUSY, TASK SET FULL or a transition (02/04/01, 02/04/0A), and three times after
+// ABORTED COMMAND. Failed commands are reported with the errors of package block. Device rereads
+// the capacity when the target reports a change (06/2A/09).
 type Device struct {
 	s    *Session
 	lun  scsi.LUN
@@ -45,7 +44,7 @@ type Device struct {
 	lim  limits
 
 	flushErr atomic.Pointer[error] // sticky, see block.Device
-	path     *PathOptions          // nil: there is no other path
+	path     *PathOptions          // nil unless opened with OpenPath
 
 	mu struct {
 		sync.Mutex
@@ -58,22 +57,23 @@ type Device struct {
 
 var _ block.Device = (*Device)(nil)
 
-// limits of a logical unit. Numbers are logical blocks, 0 = none told.
+// limits holds the limits of a logical unit. Sizes are in logical blocks, and 0 means that the
+// target reported no limit.
 type limits struct {
 	transfer   uint32 // of READ and WRITE, never 0
 	writeSame  uint64
-	unmap      uint32 // in all descriptors of one UNMAP
+	unmap      uint32 // total of all descriptors in one UNMAP
 	unmapDescs uint32
-	fua        bool // DPOFUA: the FUA bit is understood
+	fua        bool // DPOFUA: the FUA bit is supported
 	useUnmap   bool // LBPU
 	useSame    bool // LBPWS: WRITE SAME (16) can unmap
 	noSame     atomic.Bool
 	noStatus   atomic.Bool // GET LBA STATUS is not supported
 }
 
-// OpenLUN opens a logical unit: it waits for it to be ready, and reads its capacity,
-// limits, provisioning and cache mode. Only direct access devices with blocks of 512
-// or 4096 bytes are taken. Close the device before the session.
+// OpenLUN opens a logical unit. It waits until the unit is ready and reads its capacity, limits,
+// provisioning and cache mode. Only direct access devices with 512- or 4096-byte blocks are
+// supported. Close the device before the session.
 func (s *Session) OpenLUN(ctx context.Context, lun scsi.LUN) (block.Device, error) {
 	d, err := s.openLUN(ctx, lun)
 	if err != nil {
@@ -90,8 +90,7 @@ func (s *Session) openLUN(ctx context.Context, lun scsi.LUN) (*Device, error) {
 	return d, nil
 }
 
-// ReportLUNs returns the logical units of the target (REPORT LUNS, all that are not
-// well known).
+// ReportLUNs returns the target's logical units (REPORT LUNS), except the well-known ones.
 func (s *Session) ReportLUNs(ctx context.Context) ([]scsi.LUN, error) {
 	d := &Device{s: s}
 	for size := uint32(4096); ; {
@@ -131,8 +130,9 @@ func (d *Device) once(ctx context.Context, c *scsi.CDB, out, in []byte) (int, er
 	return r.N, r.Err()
 }
 
-// do executes a command and repeats it as long as the target did not do it. It
-// returns the bytes moved, or an error that wraps one of block's where one fits.
+// do executes a command and retries it while the target reports that it was not executed. It
+// returns the number of bytes transferred, or an error that wraps the matching error of package
+// block, if there is one.
 func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, error) {
 	var attentions, aborted int
 	wait := busyFirst
@@ -151,8 +151,8 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 		case se.Status == scsi.StatusBusy, se.Status == scsi.StatusTaskSetFull:
 			busy = true
 		case se.Status == scsi.StatusTaskAborted:
-			// Another nexus cleared the task set; the command was not done, or not to
-			// its end, and doing it once more is right for all that Device sends.
+			// Another nexus cleared the task set, so the command did not execute or did not finish.
+			// A retry is correct for every command that Device sends.
 			if aborted++; aborted > maxAborted {
 				return 0, fmt.Errorf("%s: %w", c.Cmd.Name, err)
 			}
@@ -205,19 +205,20 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 	}
 }
 
-// attention notes a unit attention; a changed capacity is read again.
+// attention handles a unit attention. It rereads the capacity if that has changed.
 func (d *Device) attention(ctx context.Context, s *scsi.Sense) {
 	d.s.cfg.Logger.Info("unit attention", zap.String("iqn", d.s.target), zap.Uint16("lun", uint16(d.lun)), zap.Stringer("code", s.Code))
 	if d.path != nil && d.path.OnAttention != nil {
 		d.path.OnAttention(s.Code)
 	}
 	if s.Code == scsi.ASCCapacityChanged && d.info.Load() != nil {
-		_ = d.capacity(ctx, d.once) // if it fails, the command that is repeated meets the next attention itself
+		// Ignore the error. The retried command will receive the next unit attention itself.
+		_ = d.capacity(ctx, d.once)
 	}
 }
 
-// Rescan reads the capacity again, for targets that tell nobody when it changes, as Linux's own.
-// Calls beyond the known end do it themselves.
+// Rescan rereads the capacity, for targets that do not report a change, such as Linux's LIO. I/O
+// beyond the known end of the device rescans automatically.
 func (d *Device) Rescan(ctx context.Context) error {
 	if err := d.capacity(ctx, d.do); err != nil {
 		return fmt.Errorf("capacity of %s lun %d: %w", d.s.target, d.lun, err)
@@ -225,7 +226,7 @@ func (d *Device) Rescan(ctx context.Context) error {
 	return nil
 }
 
-// capacity takes a changed capacity over.
+// capacity reads the capacity and updates the device's size.
 func (d *Device) capacity(ctx context.Context, do func(context.Context, *scsi.CDB, []byte, []byte) (int, error)) error {
 	buf := make([]byte, 32)
 	c := scsi.ReadCapacity16CDB(32)
@@ -246,7 +247,8 @@ func (d *Device) capacity(ctx context.Context, do func(context.Context, *scsi.CD
 	return nil
 }
 
-// blockError finds block's error for a status with sense data.
+// blockError wraps a status with sense data in the matching error of package block, if there is
+// one.
 func blockError(e *StatusError) error {
 	s := e.Sense
 	var as error
@@ -265,7 +267,8 @@ func blockError(e *StatusError) error {
 	return fmt.Errorf("%w: %w", as, e)
 }
 
-// unsupported tells whether the target does not know a command or a field of it.
+// unsupported reports whether err means that the target does not support a command or one of its
+// fields.
 func unsupported(err error) bool {
 	var s *scsi.Sense
 	return errors.As(err, &s) && s.Key == scsi.IllegalRequest && (s.Code == scsi.ASCInvalidOpcode || s.Code == scsi.ASCInvalidFieldCDB)
@@ -278,7 +281,7 @@ func (d *Device) vpd(ctx context.Context, page uint8) ([]byte, error) {
 	return buf[:n], err
 }
 
-// probe reads what Info and the limits say.
+// probe queries the logical unit and fills in Info and the limits.
 func (d *Device) probe(ctx context.Context) error {
 	if err := d.identify(ctx); err != nil {
 		return err
@@ -298,7 +301,7 @@ func (d *Device) probe(ctx context.Context) error {
 	return nil
 }
 
-// identify refuses what is no disk, or not ready.
+// identify returns an error if the logical unit is not a disk or is not ready.
 func (d *Device) identify(ctx context.Context) error {
 	buf := make([]byte, 96)
 	c := scsi.InquiryCDB(uint16(len(buf)))
@@ -348,7 +351,7 @@ func (d *Device) readCapacity(ctx context.Context, info *block.Info) (cp *scsi.C
 	return cp, nil
 }
 
-// readLimits reads how much a command may carry, and what unmapping does.
+// readLimits reads the size limits of commands and the logical unit's unmap behavior.
 func (d *Device) readLimits(ctx context.Context, cp *scsi.Capacity, info *block.Info) error {
 	d.lim.transfer = maxTransfer / cp.BlockSize
 	pages := map[uint8]bool{}
@@ -388,8 +391,8 @@ func (d *Device) readLimits(ctx context.Context, cp *scsi.Capacity, info *block.
 		}
 		d.lim.useUnmap = l.LBPU && d.lim.unmap > 0 && d.lim.unmapDescs > 0
 		d.lim.useSame = l.LBPWS
-		// UNMAP is a hint for each block; WRITE SAME with UNMAP leaves zeroes in any
-		// case where unmapped blocks read as zeroes (SBC-3 4.7.3.4.3).
+		// UNMAP is only a hint for each block. WRITE SAME with the UNMAP bit always leaves zeroes
+		// if unmapped blocks read as zeroes (SBC-3 4.7.3.4.3).
 		info.Caps.UnmapZeroes = l.LBPWS && (l.LBPRZ || cp.ThinReadsZeros)
 	}
 	info.Caps.Thin = d.lim.useUnmap || d.lim.useSame
@@ -402,9 +405,9 @@ func (d *Device) readLimits(ctx context.Context, cp *scsi.Capacity, info *block.
 	return nil
 }
 
-// readCaching reads whether there is a write cache, and whether the medium may be written.
+// readCaching reads whether the logical unit has a write cache and whether it is write-protected.
 func (d *Device) readCaching(ctx context.Context, info *block.Info) error {
-	// Without a caching page nothing is known: a cache is assumed, flushes are sent.
+	// Without a caching mode page, assume that there is a write cache and send flushes.
 	info.Caps.WriteCache = true
 	buf := make([]byte, 128)
 	c := scsi.ModeSense10(scsi.ModeCaching, 0, uint16(len(buf)))
@@ -435,7 +438,7 @@ func clampBytes(blocks uint64, bs int) int64 {
 	return int64(blocks) * int64(bs)
 }
 
-// enter counts a call in.
+// enter registers a call in progress. It fails if the device is closed.
 func (d *Device) enter() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -455,16 +458,17 @@ func (d *Device) leave() {
 	}
 }
 
-// Session is the session that the device uses.
+// Session returns the session that the device uses.
 func (d *Device) Session() *Session { return d.s }
 
-// LUN is the device's logical unit number.
+// LUN returns the device's logical unit number.
 func (d *Device) LUN() scsi.LUN { return d.lun }
 
-// Info is what the logical unit said when it was opened, and its size now.
+// Info returns the properties that the logical unit reported when it was opened, with its current
+// size.
 func (d *Device) Info() block.Info { return *d.info.Load() }
 
-// begin checks a range and counts the call in.
+// begin validates a range and registers a call in progress.
 func (d *Device) begin(ctx context.Context, op string, off, n int64) (block.Info, error) {
 	if ctx.Err() != nil {
 		return block.Info{}, fmt.Errorf("%s %s lun %d: %w", op, d.s.target, d.lun, context.Cause(ctx))
@@ -492,8 +496,8 @@ func (d *Device) wrap(op string, off, n int64, err error) error {
 	return fmt.Errorf("%s %s lun %d [%d,+%d): %w", op, d.s.target, d.lun, off, n, err)
 }
 
-// split calls f for pieces of [0, n) of at most step bytes, up to parallel at a time,
-// and returns the first error when all have ended. After an error no piece is begun.
+// split calls f for pieces of [0, n) of at most step bytes, with up to parallel calls at a time. It
+// waits for all calls and returns the first error. No new piece is started after an error.
 func split(n, step int, f func(from, to int) error) error {
 	if n <= step {
 		if n == 0 {
@@ -552,8 +556,8 @@ func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return d.wrap("read", off, int64(len(p)), err)
 }
 
-// WriteAt implements block.Device. FUA goes out as the FUA bit, or where the logical
-// unit does not know it, as a SYNCHRONIZE CACHE of the range.
+// WriteAt implements block.Device. FUA is sent as the FUA bit or, if the logical unit does not
+// support that bit, as a SYNCHRONIZE CACHE of the range.
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	i, err := d.begin(ctx, "write", off, int64(len(p)))
 	if err != nil {
@@ -579,8 +583,9 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return d.wrap("write", off, int64(len(p)), err)
 }
 
-// sync makes a range durable, the whole device when n is 0. It asks the logical unit also when that had no
-// volatile cache: somebody may have switched one on, and told only other paths of it so far.
+// sync makes a range durable, or the whole device if n is 0. It sends the command even if the
+// logical unit reported no volatile cache, because a cache may have been enabled since, and the
+// change reported only on other paths so far.
 func (d *Device) sync(ctx context.Context, off, n int64, i block.Info) error {
 	if e := d.flushErr.Load(); e != nil {
 		return fmt.Errorf("%w: %w", block.ErrFlushFailed, *e)
@@ -593,7 +598,7 @@ func (d *Device) sync(ctx context.Context, off, n int64, i block.Info) error {
 	c := scsi.SynchronizeCache(uint64(off/bs), uint32(blocks))
 	_, err := d.do(ctx, &c, nil, nil)
 	if !i.Caps.WriteCache && unsupported(err) {
-		return nil // who never has a cache need not know the command
+		return nil // a device without a cache need not support the command
 	}
 	if errors.Is(err, block.ErrMedium) || errors.Is(err, block.ErrNoSpace) {
 		d.flushErr.CompareAndSwap(nil, &err)
@@ -622,8 +627,8 @@ func (d *Device) flush(ctx context.Context, i block.Info) error {
 	return nil
 }
 
-// Unmap implements block.Device: with WRITE SAME where that leaves zeroes, else with
-// UNMAP. A logical unit that is not thin keeps its data, which Caps say.
+// Unmap implements block.Device. It uses WRITE SAME if that guarantees zeroes, and UNMAP otherwise.
+// A logical unit that is not thinly provisioned keeps its data, as Caps indicates.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	i, err := d.begin(ctx, "unmap", off, n)
 	if err != nil {
@@ -674,8 +679,8 @@ func (d *Device) writeSame(ctx context.Context, off, n int64, bs int, unmap bool
 	return nil
 }
 
-// WriteZeroes implements block.Device with WRITE SAME (16), or by writing zeroes where
-// the logical unit does not know that command.
+// WriteZeroes implements block.Device with WRITE SAME (16), or by writing zeroes if the logical
+// unit does not support that command.
 func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	i, err := d.begin(ctx, "write zeroes", off, n)
 	if err != nil {
@@ -722,8 +727,8 @@ func (d *Device) writeZeroes(ctx context.Context, off, n int64, fl block.Flags, 
 	return nil
 }
 
-// Extents implements block.Device with GET LBA STATUS; a logical unit without it is
-// mapped throughout.
+// Extents implements block.Device with GET LBA STATUS. A logical unit without that command is
+// reported as fully mapped.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	i, err := d.begin(ctx, "extents", off, n)
 	if err != nil {
@@ -768,8 +773,8 @@ func (d *Device) extents(ctx context.Context, off, n int64, i block.Info) ([]blo
 		}
 		before := at
 		for _, e := range ds {
-			// tgt's first descriptor may begin in front of the block asked for, which
-			// SBC-3 5.6.2 does not allow: only the part from at on counts.
+			// tgt's first descriptor may start before the requested block, which SBC-3 5.6.2 does
+			// not allow. Ignore the part before the offset at.
 			if e.LBA > uint64(end/bs) || uint64(e.Blocks) > uint64(1<<62/bs) {
 				break
 			}
@@ -790,8 +795,7 @@ func (d *Device) extents(ctx context.Context, off, n int64, i block.Info) ([]blo
 	return out, nil
 }
 
-// Close implements block.Device. The session lives on, unless the device came from
-// OpenURL.
+// Close implements block.Device. The session stays open unless the device came from OpenURL.
 func (d *Device) Close() error {
 	d.mu.Lock()
 	if d.mu.closed {

@@ -1,27 +1,25 @@
-// Package initiator is an iSCSI initiator in user space (RFC 7143): discovery,
-// normal sessions with many commands in flight, and a block.Device for each logical
-// unit.
+// Package initiator is a user-space iSCSI initiator (RFC 7143). It provides discovery, normal
+// sessions with many commands in flight, and a block.Device for each logical unit.
 //
-// A session is one connection to one portal, or several (MC/S). It does not reconnect,
-// does not choose among paths and never repeats a command whose connection was lost:
-// every call in flight on it gets an error, and the layer above (multipath) decides.
-// The session goes on over the connections that are left. Where error recovery level 1
-// is negotiated, losses that a data digest shows are recovered. Storage row: it
-// imports iscsi, scsi and block and nothing of the cluster.
+// A session has one or more connections (MC/S) to one portal. It does not reconnect, does not
+// choose among paths and never retries a command whose connection was lost. Every call in flight on
+// that connection fails, and the layer above (multipath) decides what to do. The session continues
+// on its remaining connections. If error recovery level 1 is negotiated, the session recovers from
+// data digest errors.
 //
-//	initiator.go  Config, errors
-//	wire.go       dialling, login with redirection, discovery
-//	session.go    the session: tasks, window, task management
-//	link.go       a connection: reader, writer, watchdog
-//	recovery.go   error recovery level 1
-//	device.go     block.Device over SCSI commands
-//	path.go       the same for multipath: nothing is waited for
-//	url.go        iscsi:// URLs
+//	initiator.go   Config, errors
+//	wire.go        dialing, login with redirection, discovery
+//	session.go     the session: tasks, command window, task management
+//	link.go        a connection: reader, writer, watchdog
+//	recovery.go    error recovery level 1
+//	device.go      block.Device over SCSI commands
+//	path.go        a Device for multipath, which does not wait for a busy target
+//	url.go         iscsi:// URLs
 //
-// Goroutines of a session: for each connection a reader, a writer and one that waits for
-// both and watches the peer with NOP-Outs; and a supervisor. Close returns when all are gone. A task's
-// buffers belong to the session from Exec to its return; Exec returns only when
-// neither goroutine can touch them any more.
+// Each connection has a reader goroutine, a writer goroutine, and a third goroutine that monitors
+// the target with NOP-Outs and waits for the other two. The session also has a supervisor
+// goroutine. Close returns when all of them have exited. A task's buffers belong to the session for
+// the duration of Exec, which returns only when neither the reader nor the writer can access them.
 package initiator
 
 import (
@@ -37,56 +35,56 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// Config says who we are and how we talk. The zero value of a field means its
-// default; InitiatorName has none.
+// Config holds the initiator's identity and session settings. The zero value of a field selects its
+// default. InitiatorName is required.
 type Config struct {
 	InitiatorName  string // iqn., eui. or naa.
 	InitiatorAlias string
 
-	// Host and Path make the ISID together with the target's name, so that it is the
-	// same at every login: reservations are kept by initiator name and ISID. Two
-	// sessions of one initiator name to one target need different paths, or the
-	// second takes the place of the first (§6.3.5, session reinstatement). Host
-	// defaults to InitiatorName. ISID, if not zero, is used as it is.
+	// Host and Path determine the ISID, together with the target's name. The ISID must be the same
+	// at every login, because targets track reservations by initiator name and ISID. Two sessions
+	// from one initiator name to one target need different Path values; otherwise the second
+	// session replaces the first (§6.3.5, session reinstatement). Host defaults to InitiatorName. A
+	// nonzero ISID is used unchanged.
 	Host string
 	Path uint16
 	ISID iscsi.ISID
 
 	CHAP *iscsi.CHAPCredentials // nil: no authentication
 
-	// Want is what we offer in login; nil means iscsi.DefaultWant. HeaderDigests and
-	// DataDigests in it say which digests we take, best first.
+	// Want holds the parameters offered at login; nil means iscsi.DefaultWant. Its HeaderDigests
+	// and DataDigests list the accepted digests in order of preference.
 	Want *iscsi.Want
 
-	LoginTimeout  time.Duration // dial and login with all redirections; 15 s
-	LogoutTimeout time.Duration // 15 s
-	// A connection that was silent for NopInterval is pinged; silent for NopTimeout
-	// more it is given up. Defaults 5 s and 5 s; a negative NopInterval switches
-	// pings off.
+	LoginTimeout  time.Duration // dial and login, including redirections; default 15 s
+	LogoutTimeout time.Duration // default 15 s
+	// NopInterval is how long a connection may be silent before it is pinged. If it stays silent
+	// for a further NopTimeout, it is dropped. Both default to 5 s. A negative NopInterval disables
+	// pings.
 	NopInterval time.Duration
 	NopTimeout  time.Duration
-	// AbortTimeout is the time in which a target has to confirm a task management
-	// function; the session is given up after it. 15 s.
+	// AbortTimeout is how long the target has to respond to a task management function before the
+	// session is dropped. The default is 15 s.
 	AbortTimeout time.Duration
 
-	// Connections is how many connections a session has, as far as the target allows;
-	// 1. All go to one portal. Want.MaxConnections is raised to it.
+	// Connections is the number of connections in a session, if the target allows that many. The
+	// default is 1. All connections go to the same portal. Want.MaxConnections is raised to this
+	// value.
 	Connections int
 
-	QueueDepth   int // commands in flight at most, 1-4096; 128
-	MaxRedirects int // 4
+	QueueDepth   int // maximum commands in flight, 1-4096; default 128
+	MaxRedirects int // default 4
 
 	// Dial replaces net.Dialer.DialContext.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// OnAsync is told asynchronous messages, on the reader's goroutine: it must not
-	// wait, nor call the session. sense is the sense data of a SCSI event, else nil,
-	// and only valid during the call.
+	// OnAsync is called for each asynchronous message. It runs on the reader goroutine, so it must
+	// not block or call the session. sense is the sense data of a SCSI event and nil for other
+	// events. It is valid only during the call.
 	OnAsync func(msg iscsi.Async, sense []byte)
 	Logger  *zap.Logger
 }
 
-// withDefaults returns a copy with every field set, or why the configuration is of
-// no use.
+// withDefaults returns a copy of c with the defaults filled in, or an error if c is invalid.
 func (c Config) withDefaults() (Config, error) {
 	if err := iscsi.CheckName(c.InitiatorName); err != nil {
 		return c, fmt.Errorf("initiator name: %w", err)
@@ -146,8 +144,8 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// FixedISID is the ISID of (host, target, path): random format, the number from a
-// hash of host and target, the qualifier is the path.
+// FixedISID returns the ISID for a host, target and path. The ISID has the random format, with a
+// hash of host and target as the number and path as the qualifier.
 func FixedISID(host, target string, path uint16) iscsi.ISID {
 	h := sha256.Sum256([]byte(host + "\x00" + iscsi.NormalizeName(target)))
 	return iscsi.RandomISID(uint32(h[0])<<16|uint32(h[1])<<8|uint32(h[2]), path)
@@ -160,23 +158,24 @@ func (c *Config) isid(target string) iscsi.ISID {
 	return FixedISID(c.Host, target, c.Path)
 }
 
-// Errors of a session. Logins that a target refused are *iscsi.LoginError.
+// Session errors. A login that the target refuses returns an *iscsi.LoginError.
 var (
-	// ErrClosed: the session was logged out, by us or at the target's request.
+	// ErrClosed means that the session was logged out, by the caller or at the target's request.
 	ErrClosed = errors.New("session is closed")
-	// ErrProtocol: the target broke the standard; the session ended.
+	// ErrProtocol means that the target violated the standard, which ends the session.
 	ErrProtocol = errors.New("target broke the protocol")
-	// ErrNoAnswer: the target did not answer a ping or a task management function;
-	// the session ended.
+	// ErrNoAnswer means that the target did not respond to a ping or a task management function,
+	// which ends the session.
 	ErrNoAnswer = errors.New("target does not answer")
-	// ErrDropped: the target said that it drops the connection or session.
+	// ErrDropped means that the connection or session was dropped, or that the target announced
+	// that it would drop it.
 	ErrDropped = errors.New("target dropped the connection")
-	// ErrAborted: the command was aborted by a task management function.
+	// ErrAborted means that a task management function aborted the command.
 	ErrAborted = errors.New("command was aborted")
-	// ErrRejected: the target refused a PDU with a Reject.
+	// ErrRejected means that the target responded to a PDU with a Reject.
 	ErrRejected = errors.New("target rejected the request")
-	// ErrTaskManagement: the target refused a task management function.
+	// ErrTaskManagement means that the target refused a task management function.
 	ErrTaskManagement = errors.New("task management function failed")
-	// ErrReservation: RESERVATION CONFLICT.
+	// ErrReservation is the SCSI status RESERVATION CONFLICT.
 	ErrReservation = errors.New("reservation conflict")
 )

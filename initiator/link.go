@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// link is a connection of a session, with a reader and a writer. What is below mu is
+// link is one connection of a session, with a reader and a writer goroutine. The fields in mu are
 // guarded by Session.mu.
 type link struct {
 	s    *Session
@@ -23,26 +23,27 @@ type link struct {
 	conn net.Conn
 	r    *iscsi.Reader
 	w    *iscsi.Writer
-	p    iscsi.Params  // of the connection: digests, segment lengths
+	p    iscsi.Params  // per connection: digests, segment lengths
 	wake chan struct{} // there is something to send
 	dead chan struct{} // closed by failLocked
 
-	expStatSN atomic.Uint32 // what we acknowledge
-	maxSend   atomic.Int32  // the target's MaxRecvDataSegmentLength now
+	expStatSN atomic.Uint32 // the ExpStatSN to send
+	maxSend   atomic.Int32  // the target's current MaxRecvDataSegmentLength
 	lastRecv  atomic.Int64  // time.Since(start) in ns
-	statuses                // of the reader
+	statuses                // used by the reader
 
 	mu struct {
 		err    error // why the connection ended
 		cmds   fifo[*task]
 		urgent fifo[work]
 		ping   bool
-		// replaced: a connection with its number has taken its place at the target.
+		// replaced is set when a new connection with the same CID has reinstated this one at the
+		// target.
 		replaced bool
 	}
 }
 
-// errLinkLost: a request went down with its connection; the session lives.
+// errLinkLost means that a request was lost with its connection, but the session is still alive.
 var errLinkLost = fmt.Errorf("%w: the connection was lost", ErrDropped)
 
 func newLink(s *Session, w *wire, cid uint16) *link {
@@ -54,7 +55,7 @@ func newLink(s *Session, w *wire, cid uint16) *link {
 	return l
 }
 
-// fail ends the connection; the first error counts.
+// fail closes the connection. Only the first error is kept.
 func (l *link) fail(err error) {
 	l.s.mu.Lock()
 	defer l.s.mu.Unlock()
@@ -67,7 +68,7 @@ func (l *link) failLocked(err error) {
 	}
 	l.mu.err = err
 	close(l.dead)
-	_ = l.conn.Close() // the reader and the writer come back from their calls
+	_ = l.conn.Close() // unblocks the reader and the writer
 }
 
 func (l *link) kick() {
@@ -77,8 +78,8 @@ func (l *link) kick() {
 	}
 }
 
-// run runs the connection. When reader and writer are gone, and not earlier, since
-// they use the tasks' buffers, it sees to what was on it.
+// run runs the connection until it fails. It cleans up the connection's tasks only after the reader
+// and the writer have exited, because both use the tasks' buffers.
 func (l *link) run() {
 	var g sync.WaitGroup
 	g.Go(func() { l.fail(l.read()) })
@@ -88,9 +89,10 @@ func (l *link) run() {
 	l.gone()
 }
 
-// gone takes a connection that ended out of the session. With the last one the session
-// ends. Else what was not sent goes over another one, and what was sent ends: the
-// target ended it, too (below error recovery level 2 a connection's tasks end with it).
+// gone removes a failed connection from the session. If it was the last one, the session ends.
+// Otherwise unsent commands move to another connection, and commands that were sent fail. The
+// target terminates them too, because below error recovery level 2 tasks do not outlive their
+// connection.
 func (l *link) gone() {
 	s := l.s
 	s.mu.Lock()
@@ -125,8 +127,8 @@ func (l *link) gone() {
 		t.mu.writing, t.mu.reading = false, false
 		switch {
 		case t.mu.state == taskDone:
-			// Answered; if its data were with the writer the token is still due, and
-			// else it was given and must not be again.
+			// The task has completed. If the reader or writer still held its buffers, the owner has
+			// not been signaled yet. Otherwise it has been, and must not be signaled again.
 			if busy {
 				s.tokenLocked(t)
 			}
@@ -174,9 +176,10 @@ func (l *link) gone() {
 	}
 }
 
-// bury ends the commands of a connection that was lost: the target is told to close
-// it, and of each command that it may never have received, to take it as received and
-// aborted, so that no gap in CmdSN stays (RFC 7143 11.5.1).
+// bury terminates the commands of a lost connection. It requests that the target close the
+// connection. It then sends ABORT TASK for each command that the target may never have received.
+// The target treats such a command as received and aborted, so no gap remains in CmdSN (RFC 7143
+// 11.5.1).
 func (s *Session) bury(l *link, replaced bool, lost []*task, gens []uint16) {
 	giveUp := func(err error) {
 		s.mu.Lock()
@@ -246,7 +249,8 @@ func (s *Session) bury(l *link, replaced bool, lost []*task, gens []uint16) {
 	giveUp(nil)
 }
 
-// watch pings a silent peer until the connection is dead.
+// watch pings the target when the connection is silent, and fails the connection if it stays
+// silent. It returns when the connection has failed.
 func (l *link) watch() {
 	s := l.s
 	if s.cfg.NopInterval < 0 {
@@ -276,8 +280,9 @@ func (l *link) watch() {
 	}
 }
 
-// renegotiation takes the answer to a text request that declares our
-// MaxRecvDataSegmentLength: the target may declare its own anew (§13.12).
+// renegotiation returns the control that handles the response to a text request that declares our
+// MaxRecvDataSegmentLength. The target may declare a new value of its own in that response
+// (§13.12).
 func (l *link) renegotiation() *control {
 	c := &control{link: l}
 	c.apply = func() {
@@ -297,8 +302,8 @@ func (l *link) renegotiation() *control {
 	return c
 }
 
-// leave logs out as the target asked, when the commands in flight are done or, at the
-// latest, when its time is up.
+// leave logs out at the target's request, when the commands in flight have completed or at the
+// latest after limit.
 func (s *Session) leave(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -313,7 +318,8 @@ func (s *Session) leave(limit time.Duration) {
 		case <-ctx.Done():
 		}
 	}
-	// A fresh limit: the answer may take its time, the request is in time.
+	// Use a new timeout. Only the request has to meet the target's deadline, and the response may
+	// take longer.
 	out, done := context.WithTimeout(context.Background(), s.cfg.LogoutTimeout)
 	defer done()
 	_ = s.logout(out)

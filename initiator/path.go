@@ -8,16 +8,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// PathOptions of OpenPath.
+// PathOptions configures OpenPath.
 type PathOptions struct {
-	// OnAttention is told each unit attention before the command that met it is
-	// repeated. It must not wait, nor call the device. nil = nobody.
+	// OnAttention, if not nil, is called for each unit attention before the command that received
+	// it is retried. It must not block or call the device.
 	OnAttention func(scsi.ASC)
 }
 
-// OpenPath is OpenLUN for a caller that has other paths to the logical unit. It does not
-// wait for it to be ready, which a standby port never is, and BUSY, TASK SET FULL and
-// transitions come back at once: what another path can do is not waited for here.
+// OpenPath is like OpenLUN, for a caller that has other paths to the logical unit. It does not wait
+// for the unit to become ready, because a standby port never does. The device returns BUSY, TASK
+// SET FULL and transitions as errors immediately, so that the caller can try another path.
 func (s *Session) OpenPath(ctx context.Context, lun scsi.LUN, o PathOptions) (*Device, error) {
 	d := &Device{s: s, lun: lun, path: &o}
 	if err := d.probe(ctx); err != nil {
@@ -26,8 +26,8 @@ func (s *Session) OpenPath(ctx context.Context, lun scsi.LUN, o PathOptions) (*D
 	return d, nil
 }
 
-// Ready is TEST UNIT READY: nil, or why the port does no I/O now. RESERVATION CONFLICT
-// is nil, since the path is in order.
+// Ready sends TEST UNIT READY and returns an error if the port does not currently serve I/O. It
+// returns nil for RESERVATION CONFLICT, because the path is healthy.
 func (d *Device) Ready(ctx context.Context) error {
 	c := scsi.TestUnitReady()
 	_, err := d.do(ctx, &c, nil, nil)
@@ -37,7 +37,7 @@ func (d *Device) Ready(ctx context.Context) error {
 	return err
 }
 
-// PortGroups asks for the states of all target port groups (SPC-4 6.37).
+// PortGroups returns the states of all target port groups (SPC-4 6.37).
 func (d *Device) PortGroups(ctx context.Context) ([]scsi.PortGroup, error) {
 	buf := make([]byte, 4096)
 	c := scsi.ReportTPG(false, uint32(len(buf)))
@@ -52,7 +52,7 @@ func (d *Device) PortGroups(ctx context.Context) ([]scsi.PortGroup, error) {
 	return gs, nil
 }
 
-// Inquiry is the standard INQUIRY data.
+// Inquiry returns the standard INQUIRY data.
 func (d *Device) Inquiry(ctx context.Context) (*scsi.Inquiry, error) {
 	buf := make([]byte, 96)
 	c := scsi.InquiryCDB(uint16(len(buf)))
@@ -63,9 +63,9 @@ func (d *Device) Inquiry(ctx context.Context) (*scsi.Inquiry, error) {
 	return scsi.ParseInquiry(buf[:n])
 }
 
-// Cut ends the session without a logout: its connections are closed, and every call on
-// it ends with ErrDropped. Commands in flight may or may not have been done, or may be
-// done yet. It returns when all goroutines of the session are gone.
+// Cut drops the session without a logout. It closes the connections, and every call on the session
+// fails with ErrDropped. Commands in flight may or may not have executed, and may still execute
+// later. Cut returns when all goroutines of the session have exited.
 func (s *Session) Cut() {
 	s.fail(fmt.Errorf("%w: the session was cut", ErrDropped))
 	<-s.over

@@ -17,7 +17,7 @@ func broke(format string, a ...any) error {
 	return fmt.Errorf("%w: %w", ErrProtocol, fmt.Errorf(format, a...))
 }
 
-// read is the reader.
+// read is the loop of the reader goroutine.
 func (l *link) read() error {
 	s := l.s
 	for {
@@ -41,7 +41,7 @@ func (l *link) read() error {
 				}
 				return err
 			case errors.Is(err, iscsi.ErrDataDigest):
-				return broke("%w", err) // error recovery level 0 knows no other way (§7.7)
+				return broke("%w", err) // the only option at error recovery level 0 (§7.7)
 			case errors.Is(err, ErrProtocol), errors.Is(err, ErrRejected), errors.Is(err, ErrDropped):
 				return err
 			}
@@ -50,8 +50,8 @@ func (l *link) read() error {
 	}
 }
 
-// windowLocking moves the window (§4.2.2.1): a pair with MaxCmdSN below ExpCmdSN-1
-// is ignored, and neither goes back.
+// windowLocking advances the command window (§4.2.2.1). It ignores a pair with MaxCmdSN below
+// ExpCmdSN-1, and never decreases either number.
 func (l *link) windowLocking(exp, mx iscsi.Serial) {
 	s := l.s
 	if mx.Less(exp - 1) {
@@ -75,7 +75,7 @@ func (l *link) windowLocking(exp, mx iscsi.Serial) {
 	s.mu.Unlock()
 }
 
-// find returns the task of a tag that is with the target.
+// find returns the outstanding task with the tag itt, or nil.
 func (s *Session) find(itt uint32) *task {
 	slot := int(itt & 0xffff)
 	if slot >= len(s.slots) {
@@ -90,7 +90,7 @@ func (s *Session) find(itt uint32) *task {
 	return t
 }
 
-// stray notes a PDU for a task that is not in flight: an aborted one, as a rule.
+// stray logs a PDU for a task that is not in flight, usually because it was aborted.
 func (l *link) stray(op iscsi.Opcode, itt uint32) {
 	s := l.s
 	s.cfg.Logger.Debug("pdu for no task", zap.String("iqn", s.target), zap.Stringer("pdu", op), zap.Uint32("itt", itt))
@@ -115,7 +115,7 @@ func (l *link) pdu(h *iscsi.BHS) error {
 			return err
 		}
 		l.answered(op, p.ITT, func(c *control) { c.resp = p.Response })
-		l.acknowledge() // the status of an aborted task waits for its data no more
+		l.acknowledge() // an aborted task's status no longer waits for its data
 		return nil
 	case iscsi.OpLogoutResp:
 		var p iscsi.LogoutResponse
@@ -154,7 +154,7 @@ func (l *link) pdu(h *iscsi.BHS) error {
 	}
 }
 
-// answered hands an answer to the control request that waits for it.
+// answered delivers a response to the control request that is waiting for it.
 func (l *link) answered(op iscsi.Opcode, itt uint32, set func(*control)) {
 	s := l.s
 	s.mu.Lock()
@@ -281,7 +281,7 @@ func (l *link) response(h *iscsi.BHS) error {
 		}
 	}
 	t := s.find(p.ITT)
-	if t != nil && t.cmd.Read && l.recovers() && t.dataSN < p.ExpDataSN { // the last Data-In were lost
+	if t != nil && t.cmd.Read && l.recovers() && t.dataSN < p.ExpDataSN { // the last Data-In PDUs were lost
 		if err := l.askData(t, p.ExpDataSN); err != nil {
 			return err
 		}
@@ -307,9 +307,9 @@ func (l *link) response(h *iscsi.BHS) error {
 	return l.status(t, Result{Status: scsi.Status(p.Status), Sense: sense, Residual: residual(p.Overflow, p.Underflow, p.Residual)})
 }
 
-// complete ends a task with a status, after a look at whether the data moved agree
-// with the residual: a read that is shorter than it says would be stale memory taken
-// for data.
+// complete finishes a task with a status. It first checks that the amount of data transferred
+// matches the residual, because after an undetected short read the caller would treat stale memory
+// as data.
 func (l *link) complete(t *task, r Result) error {
 	s := l.s
 	switch {
@@ -388,13 +388,13 @@ func (l *link) nopIn(h *iscsi.BHS) error {
 		return nil
 	}
 	if p.TTT == iscsi.ReservedTag {
-		return nil // numbers only
+		return nil // only updates the sequence numbers
 	}
 	l.acknowledge()
 	l.statuses.owed = l.expStatSN.Load() != uint32(l.statuses.next)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A target has no right to many unanswered pings, and no memory of ours.
+	// Limit the queued replies, so that a target cannot exhaust our memory with pings.
 	if l.mu.urgent.len() > 4*len(s.slots)+1024 {
 		return broke("flood of NOP-Ins")
 	}
@@ -459,7 +459,7 @@ func (l *link) async(h *iscsi.BHS) error {
 	return nil
 }
 
-// reject handles a Reject: the header of what was refused is in the data segment.
+// reject handles a Reject PDU, whose data segment contains the header of the rejected PDU.
 func (l *link) reject(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.Reject
@@ -486,10 +486,10 @@ func (l *link) reject(h *iscsi.BHS) error {
 	case iscsi.OpScsiCommand, iscsi.OpSNACK:
 		t := s.find(bad.ITT())
 		if bad.ITT() == iscsi.ReservedTag {
-			break // a SNACK of status
+			break // a status SNACK
 		}
 		if t == nil {
-			return nil // it was aborted meanwhile
+			return nil // the task has been aborted in the meantime
 		}
 		s.mu.Lock()
 		t.mu.err = why
@@ -507,5 +507,5 @@ func (l *link) reject(h *iscsi.BHS) error {
 		s.mu.Unlock()
 		return nil
 	}
-	return why // a Data-Out: its command cannot end any more
+	return why // a Data-Out, whose command can no longer complete
 }

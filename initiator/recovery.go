@@ -8,35 +8,35 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// Error recovery level 1 (RFC 7143 section 7): what came with a wrong data digest is
-// asked for again with a SNACK, and what the target got with one is sent again. A
-// header digest error ends the connection at every level.
+// This file implements error recovery level 1 (RFC 7143 section 7). A PDU that arrives with a bad
+// data digest is requested again with a SNACK. A PDU that the target received with a bad data
+// digest is retransmitted. A header digest error closes the connection at every level.
 
-// maxSNACKs bounds how often data of one command, or statuses of one connection
-// without one that comes whole, are asked for.
+// maxSNACKs limits the SNACKs for the data of one command. It also limits the status SNACKs on one
+// connection while no status arrives intact and in order.
 const maxSNACKs = 256
 
-// recovery is what the reader knows of a command whose Data-In are not all there.
+// recovery is the reader's state for a command with missing Data-In PDUs.
 type recovery struct {
-	missing []uint32 // DataSN that were asked for again
+	missing []uint32 // DataSNs that were requested again
 	snacks  int
-	held    bool // res is its status, with StatSN stat, and waits for them
+	held    bool // the status res, with StatSN stat, is waiting for the missing data
 	res     Result
 	stat    iscsi.Serial
-	wantAck bool // the target asked for a DataACK
+	wantAck bool // the target requested a DataACK
 	ackTTT  uint32
 	ackLUN  iscsi.LUN
 }
 
-// statuses are the StatSN of a connection. What is in lost or held, or comes after it,
-// is not acknowledged: the target could not send it again.
+// statuses tracks the StatSNs of a connection. A StatSN in lost or held is not acknowledged, nor is
+// any later one, because the target cannot retransmit after an acknowledgment.
 type statuses struct {
-	next   iscsi.Serial // after the highest that was seen
+	next   iscsi.Serial // highest StatSN seen, plus one
 	lost   map[iscsi.Serial]bool
 	held   map[iscsi.Serial]heldStatus
 	snacks int
-	// owed: the target asked, with a ping, and could not be told that all has come. It may
-	// hold back the answer to a task management function until it is.
+	// owed is set if the target requested an acknowledgment with a ping while some statuses could
+	// not be acknowledged. The target may delay a task management response until they are.
 	owed bool
 }
 
@@ -47,7 +47,7 @@ type heldStatus struct {
 
 func (l *link) recovers() bool { return l.s.p.ErrorRecoveryLevel > 0 }
 
-// lost tells whether an error is a loss that is recovered.
+// lost reports whether err is a data digest error from which the session can recover.
 func (l *link) lost(err error) bool { return l.recovers() && errors.Is(err, iscsi.ErrDataDigest) }
 
 func (l *link) push(w work) {
@@ -57,9 +57,9 @@ func (l *link) push(w work) {
 	l.kick()
 }
 
-// numbers takes StatSN and the window. advance says that the PDU used a StatSN up,
-// which has to be the next one; where losses are recovered those in between are asked
-// for, and fresh is false for one that came before.
+// numbers processes a PDU's StatSN and command window. advance means that the PDU consumes a
+// StatSN, which must be the next one. If error recovery is enabled, skipped StatSNs are requested
+// again instead, and fresh is false for a duplicate.
 func (l *link) numbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool) (fresh bool, err error) {
 	fresh = true
 	if advance {
@@ -86,7 +86,7 @@ func (l *link) numbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool
 	return fresh, nil
 }
 
-// lose notes [from, to) as lost and asks for it.
+// lose records the StatSNs in [from, to) as lost and requests them with a SNACK.
 func (l *link) lose(from, to iscsi.Serial) error {
 	st := &l.statuses
 	n := to.Diff(from)
@@ -104,13 +104,13 @@ func (l *link) lose(from, to iscsi.Serial) error {
 	return nil
 }
 
-// lostPDU is a PDU other than Data-In whose data segment was wrong: its header is
-// right, and if it has a StatSN it is asked for again.
+// lostPDU handles a data digest error in a PDU other than Data-In. The header is intact, so the PDU
+// is requested again if it has a StatSN.
 func (l *link) lostPDU(h *iscsi.BHS) error {
 	if h.Opcode() == iscsi.OpNopIn && h.ITT() == iscsi.ReservedTag {
 		return nil
 	}
-	stat := h.CmdSN() // StatSN stands where requests have CmdSN
+	stat := h.CmdSN() // StatSN has the offset that CmdSN has in requests
 	st := &l.statuses
 	switch {
 	case stat == st.next:
@@ -126,7 +126,7 @@ func (l *link) lostPDU(h *iscsi.BHS) error {
 	return l.lose(stat, stat.Add(1))
 }
 
-// acknowledge moves ExpStatSN as far as nothing is missing.
+// acknowledge advances ExpStatSN up to the first lost or held status.
 func (l *link) acknowledge() {
 	st := &l.statuses
 	ack := st.next
@@ -152,8 +152,7 @@ func (l *link) acknowledge() {
 	}
 }
 
-// hold keeps the status of a command whose data are not complete from being
-// acknowledged.
+// hold defers the acknowledgment of a status whose command is still missing data.
 func (l *link) hold(t *task, stat iscsi.Serial) {
 	st := &l.statuses
 	if st.held == nil {
@@ -163,7 +162,7 @@ func (l *link) hold(t *task, stat iscsi.Serial) {
 	t.stat = stat
 }
 
-// askData asks for the Data-In from the next one expected up to end.
+// askData requests the Data-In PDUs from the next expected DataSN up to, but not including, end.
 func (l *link) askData(t *task, end uint32) error {
 	from := t.dataSN
 	if end-from > 1<<16 {
@@ -184,7 +183,7 @@ func (l *link) snackData(t *task, from, n uint32) error {
 	return nil
 }
 
-// status ends a command, or keeps its status until its data are there.
+// status completes a command, or holds its status until the missing data has arrived.
 func (l *link) status(t *task, r Result) error {
 	if len(t.missing) == 0 {
 		return l.complete(t, r)
@@ -193,7 +192,7 @@ func (l *link) status(t *task, r Result) error {
 	return nil
 }
 
-// settle ends a command whose status came before its data.
+// settle completes a command whose status was held, if all its data has now arrived.
 func (l *link) settle(t *task) error {
 	if !t.held || len(t.missing) > 0 {
 		return nil
@@ -204,8 +203,8 @@ func (l *link) settle(t *task) error {
 	return l.complete(t, t.res)
 }
 
-// take is find of a task whose buffer the reader fills: it stays the session's until
-// put.
+// take is like find, for a task whose buffer the reader is about to fill. The buffer belongs to the
+// session until put is called.
 func (l *link) take(itt uint32) *task {
 	s := l.s
 	slot := int(itt & 0xffff)
@@ -231,8 +230,8 @@ func (l *link) put(t *task) {
 	l.s.mu.Unlock()
 }
 
-// sendAgain sends what the target got with a wrong data digest: a command whole, with
-// its CmdSN. Data-Out it asks for by itself.
+// sendAgain retransmits a PDU that the target received with a bad data digest. A command is resent
+// in full with its original CmdSN. Data-Out is not resent, because the target requests it again.
 func (l *link) sendAgain(bad *iscsi.BHS) error {
 	s := l.s
 	s.mu.Lock()

@@ -12,16 +12,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Result is what became of a command that the target answered.
+// Result is the outcome of a command for which the target returned a status.
 type Result struct {
 	Status scsi.Status
 	Sense  []byte // as received, empty unless the target sent some
-	// Residual is the difference between what the command wanted to move and the
-	// buffer given (§11.4.5): positive, bytes of the buffer that were not used
-	// (underflow); negative, bytes for which there was no room (overflow). For a
-	// bidirectional command it is the write's.
+	// Residual is the difference between the buffer size and the amount of data that the command
+	// tried to transfer (§11.4.5). A positive value is the number of unused buffer bytes
+	// (underflow). A negative value counts the bytes that did not fit (overflow). For a
+	// bidirectional command, Residual refers to the write.
 	Residual int64
-	N        int // bytes moved: read into dataIn, or else taken of dataOut
+	N        int // bytes read into dataIn, or else bytes consumed from dataOut
 }
 
 // Err returns nil for GOOD and CONDITION MET, else a *StatusError.
@@ -39,7 +39,7 @@ func (r *Result) Err() error {
 // StatusError is a SCSI status other than GOOD.
 type StatusError struct {
 	Status scsi.Status
-	Sense  *scsi.Sense // nil if there was none, or none that could be read
+	Sense  *scsi.Sense // nil if absent or unparsable
 }
 
 func (e *StatusError) Error() string {
@@ -69,20 +69,20 @@ const (
 	taskDone
 )
 
-// task is a command in flight. The fields below mu are guarded by Session.mu; the
-// others are written by Exec before the task is queued, or by the reader alone while
-// it is sent.
+// task is a command in flight. The fields in mu are guarded by Session.mu. The other fields are
+// written by Exec before the task is queued, and only by the reader while the task is in state
+// taskSent.
 type task struct {
 	slot    uint16
-	done    chan struct{} // one token when the task is done and its buffers are free
+	done    chan struct{} // receives a token when the task is done and its buffers are free
 	lun     iscsi.LUN
 	cmd     iscsi.ScsiCommand // without CmdSN and ExpStatSN
 	out, in []byte
 	ahs     []byte
 
-	// reader
+	// used by the reader
 	got    int    // bytes of Data-In so far
-	next   int    // where the next Data-In belongs
+	next   int    // expected offset of the next Data-In
 	dataSN uint32 // next DataSN of Data-In
 	r2tSN  uint32 // next R2TSN
 	recovery
@@ -91,8 +91,8 @@ type task struct {
 		link    *link  // the connection that the command is on
 		gen     uint16 // counts uses of the slot: the upper half of the task tag
 		state   taskState
-		writing bool // the writer holds pieces of out
-		reading bool // the reader fills in
+		writing bool // the writer references parts of out
+		reading bool // the reader is filling the in buffer
 		r2ts    int  // R2Ts not yet served
 		cmdSN   iscsi.Serial
 		res     Result
@@ -100,24 +100,23 @@ type task struct {
 	}
 }
 
-// control is a request of our own other than a command: NOP-Out, task management,
-// logout, text.
+// control is a request other than a SCSI command: NOP-Out, task management, logout or text.
 type control struct {
 	done   chan struct{}
 	link   *link
 	pdu    iscsi.PDU
 	out    []byte
 	err    error
-	resp   iscsi.TaskResp // of task management
+	resp   iscsi.TaskResp // response to a task management request
 	logout iscsi.LogoutResult
 	text   iscsi.TextResponse
 	data   []byte
-	apply  func() // run by the reader, with mu held, when the target has done it
+	apply  func() // run by the reader, with mu held, when the response arrives
 }
 
-// work is something to send that does not wait for the command window.
+// work is an item to send that is not subject to the command window.
 type work struct {
-	pdu  iscsi.PDU // nil: data for an R2T, or a whole command again
+	pdu  iscsi.PDU // nil for R2T data or a retransmitted command
 	cmd  bool
 	data []byte
 	t    *task
@@ -133,7 +132,7 @@ const (
 	flushAt     = 1 << 20
 )
 
-// fifo is a queue that keeps its memory.
+// fifo is a queue that reuses its backing array.
 type fifo[T any] struct {
 	q    []T
 	head int
@@ -160,7 +159,7 @@ func (f *fifo[T]) pop() T {
 	return v
 }
 
-// drop takes the first element out that match likes.
+// drop removes the first element for which match returns true.
 func (f *fifo[T]) drop(match func(T) bool) {
 	for i := f.head; i < len(f.q); i++ {
 		if match(f.q[i]) {
@@ -170,8 +169,8 @@ func (f *fifo[T]) drop(match func(T) bool) {
 	}
 }
 
-// Session is a normal session with one connection or several: commands go round
-// robin over those that live. All methods may be called concurrently.
+// Session is a normal session with one or more connections. Commands are distributed round robin
+// over the live connections. All methods may be called concurrently.
 type Session struct {
 	cfg    Config
 	target string
@@ -184,21 +183,23 @@ type Session struct {
 	slots []*task
 	free  chan *task
 	dead  chan struct{} // closed by fail
-	over  chan struct{} // closed when all readers and writers are gone and all tasks failed
+	over  chan struct{} // closed when all readers and writers have exited and all tasks failed
 
 	start time.Time
 	legs  sync.WaitGroup // connections
-	side  sync.WaitGroup // goroutines that act on messages and on the loss of a connection
+	side  sync.WaitGroup // goroutines that handle async messages and lost connections
 
 	mu struct {
 		sync.Mutex
-		err      error                    // why the session ended
-		closing  error                    // new commands are refused with it
-		leaving  bool                     // the session logs out: connections may end in any order
-		links    []*link                  // those that live
-		turn     int                      // of them
-		adding   map[uint16]int           // connections that are logging in: their old ones need no logout
-		buried   map[uint16]chan struct{} // connections that are being logged out by another, until they are
+		err     error          // why the session ended
+		closing error          // if set, new commands fail with this error
+		leaving bool           // logout in progress; connections may close in any order
+		links   []*link        // live connections
+		turn    int            // round-robin position in links
+		adding  map[uint16]int // CIDs logging in; their old connections need no logout
+		// buried holds the CIDs of lost connections that are being logged out over another
+		// connection. The channel is closed when that has finished.
+		buried   map[uint16]chan struct{}
 		ctl      map[uint32]*control
 		ctlSeq   uint16
 		inFlight int // tasks not free
@@ -209,9 +210,9 @@ type Session struct {
 	}
 }
 
-// Login opens a normal session with the target iqn at portal, ADDRESS[:PORT][,TAG].
-// Redirections are followed. A login that the target refuses gives an error that
-// wraps *iscsi.LoginError. Close the session.
+// Login opens a normal session with the target iqn at portal, which has the form
+// ADDRESS[:PORT][,TAG]. It follows redirections. If the target refuses the login, the error wraps
+// *iscsi.LoginError. The caller must close the session.
 func Login(ctx context.Context, portal, iqn string, cfg Config) (*Session, error) {
 	p, err := iscsi.ParsePortal(portal)
 	if err != nil {
@@ -256,7 +257,7 @@ func newSession(w *wire, portal iscsi.Portal, target string, cfg Config) *Sessio
 	return s
 }
 
-// attach makes a connection one of the session and starts it.
+// attach adds a connection to the session and starts it.
 func (s *Session) attach(l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -267,16 +268,16 @@ func (s *Session) attach(l *link) {
 	s.legs.Go(l.run)
 }
 
-// AddConnection logs connection cid in to the session (RFC 7143 6.3): at the portal of
-// the first one. The session must have been told to have several, by
-// Config.Connections, and the target must allow them. A cid that is in use is
-// reinstated: the commands on its old connection end with ErrDropped.
+// AddConnection adds the connection cid to the session (RFC 7143 6.3), at the same portal as the
+// first connection. Config.Connections must be greater than 1, and the target must allow multiple
+// connections. If cid is in use, the connection is reinstated, and the commands on the old
+// connection fail with ErrDropped.
 func (s *Session) AddConnection(ctx context.Context, cid uint16) error {
 	s.mu.Lock()
 	for s.mu.buried[cid] != nil && s.refusedLocked() == nil {
 		wait := s.mu.buried[cid]
 		s.mu.Unlock()
-		select { // or the old one's logout would hit the new one
+		select { // otherwise the old connection's logout would close the new one
 		case <-wait:
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -311,7 +312,7 @@ func (s *Session) AddConnection(ctx context.Context, cid uint16) error {
 	return nil
 }
 
-// Connections are the CIDs of the connections that live.
+// Connections returns the CIDs of the live connections.
 func (s *Session) Connections() (cids []uint16) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -323,7 +324,7 @@ func (s *Session) Connections() (cids []uint16) {
 	return cids
 }
 
-// pickLocked is the connection whose turn it is, or nil when none lives.
+// pickLocked returns the next live connection in round-robin order, or nil if there is none.
 func (s *Session) pickLocked() *link {
 	for range s.mu.links {
 		s.mu.turn++
@@ -334,35 +335,37 @@ func (s *Session) pickLocked() *link {
 	return nil
 }
 
-// Target is the target's name.
+// Target returns the target's name.
 func (s *Session) Target() string { return s.target }
 
-// Portal is where the session is connected to, after redirections.
+// Portal returns the portal that the session is connected to, after redirections.
 func (s *Session) Portal() iscsi.Portal { return s.portal }
 
-// Params is what was negotiated.
+// Params returns the negotiated parameters.
 func (s *Session) Params() iscsi.Params { return s.p }
 
-// ISID and TSIH name the session.
+// ISID returns the initiator's part of the session identifier. ISID and TSIH together identify the
+// session.
 func (s *Session) ISID() iscsi.ISID { return s.isid }
 
-// TSIH is the target's handle of the session.
+// TSIH returns the target's handle for the session.
 func (s *Session) TSIH() uint16 { return s.tsih }
 
-// TPGT is the target portal group tag.
+// TPGT returns the target portal group tag.
 func (s *Session) TPGT() uint16 { return s.tpgt }
 
-// Done is closed when the session is over; Err says why.
+// Done returns a channel that is closed when the session has ended. Err returns the reason.
 func (s *Session) Done() <-chan struct{} { return s.over }
 
-// Err is nil while the session lives, then why it ended: ErrClosed after a logout.
+// Err returns nil while the session is alive, and afterward the reason why it ended. After a logout
+// it returns ErrClosed.
 func (s *Session) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.err
 }
 
-// fail ends the session; the first error counts.
+// fail terminates the session. Only the first error is kept.
 func (s *Session) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -380,15 +383,15 @@ func (s *Session) failLocked(err error) {
 	}
 }
 
-// supervise waits for the last connection.
+// supervise closes s.over when all connections and helper goroutines have finished.
 func (s *Session) supervise() {
 	s.legs.Wait()
 	s.side.Wait()
 	close(s.over)
 }
 
-// controlLocked queues a request of our own, on c.link or any connection; c.done is
-// closed when it is answered.
+// controlLocked queues a control request on c.link, or on any connection if c.link is nil. c.done
+// is closed when the response arrives.
 func (s *Session) controlLocked(p iscsi.PDU, data []byte, c *control) (itt uint32) {
 	c.done = make(chan struct{})
 	c.pdu, c.out = p, data
@@ -423,8 +426,8 @@ func (s *Session) controlLocked(p iscsi.PDU, data []byte, c *control) (itt uint3
 	return itt
 }
 
-// control sends a request and waits for the answer. If it does not come within limit
-// the session is given up; if ctx ends first the request goes on without us.
+// control sends a request and waits for the response. If none arrives within limit, the session is
+// dropped. If ctx is done first, control returns and the request stays outstanding.
 func (s *Session) control(ctx context.Context, p iscsi.PDU, data []byte, c *control, limit time.Duration) error {
 	s.mu.Lock()
 	if s.mu.err != nil {
@@ -441,18 +444,19 @@ func (s *Session) control(ctx context.Context, p iscsi.PDU, data []byte, c *cont
 	case <-timer.C:
 		s.fail(fmt.Errorf("%w: %s, after %v", ErrNoAnswer, p.Opcode(), limit))
 	case <-ctx.Done():
-		return context.Cause(ctx) // the answer is still taken, by apply
+		return context.Cause(ctx) // c.apply still handles the response
 	}
 	<-c.done
 	return c.err
 }
 
-// Exec runs one command and returns when the target has answered it. dataOut is sent
-// and dataIn filled, according to dir; their lengths are the expected data transfer
-// lengths. Both belong to the session until Exec returns. A status such as CHECK
-// CONDITION is no error: see Result.Err. An error means that the command has no
-// status: the session ended, or ctx did, in which case the command was aborted and
-// may or may not have been done.
+// Exec runs one command and returns when the target has responded. Depending on dir, it sends
+// dataOut and fills dataIn, whose lengths are the expected data transfer lengths. Both buffers
+// belong to the session until Exec returns.
+//
+// A status such as CHECK CONDITION is not an error; see Result.Err. An error means that the command
+// has no status, because the session ended or ctx is done. In the latter case the command was
+// aborted and may or may not have executed.
 func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.Direction, dataOut, dataIn []byte) (Result, error) {
 	if err := ctx.Err(); err != nil {
 		return Result{}, context.Cause(ctx)
@@ -490,7 +494,7 @@ func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.D
 	t.mu.state = taskQueued
 	s.mu.inFlight++
 	l := s.pickLocked()
-	if l == nil { // the last one is about to end the session, and the task with it
+	if l == nil { // the last connection is about to fail the session and this task
 		l = s.mu.links[0]
 	}
 	t.mu.link = l
@@ -504,7 +508,7 @@ func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.D
 		s.abort(t, context.Cause(ctx))
 		<-t.done
 	}
-	res, err := t.mu.res, t.mu.err // nobody else looks at a task that is done
+	res, err := t.mu.res, t.mu.err // no other goroutine accesses a finished task
 	s.release(t)
 	return res, err
 }
@@ -538,7 +542,7 @@ func (t *task) prepare(lun scsi.LUN, cdb []byte, dir scsi.Direction, out, in []b
 		return fmt.Errorf("direction %d", dir)
 	}
 	t.ahs = t.cmd.AppendAHS(t.ahs)
-	t.cmd.ExtCDB = nil // the caller's bytes are in ahs now
+	t.cmd.ExtCDB = nil // the caller's bytes have been copied to ahs
 	return nil
 }
 
@@ -555,8 +559,8 @@ func (s *Session) release(t *task) {
 	s.free <- t
 }
 
-// finishLocked ends a task. Its owner hears of it when the writer has let go of the
-// data, too.
+// finishLocked marks a task as done. The task's owner is woken only when the writer and the reader
+// have released its buffers.
 func (s *Session) finishLocked(t *task) {
 	t.mu.state = taskDone
 	if !t.mu.writing && !t.mu.reading {
@@ -567,13 +571,13 @@ func (s *Session) finishLocked(t *task) {
 func (s *Session) tokenLocked(t *task) {
 	select {
 	case t.done <- struct{}{}:
-	default: // given already
+	default: // already signaled
 	}
 }
 
-// abort ends a task whose context ended: by taking it out of the queue, or with
-// ABORT TASK. An abort that the target does not confirm ends the session, since the
-// task could use its buffers later.
+// abort cancels a task whose context is done, by removing it from the queue or by sending ABORT
+// TASK. If the target does not confirm the abort, the session is dropped, because the task could
+// otherwise use its buffers later.
 func (s *Session) abort(t *task, cause error) {
 	s.mu.Lock()
 	switch t.mu.state {
@@ -598,19 +602,20 @@ func (s *Session) abort(t *task, cause error) {
 		}
 	}
 	c.apply = func() {
-		// "Task does not exist" says that the answer came before, or that the command
-		// never arrived; on its connection the reader knows of the former.
+		// "Task does not exist" means that the command has already completed or never arrived. If
+		// it completed, the reader has seen the response, because the abort uses the same
+		// connection.
 		if c.resp == iscsi.TaskComplete || c.resp == iscsi.TaskNotFound {
 			end()
 		}
 	}
 	req := &iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, LUN: t.lun, RefTag: t.cmd.ITT, RefCmdSN: cmdSN}
 	s.mu.Lock()
-	c.link = t.mu.link // where the command is (RFC 7143 11.5)
+	c.link = t.mu.link // the command's connection (RFC 7143 11.5)
 	s.mu.Unlock()
 	err := s.control(context.Background(), req, nil, c, s.cfg.AbortTimeout)
 	if errors.Is(err, errLinkLost) {
-		return // the loss of its connection ends the task
+		return // the loss of the connection fails the task
 	}
 	if err == nil && c.resp != iscsi.TaskComplete && c.resp != iscsi.TaskNotFound {
 		s.mu.Lock()
@@ -621,11 +626,10 @@ func (s *Session) abort(t *task, cause error) {
 	}
 }
 
-// TaskManagement sends a task management function other than ABORT TASK and TASK
-// REASSIGN and waits for the answer, at most Config.AbortTimeout; the session is
-// given up when none comes. On success every command that the function covers and
-// that was sent before it, and not answered, ends with ErrAborted. A refusal is an
-// error that wraps ErrTaskManagement.
+// TaskManagement sends a task management function other than ABORT TASK and TASK REASSIGN, and
+// waits for the response. If none arrives within Config.AbortTimeout, the session is dropped. On
+// success, every outstanding command that the function covers and that was sent before it fails
+// with ErrAborted. If the target refuses the function, the error wraps ErrTaskManagement.
 func (s *Session) TaskManagement(ctx context.Context, fn iscsi.TaskFunc, lun scsi.LUN) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
@@ -666,20 +670,20 @@ func (s *Session) LUReset(ctx context.Context, lun scsi.LUN) error {
 	return s.TaskManagement(ctx, iscsi.FuncLUReset, lun)
 }
 
-// Ping sends a NOP-Out with data and waits for the echo, which is compared.
+// Ping sends a NOP-Out with data, waits for the echo and verifies it.
 func (s *Session) Ping(ctx context.Context, data []byte) error {
 	c := &control{}
 	if err := s.control(ctx, &iscsi.NopOut{Immediate: true, TTT: iscsi.ReservedTag}, data, c, s.cfg.NopTimeout); err != nil {
 		return fmt.Errorf("ping: %w", err)
 	}
-	n := min(len(data), s.p.MaxRecv) // the target cuts the echo to what we take (§11.19)
+	n := min(len(data), s.p.MaxRecv) // the target truncates the echo to our receive limit (§11.19)
 	if len(c.data) < n || string(c.data[:n]) != string(data[:n]) {
 		return fmt.Errorf("ping: %w: echo of %d bytes differs from the %d sent", ErrProtocol, len(c.data), len(data))
 	}
 	return nil
 }
 
-// SendTargets asks the target about itself (§13.3): its portals, in a normal session.
+// SendTargets queries the session's own target for its portals (§13.3).
 func (s *Session) SendTargets(ctx context.Context) ([]TargetInfo, error) {
 	list := targetList{at: s.portal}
 	req := &iscsi.TextRequest{Immediate: true, Final: true, TTT: iscsi.ReservedTag}
@@ -704,9 +708,9 @@ func (s *Session) SendTargets(ctx context.Context) ([]TargetInfo, error) {
 	}
 }
 
-// Logout refuses new commands, waits for those in flight, logs out and ends the
-// session. When ctx ends first the connection is cut, and the error says so. On a
-// session that is over it returns nil.
+// Logout rejects new commands, waits for the commands in flight, logs out and closes the session.
+// If ctx is done first, it drops the connections and returns an error. It returns nil if the
+// session has already ended.
 func (s *Session) Logout(ctx context.Context) error {
 	s.mu.Lock()
 	if s.mu.err != nil {
@@ -736,16 +740,16 @@ func (s *Session) Logout(ctx context.Context) error {
 }
 
 func (s *Session) logout(ctx context.Context) error {
-	// From here on a lost connection is the end that was asked for: a target with
-	// several closes them in any order, and the answer is on one of them only.
+	// From here on, losing a connection is expected. A target closes multiple connections in any
+	// order, and the logout response arrives on only one of them.
 	s.mu.Lock()
 	s.mu.leaving = true
 	s.mu.Unlock()
 	var err error
 	for {
 		c := &control{}
-		// On the answer the session is over, for the reader as well: what follows on the
-		// connection is nothing.
+		// The response ends the session for the reader too, so anything that follows on the
+		// connection is ignored.
 		c.apply = func() { s.failLocked(ErrClosed) }
 		err = s.control(ctx, &iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession}, nil, c, s.cfg.LogoutTimeout)
 		if !errors.Is(err, errLinkLost) || s.Err() != nil || len(s.Connections()) == 0 {
@@ -758,16 +762,16 @@ func (s *Session) logout(ctx context.Context) error {
 	return nil
 }
 
-// Close logs out, within Config.LogoutTimeout, and returns when all goroutines of
-// the session are gone.
+// Close logs out within Config.LogoutTimeout and returns when all goroutines of the session have
+// exited.
 func (s *Session) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.LogoutTimeout)
 	defer cancel()
 	return s.Logout(ctx)
 }
 
-// drainedLocked gives a channel that is closed when no command is in flight any
-// more, nil when none is now.
+// drainedLocked returns a channel that is closed when no more commands are in flight. It returns
+// nil if none is in flight now.
 func (s *Session) drainedLocked() chan struct{} {
 	if s.mu.inFlight == 0 {
 		return nil

@@ -24,13 +24,13 @@ type URL struct {
 	Target string
 	LUN    scsi.LUN
 	CHAP   *iscsi.CHAPCredentials
-	// HeaderDigests and DataDigests are nil when the URL does not say.
+	// HeaderDigests and DataDigests are nil if the URL does not specify them.
 	HeaderDigests, DataDigests []string
 }
 
 var chapNames = map[string]iscsi.CHAPAlgorithm{"md5": iscsi.CHAPMD5, "sha1": iscsi.CHAPSHA1, "sha256": iscsi.CHAPSHA256, "sha3-256": iscsi.CHAPSHA3256}
 
-// ParseURL parses an iscsi:// URL. Errors do not repeat the password.
+// ParseURL parses an iscsi:// URL. Its errors never include the password.
 func ParseURL(s string) (*URL, error) {
 	rest, ok := strings.CutPrefix(s, "iscsi://")
 	if !ok {
@@ -45,10 +45,10 @@ func ParseURL(s string) (*URL, error) {
 	if !ok {
 		return bad("no target")
 	}
-	// A password may hold '@', so the last one counts; '/' ends the host, as in libiscsi.
+	// A password may contain '@', so split at the last one. '/' ends the host, as in libiscsi.
 	if i := strings.LastIndexByte(host, '@'); i >= 0 {
 		user, pass, has := strings.Cut(host[:i], "%")
-		if !has && !strings.HasPrefix(strings.ToLower(user), "iqn.") { // many accounts are named as their host
+		if !has && !strings.HasPrefix(strings.ToLower(user), "iqn.") { // many user names are IQNs, which contain ':'
 			user, pass, has = strings.Cut(user, ":")
 		}
 		if user == "" {
@@ -68,7 +68,7 @@ func ParseURL(s string) (*URL, error) {
 	if i < 0 {
 		return bad("no LUN")
 	}
-	if u.Target, err = url.PathUnescape(path[:i]); err != nil { // many write %3A for ':'
+	if u.Target, err = url.PathUnescape(path[:i]); err != nil { // ':' is often written as %3A
 		return bad("target %q cannot be read", path[:i])
 	}
 	if err := iscsi.CheckName(u.Target); err != nil {
@@ -132,7 +132,7 @@ func ParseURL(s string) (*URL, error) {
 	return u, nil
 }
 
-// Configure returns cfg with what the URL says of CHAP and digests in place of its own.
+// Configure returns cfg with its CHAP and digest settings overridden by those in the URL.
 func (u *URL) Configure(cfg Config) Config {
 	if u.CHAP != nil {
 		c := *u.CHAP
@@ -155,8 +155,8 @@ func (u *URL) Configure(cfg Config) Config {
 	return cfg
 }
 
-// OpenURL logs in and opens the logical unit of an iscsi:// URL. What the URL says of
-// CHAP and digests goes before cfg. Close of the device logs out.
+// OpenURL logs in and opens the logical unit of an iscsi:// URL. The URL's CHAP and digest settings
+// override cfg. Closing the device logs out.
 func OpenURL(ctx context.Context, s string, cfg Config) (block.Device, error) {
 	u, err := ParseURL(s)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// wire is a connection with its codec, as login and discovery use it: one request,
-// one response.
+// wire is a connection with its codec. Login and discovery use it synchronously, with one response
+// for each request.
 type wire struct {
 	conn  net.Conn
 	r     *iscsi.Reader
@@ -25,8 +25,8 @@ type wire struct {
 	p     iscsi.Params
 }
 
-// await makes the connection's calls end when ctx ends. stop undoes it, and reports
-// whether ctx had not ended.
+// await interrupts I/O on conn when ctx is done. The returned function cancels this arrangement and
+// reports whether ctx was still active.
 func await(ctx context.Context, conn net.Conn) (stop func() bool) {
 	undo := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	return func() bool {
@@ -71,31 +71,34 @@ func what(target string) string {
 	return target
 }
 
-// join is what a login to an existing session says of it.
+// join holds the values that a login needs to join an existing session.
 type join struct {
 	tsih, cid uint16
 	cmdSN     iscsi.Serial
 	base      iscsi.Params
 }
 
-// dialJoin logs another connection of s in.
+// dialJoin logs in an additional connection for s.
 func dialJoin(ctx context.Context, s *Session, cid uint16, cmdSN iscsi.Serial) (*wire, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.LoginTimeout)
 	defer cancel()
 	return dialOne(ctx, s.portal, s.target, &s.cfg, &join{tsih: s.tsih, cid: cid, cmdSN: cmdSN, base: s.p})
 }
 
-// Why a target may have refused our CHAP although nothing is wrong with it.
+// Reasons why a target may refuse a CHAP login although the credentials are valid.
 var (
-	// errOldCHAP: it may have meant something else by the algorithm that it chose.
+	// errOldCHAP means that the target may use the algorithm number that it chose for a different
+	// hash.
 	errOldCHAP = errors.New("the target chose CHAP algorithm 7")
-	// errNoAccount: it took up CHAP and asked for nothing.
+	// errNoAccount means that the target selected CHAP but refused the login without sending a
+	// challenge.
 	errNoAccount = errors.New("the target has no account to check us by")
 )
 
-// dialOne logs one connection in. For tgt, SCST and IET algorithm 7 is SHA-1, and they take it
-// before MD5: they get a second login with MD5 alone. LIO takes CHAP up from whoever offers it,
-// and refuses him then where it has no account: it gets a second login without CHAP.
+// dialOne logs in one connection, and works around two target quirks. tgt, SCST and IET treat CHAP
+// algorithm 7 as SHA-1 and prefer it to MD5, so the login is retried with only MD5. LIO selects
+// CHAP whenever it is offered and then refuses the login if it has no account, so the login is
+// retried without CHAP.
 func dialOne(ctx context.Context, portal iscsi.Portal, target string, cfg *Config, j *join) (*wire, error) {
 	w, err := dialOnce(ctx, portal, target, cfg, j)
 	again := *cfg
@@ -177,7 +180,8 @@ func login(conn net.Conn, target string, cfg *Config, j *join) (*wire, error) {
 	return w, nil
 }
 
-// refusal adds to a failed login what another one may do about it.
+// refusal wraps a login error in errNoAccount or errOldCHAP if a second login with other settings
+// may succeed.
 func refusal(err error, resp *iscsi.LoginResponse, alg iscsi.CHAPAlgorithm, c *iscsi.CHAPCredentials) error {
 	denied := resp.Status == iscsi.StatusAuthFailure
 	switch {
@@ -203,19 +207,18 @@ func (w *wire) next() (*iscsi.BHS, []byte, error) {
 	return h, data, nil
 }
 
-// TargetInfo is a target that a discovery found, with its portals in the target's
-// order.
+// TargetInfo is a discovered target, with its portals in the order in which the target listed them.
 type TargetInfo struct {
 	Name    string
 	Portals []iscsi.Portal
 }
 
-// maxDiscovery bounds what we take of a SendTargets answer, in PDUs of at most our
-// MaxRecvDataSegmentLength; iscsi.MaxText bounds each logical text.
+// maxDiscovery limits the number of PDUs in a SendTargets response, each of at most our
+// MaxRecvDataSegmentLength. iscsi.MaxText limits each logical text.
 const maxDiscovery = 1 << 16
 
-// Discover asks the portal for all targets that it shows to us (SendTargets=All,
-// §13.3). A target without TargetAddress is reachable at the portal itself.
+// Discover returns all targets that the portal lists for this initiator (SendTargets=All, §13.3). A
+// target without a TargetAddress is reachable at the portal itself.
 func Discover(ctx context.Context, portal string, cfg Config) ([]TargetInfo, error) {
 	p, err := iscsi.ParsePortal(portal)
 	if err != nil {
@@ -283,7 +286,7 @@ func (w *wire) discover(at iscsi.Portal) ([]TargetInfo, error) {
 	return out, nil
 }
 
-// text waits for a text response; NOP-Ins in front of it are answered.
+// text waits for a text response and replies to any NOP-Ins that precede it.
 func (w *wire) text(stat *iscsi.Serial) (*iscsi.TextResponse, []byte, error) {
 	for {
 		h, in, err := w.next()
@@ -325,7 +328,7 @@ func (w *wire) text(stat *iscsi.Serial) (*iscsi.TextResponse, []byte, error) {
 	}
 }
 
-// logout ends a discovery session; whether the target answers is not important.
+// logout closes a discovery session. It ignores errors and the target's response.
 func (w *wire) logout(stat iscsi.Serial) {
 	req := iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession, ITT: 2, CmdSN: w.cmdSN, ExpStatSN: stat}
 	if w.w.Append(&req) == nil && w.w.Flush() == nil {
@@ -333,8 +336,8 @@ func (w *wire) logout(stat iscsi.Serial) {
 	}
 }
 
-// targetList reads the answer to SendTargets. The pairs of one target may be spread
-// over several texts, and one pair over two PDUs.
+// targetList parses the response to SendTargets. The pairs of one target may span several texts,
+// and one pair may span two PDUs.
 type targetList struct {
 	at   iscsi.Portal
 	out  []TargetInfo
@@ -342,8 +345,8 @@ type targetList struct {
 }
 
 func (l *targetList) add(seg []byte) error {
-	// Pairs of more than iscsi.MaxPairs targets are legal here, so whole pairs are
-	// taken off as they come.
+	// The response may legally have more than iscsi.MaxPairs pairs, so parse each pair as soon as
+	// it is complete.
 	if len(l.text)+len(seg) > iscsi.MaxText {
 		return fmt.Errorf("%w: pair without an end", ErrProtocol)
 	}

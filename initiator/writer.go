@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// write is the writer: control requests and solicited data first, then commands as
-// the window allows. What is ready goes out with one writev.
+// write is the loop of the writer goroutine. It sends control requests and solicited data first,
+// and then commands as the window allows. All PDUs that are ready are sent with one writev.
 func (l *link) write() error {
 	s := l.s
 	var batch []*task // tasks whose data the codec's writer holds
@@ -51,7 +51,7 @@ func (l *link) write() error {
 			t = it.t
 			if t.mu.gen != it.gen || t.mu.state != taskSent {
 				s.mu.Unlock()
-				continue // answered before its data were asked for to the end
+				continue // the task completed before all requested data was sent
 			}
 			if it.cmd {
 				cmd = t.cmd
@@ -71,7 +71,9 @@ func (l *link) write() error {
 			s.mu.Unlock()
 			if l.w.Pending() > 0 {
 				if yielded = many && !yielded; yielded {
-					runtime.Gosched() // who was answered together with this one asks again, too
+					// Yield once before flushing, so that other callers whose commands completed at
+					// the same time can queue their next ones.
+					runtime.Gosched()
 					continue
 				}
 				if err := flush(); err != nil {
@@ -108,7 +110,7 @@ func (l *link) write() error {
 	}
 }
 
-// stamp sets the numbers that a request carries when it is sent.
+// stamp sets the sequence numbers of a request that is about to be sent.
 func stamp(p iscsi.PDU, cmdSN, expStatSN iscsi.Serial) {
 	switch p := p.(type) {
 	case *iscsi.NopOut:
@@ -124,8 +126,8 @@ func stamp(p iscsi.PDU, cmdSN, expStatSN iscsi.Serial) {
 	}
 }
 
-// sendCommand sends a command with its immediate data and, if the target takes it,
-// the rest of the first burst behind it (§4.2.4.2).
+// sendCommand sends a command with its immediate data. If the target accepts unsolicited data, the
+// rest of the first burst follows (§4.2.4.2).
 func (l *link) sendCommand(t *task, cmd *iscsi.ScsiCommand) error {
 	imm, first := 0, 0
 	if l.s.p.ImmediateData {
