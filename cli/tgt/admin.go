@@ -48,17 +48,17 @@ type admin struct {
 	confGiven               bool
 	force, pretend, verbose bool
 	ignore                  bool
-	anew                    bool // the file counts, also where it was not edited: --update, --import
+	anew                    bool // apply the file even where it was not edited (--update, --import)
 	memory                  *memory
-	volumes                 []string // that were there before the run
+	volumes                 []string // volumes that existed before this run
 }
 
-// exit ends a run whose output is complete.
+// exit is an error that carries the exit code of a run that has already printed all its output.
 type exit int
 
 func (e exit) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-// Admin runs tgt-admin and gives its exit code.
+// Admin runs tgt-admin and returns its exit code.
 func Admin(ctx context.Context, args []string, o IO) int {
 	ctx, cancel := context.WithTimeout(ctx, 10*timeout)
 	defer cancel()
@@ -80,14 +80,15 @@ func (a *admin) run(args []string) error {
 	ps, err := perlopt(adminOptions, args)
 	if err != nil {
 		fmt.Fprintf(a.Err, "%v\n", err)
-		return exit(1) // the real tool goes on without the option
+		return exit(1) // the original tool ignores the option and continues
 	}
 	acts := map[string]string{}
 	port := ""
 	for _, p := range ps {
 		switch p.opt.long {
 		case "":
-			// The real tool does not look at it: who names a file here means --conf.
+			// The original tool ignores operands. Reject them, because a user who names a file here
+			// means --conf.
 			return usage("tgt-admin: unexpected argument '%s'", p.arg)
 		case "help":
 			a.print(adminUsage)
@@ -164,15 +165,15 @@ func (a *admin) load() (*conf, error) {
 	return c, nil
 }
 
-// tell writes what became of directives that do not mean here what they say.
+// tell prints the notes about directives that are ignored or behave differently here.
 func (a *admin) tell(notes []string) {
 	for _, n := range notes {
 		fmt.Fprintf(a.Err, "%s: note: %s\n", a.name, printable.Line(n))
 	}
 }
 
-// begin reads the cluster, what accounts there are, and what the files said before. A value that
-// does not go with what is there is refused now, when nothing is changed yet.
+// begin reads the cluster status, the accounts and the record of previously applied files. It
+// rejects values that conflict with the cluster before anything has been changed.
 func (a *admin) begin(p *plan, c *conf) error {
 	if p.port == "" {
 		p.port = c.controlPort
@@ -205,13 +206,13 @@ func (a *admin) begin(p *plan, c *conf) error {
 	return nil
 }
 
-// fits compares a configuration with the cluster: numbers and disks that others have.
+// fits returns an error if the configuration uses a tid or a disk that another target already has.
 func (a *admin) fits(c *conf) error {
 	type place struct {
 		iqn string
 		lun *confLUN
 	}
-	users := map[string]place{} // of a disk
+	users := map[string]place{} // by disk
 	for _, t := range c.targets {
 		have := a.byName(t.iqn)
 		for i := range a.st.Targets {
@@ -222,7 +223,7 @@ func (a *admin) fits(c *conf) error {
 		for _, l := range t.luns {
 			store, err := storeOf(l.path)
 			if err != nil || strings.HasPrefix(l.path, "volume:") {
-				continue // told when it is made, or left out
+				continue // reported when the LUN is created or skipped
 			}
 			other, taken := users[a.diskOf(store)]
 			users[a.diskOf(store)] = place{t.iqn, l}
@@ -250,8 +251,8 @@ func (a *admin) byName(iqn string) *api.Target {
 	return nil
 }
 
-// tids gives out numbers: one more than the largest, but those that the
-// configuration names are kept for their targets.
+// tids returns a function that assigns tids. A target without a configured tid gets one more than
+// the highest so far, skipping the tids that the configuration assigns explicitly.
 func (a *admin) tids(c *conf) func(t *confTarget) int {
 	kept := map[int]bool{}
 	for _, t := range c.targets {
@@ -273,7 +274,7 @@ func (a *admin) tids(c *conf) func(t *confTarget) int {
 	}
 }
 
-// discovery plans the accounts of discovery that are not bound yet.
+// discovery plans the binding of the discovery accounts that are not bound yet.
 func (a *admin) discovery(p *plan, c *conf) error {
 	as, err := a.accounts()
 	if err != nil {
@@ -311,7 +312,7 @@ func (a *admin) discovery(p *plan, c *conf) error {
 	return nil
 }
 
-// isns plans that the targets are registered where the file says, unless they are.
+// isns plans the changes that make the iSNS registration match the file.
 func (a *admin) isns(p *plan, c *conf) {
 	if len(c.isns) == 0 {
 		return
@@ -345,7 +346,8 @@ func (a *admin) add(p *plan) error {
 	return a.execute(p, c)
 }
 
-// bring plans the targets of a file: those that are missing, and what was edited of the others.
+// bring plans the creation of the file's missing targets, and applies the file's edits to the
+// existing ones.
 func (a *admin) bring(p *plan, c *conf, mark string) error {
 	tid, counted := a.tids(c), false
 	edit := func(t *confTarget, have *api.Target, was saying) error {
@@ -382,7 +384,8 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 				return err
 			}
 		case !read && len(lacks) > 0:
-			// Which of the two is newer, nobody knows: a cluster is also changed by other commands.
+			// Only warn. The cluster can also be changed by other commands, so it is unknown
+			// whether the file or the cluster is newer.
 			p.warn("# Target %s is not as %s says it: %s. tgt-admin --update %s -c %s makes it so",
 				t.iqn, a.confFile, strings.Join(lacks, ", "), t.iqn, a.confFile)
 			p.skip(t.iqn)
@@ -391,8 +394,8 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 	return nil
 }
 
-// others names the targets that are not in the configuration. The real tool removes
-// them; here other nodes, and other people, made them.
+// others lists the targets that are not in the configuration. The original tool removes such
+// targets. They are kept here, because other nodes or other users may have created them.
 func (a *admin) others(p *plan, c *conf) {
 	for i := range a.st.Targets {
 		if !c.has(a.st.Targets[i].IQN) {
@@ -405,7 +408,7 @@ func (c *conf) has(iqn string) bool {
 	return slices.ContainsFunc(c.targets, func(t *confTarget) bool { return strings.EqualFold(t.iqn, iqn) })
 }
 
-// byTID finds the target of a value "tid=N".
+// byTID returns the target selected by a value of the form "tid=N", or nil.
 func (a *admin) byTID(v string) *api.Target {
 	for i := range a.st.Targets {
 		if v == fmt.Sprintf("tid=%d", a.st.Targets[i].TID) {
@@ -428,7 +431,7 @@ func (a *admin) help(act string) error {
 	if act == "delete" || act == "update" {
 		text = helpHead + helpUse + helpTail
 	}
-	a.print(fmt.Sprintf(text, act, act+"d")) // delete and update both take a d
+	a.print(fmt.Sprintf(text, act, act+"d")) // "deleted", "updated"
 	return nil
 }
 
@@ -471,13 +474,13 @@ func (a *admin) update(p *plan, v string) error {
 		have := a.byName(t.iqn)
 		if have != nil {
 			if a.remove(p, have, "updated", t.allowInUse) {
-				p.last().warn = true // the file was edited for something
+				p.last().warn = true // always report that an edit of the file was not applied
 				p.comment("")
 				p.skip(t.iqn)
 				continue
 			}
 			if t.tid == 0 {
-				t.tid = have.TID // scripts know the number
+				t.tid = have.TID // scripts depend on the tid
 			}
 		}
 		p.secrets(t)
@@ -490,7 +493,8 @@ func (a *admin) update(p *plan, v string) error {
 	return a.execute(p, c)
 }
 
-// remove plans the end of a target, unless it is in use: then it says so.
+// remove plans the deletion of a target. If the target is in use, it plans only a comment and
+// returns true.
 func (a *admin) remove(p *plan, t *api.Target, what string, allow bool) (inUse bool) {
 	if t.Sessions > 0 && !a.force && !allow {
 		p.comment("# Target with tid %d (%s) is in use, it won't be %s.", t.TID, t.IQN, what)
@@ -503,7 +507,8 @@ func (a *admin) remove(p *plan, t *api.Target, what string, allow bool) (inUse b
 	}
 	p.run(args...)
 	if what == "updated" {
-		// The disks come back as the volumes that they were: hosts know them by these.
+		// Keep the volumes and reuse them for the recreated LUNs, because hosts identify a disk by
+		// its volume.
 		p.last().keep = true
 		for _, l := range t.LUNs {
 			p.kept = append(p.kept, l.Volume)
@@ -572,7 +577,7 @@ func (a *admin) state(p *plan, act, v string) error {
 	return a.execute(p, nil)
 }
 
-// dump prints a targets.conf that makes the same again, but for the secrets.
+// dump prints a targets.conf that recreates the current configuration, except for the secrets.
 func (a *admin) dump() error {
 	st, err := a.status()
 	if err != nil {
@@ -639,7 +644,7 @@ func (a *admin) dump() error {
 		}
 		addrs, names := split(&t.ACL)
 		if len(addrs)+len(names) == 0 && !t.Offline {
-			// Without a rule --execute lets everybody in (the real tool's rule).
+			// Like the original tool, --execute allows all initiators if a target has no rule.
 			a.printf("\t# nobody may log in; give a rule and take the next line away\n\tstate offline\n")
 		}
 		for _, x := range addrs {

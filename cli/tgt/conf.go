@@ -12,22 +12,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// conf is a configuration that was understood.
+// conf is a parsed and interpreted configuration.
 type conf struct {
-	// faults are values that would be refused when they are set. They stay in the configuration,
-	// for those who ignore errors.
+	// faults lists the values that would be rejected when they are applied. The values stay in the
+	// configuration for runs that ignore errors.
 	faults []error
 
 	ignoreErrors bool
-	driver       bool // default-driver stands there
+	driver       bool // default-driver is set
 	controlPort  string
-	incoming     [][2]string // of discovery: name and secret
+	incoming     [][2]string // discovery accounts: name and secret
 	outgoing     *[2]string
 	targets      []*confTarget
-	isns         [][2]string // where they are registered: names and values of --mode sys
+	isns         [][2]string // iSNS registration, as names and values for --mode sys
 
-	notes []string        // what means something else here, or nothing, each once
-	said  map[string]bool // the directives that have a note
+	notes []string        // one note for each directive that is ignored or differs here
+	said  map[string]bool // directives that already have a note
 	users map[string]*entry
 	known map[string]string // secrets by user
 }
@@ -41,10 +41,10 @@ type confTarget struct {
 	outgoing   *[2]string
 	addresses  []string
 	names      []string
-	params     [][2]string // of the target
+	params     [][2]string // target parameters
 	allowInUse bool
 	alias      string
-	closed     bool // nobody may log in; else a target without a rule is for everybody
+	closed     bool // deny all logins; otherwise a target without rules is open to all
 }
 
 type confLUN struct {
@@ -56,12 +56,13 @@ type confLUN struct {
 	flags  string
 	device string
 	params [][2]string // in order
-	more   []string    // of "params": handed over as they stand
+	more   []string    // values of "params", passed on unchanged
 	cache  *bool
-	share  bool // with another LUN that has the same store
+	share  bool // may share its backing store with another LUN
 }
 
-// note says once what becomes of a directive that has no meaning of its own here.
+// note records how a directive that is not supported as written is handled. Each directive gets at
+// most one note.
 func (c *conf) note(e *entry, format string, a ...any) {
 	if c.said == nil {
 		c.said = map[string]bool{}
@@ -83,7 +84,7 @@ const (
 	noISNS  = "an iSNS server does not say here who may log in to %s, because it proves nobody's name: "
 )
 
-// lunNotes are the directives of a LUN that say nothing here, with the reason.
+// lunNotes maps the LUN directives that are ignored to the reason.
 var lunNotes = map[string]string{
 	"scsi_id": frozen, "scsi_sn": frozen, "vendor_id": frozen, "product_id": frozen, "product_rev": frozen,
 	"sense_format": follows, "path": follows, "lbppbe": follows, "la_lba": follows, "optimal_xfer_gran": follows,
@@ -91,7 +92,7 @@ var lunNotes = map[string]string{
 	"bsopts": "files and devices have no such options; it is passed over",
 }
 
-// Directives of a LUN; those of a target that are negotiation limits; all others.
+// The known directives: those of a LUN, a target's negotiation parameters, and all others.
 var (
 	lunDirectives = []string{"lun", "write-cache", "params", "mode_page", "removable", "readonly", "online", "device-type", "bs-type", "bsopts",
 		"bsoflags", "block-size", "allow-in-use", "scsi_id", "scsi_sn", "vendor_id", "product_id", "product_rev", "sense_format", "path",
@@ -109,7 +110,7 @@ var (
 
 func known(directive string) bool { return slices.Contains(allDirectives, directive) }
 
-// unknown refuses a directive, and names the one that was probably meant.
+// unknown returns the error for an unknown directive and suggests the one that was probably meant.
 func (e *entry) unknown(where string, possible ...[]string) error {
 	for _, p := range slices.Concat(possible...) {
 		if p != e.key && plain(p) == plain(e.key) {
@@ -119,7 +120,7 @@ func (e *entry) unknown(where string, possible ...[]string) error {
 	return e.errorf("unknown directive %q%s", e.key, where)
 }
 
-// plain is a name without its case and signs.
+// plain returns s in lower case, without dashes and underscores.
 func plain(s string) string {
 	return strings.ToLower(strings.NewReplacer("-", "", "_", "").Replace(s))
 }
@@ -128,11 +129,11 @@ func missing(e *entry, iqn string) error {
 	return e.errorf("Option %s has a missing value! Check your config file for errors (target: %s)", e.key, iqn)
 }
 
-// account reads a name and a secret. What follows them is none of either, as in the real tool.
+// account parses a name and a secret. Further words are ignored, as in the original tool.
 func (c *conf) account(e *entry) ([2]string, error) {
 	f := strings.Fields(e.value)
 	if len(f) < 2 {
-		// Never the value: it may hold a secret.
+		// Never include the value in the error, because it may contain a secret.
 		return [2]string{}, e.errorf("%s: a name and a secret are needed", e.key)
 	}
 	for i := range f {
@@ -148,7 +149,7 @@ func (c *conf) account(e *entry) ([2]string, error) {
 		c.note(e, "what stands behind the secret is passed over")
 	}
 
-	// One account has one secret, wherever it is bound: the first that is read.
+	// An account has one secret, wherever it is bound. The first secret in the file wins.
 	if c.known == nil {
 		c.known, c.users = map[string]string{}, map[string]*entry{}
 	}
@@ -172,7 +173,8 @@ func yesValue(e *entry) (bool, error) {
 	return false, e.errorf("%s %s: yes or no is possible", e.key, e.value)
 }
 
-// once refuses a second one, in the real tool's words, unless it says the same.
+// once detects a directive that is repeated with a different value, and rejects it with the
+// original tool's message.
 type once map[string]string
 
 func (o once) see(e *entry) error {
@@ -183,7 +185,7 @@ func (o once) see(e *entry) error {
 	return nil
 }
 
-// addUser adds an account that is not there yet.
+// addUser appends an account unless the list already has one with that name.
 func addUser(to *[][2]string, u [2]string) {
 	if !slices.ContainsFunc(*to, func(x [2]string) bool { return x[0] == u[0] }) {
 		*to = append(*to, u)
@@ -201,14 +203,15 @@ func addWords(to *[]string, s string) {
 func understand(entries []*entry) (*conf, error) {
 	c := &conf{}
 	seen := once{}
-	var isns, out *entry // whose server says who may log in; the outgoing account of discovery
+	// The entries that enable iSNSAccessControl and set the outgoing discovery account.
+	var isns, out *entry
 	for _, e := range merge(entries, "target") {
 		if e.block != (e.key == "target") {
 			return nil, e.unknown("; what belongs to a target stands between <target IQN> and </target>", globalDirectives)
 		}
 		var err error
 		if e.value == "" && e.key != "target" && known(e.key) {
-			continue // the real tool takes the default
+			continue // the original tool uses the default
 		}
 		switch e.key {
 		case "target":
@@ -271,13 +274,13 @@ func understand(entries []*entry) (*conf, error) {
 			}
 		}
 	}
-	// tgt-admin takes them by name, and that decides about their numbers.
+	// tgt-admin processes targets in name order, which determines their tids.
 	slices.SortStableFunc(c.targets, func(a, b *confTarget) int { return strings.Compare(a.iqn, b.iqn) })
 	c.numbers()
 	return c, nil
 }
 
-// numbers finds a tid that two targets have.
+// numbers records a fault for each tid that two targets share.
 func (c *conf) numbers() {
 	taken := map[int]*confTarget{}
 	for _, t := range c.targets {
@@ -288,7 +291,7 @@ func (c *conf) numbers() {
 	}
 }
 
-// merge puts blocks of one name together, as if all that they say stood in the first.
+// merge combines blocks with the same name into the first of them.
 func merge(entries []*entry, keys ...string) []*entry {
 	var out []*entry
 	first := map[string]*entry{}
@@ -324,7 +327,7 @@ func (c *conf) transport(e *entry) error {
 	return e.errorf("%s %s: only iscsi is served", e.key, e.value)
 }
 
-// checkTarget tells whether a target can have this name.
+// checkTarget returns an error if name is not a valid target name.
 func checkTarget(e *entry, name string) error {
 	if err := iscsi.CheckName(strings.ToLower(name)); err != nil || strings.ContainsFunc(name, func(r rune) bool { return r > '~' }) {
 		return e.errorf("target %q: iqn.YYYY-MM.reversed.domain[:string] is needed", name)
@@ -338,7 +341,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 		return nil, err
 	}
 	seen := once{}
-	var defaults []*entry // LUN directives outside of a LUN's block count for all
+	var defaults []*entry // LUN directives at target level apply to all its LUNs
 	for _, e := range merge(at.sub, "backing-store", "direct-store") {
 		var err error
 		if e.value == "" {
@@ -419,14 +422,15 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 	return t, c.defaults(t, defaults)
 }
 
-// bothWays refuses one account in both directions: a challenge could be reflected (RFC 7143 9.2.1).
+// bothWays records a fault if one account is used in both directions, because that would allow a
+// CHAP reflection attack (RFC 7143 9.2.1).
 func (c *conf) bothWays(at *entry, in [][2]string, out *[2]string) {
 	if out != nil && slices.ContainsFunc(in, func(u [2]string) bool { return u[0] == out[0] }) {
 		c.fault(at, "account %s is incoming and outgoing: the target needs one of its own to prove itself with", out[0])
 	}
 }
 
-// param takes a parameter of a target, of which the first counts.
+// param adds a target parameter. If the parameter is repeated, the first value wins.
 func (c *conf) param(t *confTarget, e *entry, name, value string) {
 	if name == "state" {
 		if value != "offline" && value != "ready" {
@@ -444,15 +448,16 @@ func (c *conf) param(t *confTarget, e *entry, name, value string) {
 	t.params = append(t.params, [2]string{name, value})
 }
 
-// defaults gives the LUNs what their target says for all of them, and their numbers.
+// defaults applies the target-level LUN directives to each LUN and assigns the LUN numbers.
 func (c *conf) defaults(t *confTarget, defaults []*entry) error {
-	// tgt-admin numbers stores by path, backing-store before direct-store: initiators
-	// must find the same disk under a number.
+	// tgt-admin numbers the LUNs in path order, backing-store before direct-store. Use the same
+	// order, so that initiators find the same disk at each LUN.
 	slices.SortStableFunc(t.luns, func(a, b *confLUN) int {
 		return cmp.Or(strings.Compare(a.at.key, b.at.key), strings.Compare(a.path, b.path))
 	})
 	if len(t.luns) == 0 {
-		t.luns = append(t.luns, &confLUN{at: &entry{}, number: -1}) // the values are checked all the same
+		// placeholder, so that the values are still validated
+		t.luns = append(t.luns, &confLUN{at: &entry{}, number: -1})
 		defer func() { t.luns = nil }()
 	}
 	numbers := map[int]bool{}
@@ -464,12 +469,13 @@ func (c *conf) defaults(t *confTarget, defaults []*entry) error {
 				continue
 			}
 			if e.key == "block-size" {
-				// With other blocks than the real tool gives them, the disks that it served would be
-				// misread: their partitions are counted in blocks.
+				// The original tool ignores block-size at target level. Honoring it would make
+				// existing disks unreadable, because partition tables count in blocks.
 				c.note(e, "it counts within <backing-store …> alone, and is passed over here, as by the real tool")
 				continue
 			}
-			// A lun for the target counts before the store's own, and pages add up: so the real tool.
+			// As in the original tool, a target-level lun overrides the LUN's own, and mode_page
+			// and params accumulate.
 			if l.has(e.key) && !slices.Contains([]string{"lun", "mode_page", "params"}, e.key) {
 				continue
 			}
@@ -498,12 +504,12 @@ func (c *conf) defaults(t *confTarget, defaults []*entry) error {
 	return nil
 }
 
-// has tells whether the LUN's own block says k.
+// has reports whether the LUN's own block contains the directive k.
 func (l *confLUN) has(k string) bool {
 	return slices.ContainsFunc(l.at.sub, func(e *entry) bool { return e.key == k })
 }
 
-// lun takes a directive of a LUN.
+// lun applies a LUN directive to l.
 func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
 	if !slices.Contains(lunDirectives, e.key) {
 		return e.unknown("", lunDirectives)
@@ -578,8 +584,8 @@ func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
 	return nil
 }
 
-// flags reads how a store is to be opened. sync asks for writes that are durable when they are
-// answered; here that is a LUN without a write cache.
+// flags parses bsoflags, the flags for opening a backing store. The flag sync requires writes to be
+// durable when they are acknowledged, so it is implemented by disabling the LUN's write cache.
 func (c *conf) flags(l *confLUN, e *entry) {
 	for f := range strings.FieldsFuncSeq(e.value, func(r rune) bool { return r == ':' || r == ',' || r == ' ' }) {
 		switch f {
@@ -598,7 +604,7 @@ func (c *conf) flags(l *confLUN, e *entry) {
 
 var pageParams = []string{"removable", "readonly", "online", "mode_page"}
 
-// more reads "params NAME=VALUE,…": each name means what its directive does.
+// more parses "params NAME=VALUE,…". Each name has the same meaning as the directive of that name.
 func (c *conf) more(l *confLUN, e *entry, iqn string) {
 	kv, err := params(e.value)
 	if err != nil {

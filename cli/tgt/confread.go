@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// entry is a directive of a configuration: "key value", or a block of them.
+// entry is a configuration directive: either "key value" or a block of directives.
 type entry struct {
 	key, value string
 	file       string
@@ -27,7 +27,7 @@ func (e *entry) errorf(format string, a ...any) error {
 	return fmt.Errorf("%s:%d: %s", e.file, e.line, printable.Shorten(fmt.Sprintf(format, a...)))
 }
 
-// files is what the parser reads of a file system.
+// files holds the filesystem operations that the parser uses.
 type files struct {
 	read func(path string) ([]byte, error)
 	stat func(path string) (fs.FileInfo, error)
@@ -38,11 +38,12 @@ var disk = files{readFile, os.Stat, filepath.Glob}
 
 func readFile(path string) ([]byte, error) { return textfile.ReadFile(path, maxFile) }
 
-// text is a file as text. An error of its encoding names the file, and the line if it is known.
+// text reads and decodes a text file. An encoding error includes the file name and, if known, the
+// line.
 func (f files) text(path string) (string, error) {
 	b, err := f.read(path)
 	if pe := (*fs.PathError)(nil); errors.As(err, &pe) && pe.Op == "read" {
-		return "", err // it names the file already
+		return "", err // the error already names the file
 	}
 	if err != nil {
 		return "", fmt.Errorf("read %s: %w", path, err)
@@ -55,7 +56,7 @@ func (f files) text(path string) (string, error) {
 	return text, err
 }
 
-// Limits of a configuration: a mistake in an include must not fill the memory.
+// Size limits, so that a mistake in an include cannot exhaust memory.
 const (
 	maxFile    = 16 << 20 // bytes
 	maxInclude = 16
@@ -63,19 +64,21 @@ const (
 	maxEntries = 100000
 )
 
-// parser of targets.conf, as Config::General reads it for tgt-admin: lines "key value" or
-// "key = value", blocks "<key value>" to "</key>", comments behind # and between /* and */,
-// a backslash before the end of a line that joins it to the next, and "include" of files,
-// patterns and folders.
+// parser parses targets.conf the way Config::General does for tgt-admin. It supports:
+//   - lines of the form "key value" or "key = value"
+//   - blocks from "<key value>" to "</key>"
+//   - comments after # and between /* and */
+//   - line continuation with a trailing backslash
+//   - "include" of files, glob patterns and directories
 type parser struct {
 	fs     files
-	home   string // folder of the first file
+	home   string // directory of the top-level file
 	count  int
 	loaded map[string]bool
 	notes  []string
 }
 
-// readConf reads a file, or every file of a folder. The notes say what was passed over.
+// readConf parses a file, or every file in a directory. The notes describe what was ignored.
 func readConf(fs files, path string) (entries []*entry, notes []string, err error) {
 	p := &parser{fs: fs, home: filepath.Dir(path), loaded: map[string]bool{}}
 	root := &entry{block: true, file: path}
@@ -134,7 +137,8 @@ func (p *parser) file(path string, into *entry, depth int) error {
 	return nil
 }
 
-// directive puts a line where it belongs. open are the blocks around it, outermost first.
+// directive adds a line to the enclosing block. open lists the open blocks, outermost first, and
+// the updated list is returned.
 func (p *parser) directive(line string, e *entry, open []*entry, depth int) ([]*entry, error) {
 	top := open[len(open)-1]
 	switch {
@@ -181,16 +185,18 @@ func (p *parser) directive(line string, e *entry, open []*entry, depth int) ([]*
 	return open, nil
 }
 
-// closes tells whether a closing name ends a block. The real tool looks at no name at all; the one
-// mistake by which it takes something else than was meant is a store's block that is not closed.
+// closes reports whether a closing tag with the given name ends block. The original tool ignores
+// the names of closing tags. Only one such mistake changes the meaning of a file, an unclosed
+// backing store block, so only a mix-up of target and store is rejected.
 func closes(name, block string) bool {
 	isTarget := func(s string) bool { return strings.EqualFold(s, "target") }
 	isStore := func(s string) bool { return strings.HasSuffix(strings.ToLower(s), "-store") }
 	return !isTarget(name) && !isStore(name) || isTarget(name) == isTarget(block)
 }
 
-// include reads what a directive names. A relative name is looked for where the real tool does,
-// in the working folder and in that of the first file, and then beside the file that has it.
+// include parses the files that an include directive names. Like the original tool, it looks up a
+// relative name in the working directory and in the directory of the top-level file. It then also
+// tries the directory of the including file.
 func (p *parser) include(e, into *entry, depth int) error {
 	want := strings.Trim(e.value, `'"`)
 	if want == "" {
@@ -244,7 +250,8 @@ func (p *parser) isDir(path string) bool {
 	return err == nil && st.IsDir()
 }
 
-// find gives the files of a name, a pattern or a folder; nil if there are none.
+// find returns the files that a file name, pattern or directory refers to, or nil if there are
+// none.
 func (p *parser) find(name string) ([]string, error) {
 	if !isPattern(name) {
 		switch _, err := p.fs.stat(name); {
@@ -274,10 +281,10 @@ func (p *parser) find(name string) ([]string, error) {
 	return out, nil
 }
 
-// folder gives the files in a folder, hidden ones too, by name.
+// folder returns the regular files in a directory, including hidden ones, sorted by name.
 func (p *parser) folder(dir string) []string {
 	quoted := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
-	hits, _ := p.fs.glob(filepath.Join(quoted, "*")) // the pattern is a right one
+	hits, _ := p.fs.glob(filepath.Join(quoted, "*")) // the pattern is always valid
 	hits = slices.DeleteFunc(hits, func(h string) bool {
 		st, err := p.fs.stat(h)
 		return err != nil || !st.Mode().IsRegular()
@@ -286,8 +293,8 @@ func (p *parser) folder(dir string) []string {
 	return hits
 }
 
-// hides tells whether a path was found by a * for the dot that hides it: a shell's does not match
-// that.
+// hides reports whether a wildcard in pattern matched the leading dot of a hidden name in path. A
+// shell would not match such a path.
 func hides(path, pattern string) bool {
 	names, wants := strings.Split(path, "/"), strings.Split(pattern, "/")
 	for i := range min(len(names), len(wants)) {
@@ -299,7 +306,7 @@ func hides(path, pattern string) bool {
 	return false
 }
 
-// braces writes {a,b} out, as a shell does.
+// braces expands {a,b} as a shell does.
 func braces(s string) []string {
 	open := strings.IndexByte(s, '{')
 	if open < 0 {
@@ -329,16 +336,18 @@ func braces(s string) []string {
 	return []string{s}
 }
 
-// lines gives the lines of a file without comments, and joined where they go on.
+// lines iterates over the lines of a file, with comments removed and continuation lines joined.
 type lines struct {
 	file string
 	text []string
-	at   int // of the next
-	// comment is where one of several lines began; 0: there is none.
+	at   int // index of the next line
+	// comment is the line on which the currently open multiline comment began, or 0 if none is
+	// open.
 	comment int
 }
 
-// next gives a line that says something, and an entry for its place; at the end the entry is nil.
+// next returns the next nonempty line and an entry with its position. The entry is nil at the end
+// of the file.
 func (l *lines) next() (string, *entry, error) {
 	joined := ""
 	var e *entry
@@ -375,8 +384,8 @@ func (l *lines) next() (string, *entry, error) {
 	return "", nil, nil
 }
 
-// join puts the next line behind a part. The blanks at its beginning are none of it, but for those
-// behind a directive that stands alone.
+// join appends a continuation line to part. Leading white space is dropped, unless part is a bare
+// directive name, which needs a space before its value.
 func join(part, line string) string {
 	next := strings.TrimLeftFunc(line, unicode.IsSpace)
 	if next != line && known(strings.TrimSpace(part)) {
@@ -385,11 +394,11 @@ func join(part, line string) string {
 	return part + next
 }
 
-// uncomment takes the comments out of a line.
+// uncomment removes the comments from a line.
 func (l *lines) uncomment(s string, here *entry) (string, error) {
 	isInclude := strings.HasPrefix(strings.ToLower(strings.TrimSpace(s)), "include")
 	if l.comment > 0 {
-		// One that begins inside ends inside.
+		// If a nested comment starts on this line, the */ closes only the nested comment.
 		end, begin := strings.Index(s, "*/"), strings.Index(s, "/*")
 		if end < 0 || begin >= 0 && begin < end {
 			return "", nil
@@ -397,7 +406,7 @@ func (l *lines) uncomment(s string, here *entry) (string, error) {
 		l.comment, s = 0, s[end+2:]
 	}
 
-	// A pattern of files may have a /* too, but none that begins a word.
+	// An include pattern may also contain /*, but not at the start of a word.
 	for from := 0; ; {
 		i := strings.Index(s[from:], "/*")
 		if i < 0 {
@@ -425,7 +434,7 @@ func (l *lines) uncomment(s string, here *entry) (string, error) {
 	return unhash(s), nil
 }
 
-// unhash cuts a line at its # unless that is escaped, or lies in a word in quotes.
+// unhash truncates a line at the first # that is neither escaped nor inside a quoted word.
 func unhash(s string) string {
 	quoted := false
 	for i := 0; i < len(s); i++ {
@@ -446,7 +455,7 @@ func unhash(s string) string {
 	return s
 }
 
-// keyValue takes a directive apart. A blank, a = or both stand between the two.
+// keyValue splits a directive into key and value, which are separated by white space, = or both.
 func keyValue(s string) (key, value string) {
 	s = strings.TrimSpace(s)
 	i := strings.IndexFunc(s, func(r rune) bool { return r == '=' || unicode.IsSpace(r) })

@@ -1,13 +1,11 @@
-// Package tgt is the faces of other targets' tools: tgtadm, tgt-admin and
-// tgt-setup-lun of tgt, ietadm of iscsitarget. They take the command lines of
-// tutorials and speak to clusterd through package api, so that what they make is
-// the cluster's: a tid counts on every node, and nothing is lost at a restart.
+// Package tgt implements compatibility commands for the tools of other iSCSI targets: tgtadm,
+// tgt-admin and tgt-setup-lun from tgt, and ietadm from iscsitarget. They accept the command lines
+// found in tutorials and call clusterd through package api. The objects that they create therefore
+// belong to the cluster, so a tid is valid on every node and nothing is lost on a restart.
 //
-// Outputs, texts and exit codes are the real tools'. Where they only say "invalid
-// request", lines with "why:" follow on standard error. Differences that are
-// meant stand in test/e2e/tgt/testdata/differences, each with its reason.
-//
-// cli imports it; it imports api.
+// Output, messages and exit codes match the original tools. Where the original prints only "invalid
+// request", these commands add "why:" lines on standard error. Intentional differences are listed
+// with their reasons in test/e2e/tgt/testdata/differences.
 package tgt
 
 import (
@@ -23,16 +21,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// IO is where a tool reads and writes, and whom it asks.
+// IO holds a tool's standard streams and the daemon socket that it connects to.
 type IO struct {
-	In       io.Reader // of tgt-setup-lun's question; nil: nobody answers
+	In       io.Reader // for tgt-setup-lun's prompt; nil declines it
 	Out, Err io.Writer
-	Socket   string // of clusterd; empty: $BLOCKHOUSE_SOCKET or the package's
-	zero     bool   // LUN 0 may be a disk: ietadm's; tgtadm has its controller there
-	share    bool   // a store may be the disk of several LUNs: allow-in-use
-	keep     bool   // the volumes of a target that is deleted
-	reset    bool   // a parameter goes back to its default, and follows that
-	alias    string // of the target that is made
+	Socket   string // clusterd's socket; empty means $BLOCKHOUSE_SOCKET or the default
+	zero     bool   // LUN 0 may be a disk, as in ietadm; tgtadm reserves it for the controller
+	share    bool   // several LUNs may share a backing store (allow-in-use)
+	keep     bool   // keep the volumes of a deleted target
+	reset    bool   // unset the parameter, so that it follows its default
+	alias    string // alias of the target being created
 }
 
 // Exit codes of tgtadm.
@@ -51,7 +49,7 @@ type session struct {
 	cl   *api.Client
 	st   *api.Status
 
-	disks map[string]string // by store
+	disks map[string]string // cache of diskOf, by backing store URL
 }
 
 func newSession(ctx context.Context, name string, o IO) *session {
@@ -64,14 +62,14 @@ func newSession(ctx context.Context, name string, o IO) *session {
 	return &session{IO: o, ctx: ctx, name: name, cl: api.Dial(o.Socket)}
 }
 
-// timeout of a command; making a store takes the longest.
+// timeout is the time limit of one command. Creating a backing store is the slowest operation.
 const timeout = 60 * time.Second
 
-// failure is a refusal in the tool's own words, with the reason beneath.
+// failure is an error in the original tool's wording, with the underlying reason to print below it.
 type failure struct {
 	text string // "can't find the target"
 	code int
-	why  error // nil: the text says all
+	why  error // nil if text needs no explanation
 }
 
 func (f *failure) Error() string { return f.text }
@@ -84,7 +82,7 @@ func invalid(format string, a ...any) error {
 	return &failure{"invalid request", exitInvalid, fmt.Errorf(format, a...)}
 }
 
-// reason is what a refusal says beneath the tool's words.
+// reason returns the underlying reason of a failure, or err itself if there is none.
 func reason(err error) error {
 	var f *failure
 	if errors.As(err, &f) && f.why != nil {
@@ -93,10 +91,10 @@ func reason(err error) error {
 	return err
 }
 
-// texts gives the tool's words for codes of the API.
+// texts maps API error codes to the original tool's messages.
 type texts map[api.Code]string
 
-// refusal turns an error of the API into the tool's words.
+// refusal converts an API error to a failure in the original tool's wording.
 func refusal(err error, t texts) error {
 	if err == nil {
 		return nil
@@ -108,7 +106,7 @@ func refusal(err error, t texts) error {
 	return &failure{"invalid request", exitInvalid, err}
 }
 
-// report writes an error and gives the exit code.
+// report prints err and returns the exit code.
 func (s *session) report(err error) int {
 	if err == nil {
 		return 0
@@ -132,7 +130,7 @@ func (s *session) report(err error) int {
 	return f.code
 }
 
-// status is the cluster at the beginning of the run.
+// status returns the cluster status. It is fetched on the first call and then cached.
 func (s *session) status() (*api.Status, error) {
 	if s.st != nil {
 		return s.st, nil
@@ -183,7 +181,8 @@ func (s *session) volume(name string) *api.Volume {
 	return nil
 }
 
-// printf writes what others have named as text, each on its line.
+// printf prints to standard output. It sanitizes string arguments, because they may hold
+// user-supplied names, so that each is printable and stays on one line.
 func (s *session) printf(format string, a ...any) {
 	for i, v := range a {
 		if text, ok := v.(string); ok {
@@ -193,20 +192,20 @@ func (s *session) printf(format string, a ...any) {
 	fmt.Fprintf(s.Out, format, a...)
 }
 
-// print writes a text of our own.
+// print prints trusted text without sanitizing it.
 func (s *session) print(text string) { fmt.Fprint(s.Out, text) }
 
 func (s *session) warn(format string, a ...any) {
 	fmt.Fprintf(s.Err, "%s: warning: %s\n", s.name, printable.Line(fmt.Sprintf(format, a...)))
 }
 
-// Face is a name under which clusteradm serves one of the tools.
+// Face is a compatibility command: a name under which clusteradm acts as one of the tools.
 type Face struct {
 	Name, Short string
 	Main        func(ctx context.Context, args []string, o IO) int
 }
 
-// Faces are the names.
+// Faces returns the compatibility commands of this package.
 func Faces() []Face {
 	return []Face{
 		{"tgtadm", "tgt's: targets, LUNs, accounts by number", Tgtadm},

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// edit plans what was edited in a file since it was read last, for a target that exists. Its
-// sessions go on; a disk that they may be using is taken away only with force.
+// edit plans the changes to an existing target that were made in the file since it was last read.
+// The target's sessions stay up. A LUN that they may be using is removed only with --force.
 func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was saying) {
 	n, now, there := fmt.Sprint(have.TID), a.memory.of(t), a.shown(have)
 	for _, k := range keysOf(was.Params, now.Params) {
@@ -22,8 +22,8 @@ func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was saying) {
 	}
 	a.editLUNs(p, t, have, &was, &now, &there)
 
-	// What lets somebody in comes before what keeps others out: with no rule nobody is let in, and
-	// with no account everybody.
+	// Add rules and accounts before removing the old ones, because a target without rules admits no
+	// initiator, and a target without accounts requires no authentication.
 	for _, r := range now.Rules {
 		if !hasRule(was.Rules, r) && !hasRule(there.Rules, r) {
 			p.target(n, "bind", strings.Fields(r)...)
@@ -91,7 +91,8 @@ func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, the
 	}
 }
 
-// editFlags changes no more than differs: another kind of access ends the sessions of a disk.
+// editFlags updates only the flags that differ, because a change of access mode closes the sessions
+// of a disk.
 func (p *plan) editFlags(n string, lun int, is, want *lunSaying) {
 	set := func(kv string) { p.lunParam(n, lun, kv, kv) }
 	if is.ReadOnly != want.ReadOnly {
@@ -123,7 +124,7 @@ func or(s, otherwise string) string {
 	return s
 }
 
-// keysOf gives the keys of two maps, sorted.
+// keysOf returns the sorted union of the keys of two maps.
 func keysOf[K int | string, V any](a, b map[K]V) []K {
 	all := maps.Clone(a)
 	if all == nil {

@@ -5,30 +5,29 @@ import (
 	"strings"
 )
 
-// option is a row of a program's table. A short of 0 is none.
+// option is an entry in a command's option table. short is 0 if there is no short form.
 type option struct {
 	long  string
 	short byte
 	arg   bool
 }
 
-// parsed is an option as it was given; operands have the name "".
+// parsed is an option from the command line. An operand has an empty option name.
 type parsed struct {
 	opt option
 	arg string
 }
 
-// usageError is a command line that cannot be read, in the words of
-// getopt_long(3).
+// usageError is a command line syntax error, in the wording of getopt_long(3).
 type usageError struct{ text string }
 
 func (e *usageError) Error() string { return e.text }
 
 func usage(format string, a ...any) error { return &usageError{fmt.Sprintf(format, a...)} }
 
-// getopt reads args with the rules of getopt_long(3): letters combine, a long
-// name may be cut as long as it is one, --name=value and --name value, operands
-// anywhere, "--" ends the options.
+// getopt parses args like getopt_long(3). Short options can be combined, a long name can be
+// abbreviated to a unique prefix, and both --name=value and --name value work. Operands may appear
+// anywhere, and "--" ends the options.
 func getopt(prog string, table []option, args []string) ([]parsed, error) {
 	var out []parsed
 	for i := 0; i < len(args); i++ {
@@ -93,7 +92,7 @@ func getopt(prog string, table []option, args []string) ([]parsed, error) {
 	return out, nil
 }
 
-// long finds a long name, whole or cut.
+// long looks up a long option by its full name or a unique prefix.
 func long(prog string, table []option, name string) (option, error) {
 	var hits []option
 	for _, t := range table {
@@ -117,8 +116,8 @@ func long(prog string, table []option, name string) (option, error) {
 	return option{}, usage("%s", s)
 }
 
-// perlopt reads args with the rules of Perl's Getopt::Long, which tgt-admin uses:
-// one dash is as good as two, letters do not combine.
+// perlopt parses args like Perl's Getopt::Long, which tgt-admin uses. One dash is equivalent to
+// two, and short options cannot be combined.
 func perlopt(table []option, args []string) ([]parsed, error) {
 	var out []parsed
 	for i := 0; i < len(args); i++ {

@@ -11,12 +11,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// ietRules is one of the files beside an ietd.conf that say who may log in where: lines "TARGET WHO, …",
-// of which the first counts that names the target or ALL.
+// ietRules is one of the access control files next to an ietd.conf. Its lines have the form "TARGET
+// WHO, …". The first line that names the target or ALL applies.
 type ietRules struct {
 	file    string
 	there   bool
-	entries []*entry // key: the target
+	entries []*entry // each entry's key is the target
 }
 
 func readIETRules(fsys files, path string) (*ietRules, error) {
@@ -34,7 +34,8 @@ func readIETRules(fsys files, path string) (*ietRules, error) {
 	return r, err
 }
 
-// of gives what counts for a target: the entry, and whom it lists. ALL is everybody.
+// of returns the entry that applies to a target and the items that it lists. all is true if it
+// lists ALL.
 func (r *ietRules) of(iqn string) (e *entry, who []string, all bool) {
 	i := slices.IndexFunc(r.entries, func(e *entry) bool { return e.key == "ALL" || strings.EqualFold(e.key, iqn) })
 	if i < 0 {
@@ -51,8 +52,8 @@ func (r *ietRules) of(iqn string) (e *entry, who []string, all bool) {
 	return e, who, false
 }
 
-// admit takes over who may log in, from the files beside an ietd.conf. Nobody gets in whom ietd kept out: what
-// cannot be said here is left out, and told.
+// admit imports the access rules from the files next to an ietd.conf. It never admits an initiator
+// that ietd would have denied. A rule that cannot be expressed is omitted with a note.
 func (c *conf) admit(fsys files, folder string) error {
 	var rules [3]*ietRules
 	for i, name := range []string{"initiators.allow", "initiators.deny", "targets.allow"} {
@@ -72,7 +73,8 @@ func (c *conf) admit(fsys files, folder string) error {
 			}
 			continue
 		}
-		// With this file ietd lets everybody in but whom it names and the other one does not.
+		// If initiators.deny exists, ietd admits every initiator except those that it lists and
+		// initiators.allow does not.
 		switch e, who, all := deny.of(t.iqn); {
 		case all:
 			c.letIn(t, allow)
@@ -84,17 +86,17 @@ func (c *conf) admit(fsys files, folder string) error {
 	return nil
 }
 
-// letIn gives a target the rules of initiators.allow.
+// letIn adds the rules from initiators.allow to a target.
 func (c *conf) letIn(t *confTarget, allow *ietRules) {
 	e, who, all := allow.of(t.iqn)
 	if all {
 		return
 	}
 	for _, w := range who {
-		name := strings.ReplaceAll(w, `\.`, ".") // a pattern
+		name := strings.ReplaceAll(w, `\.`, ".") // names are patterns with escaped dots
 		net, err := netip.ParsePrefix(w)
 		switch _, bad := addressRule(w); {
-		case bad == nil && (err != nil || net == net.Masked()): // ietd: no host fits 192.0.2.1/24
+		case bad == nil && (err != nil || net == net.Masked()): // in ietd, no host matches 192.0.2.1/24
 			t.addresses = append(t.addresses, w)
 		case bad != nil && iscsi.CheckName(strings.ToLower(name)) == nil:
 			t.names = append(t.names, name)
@@ -111,7 +113,7 @@ func (c *conf) letIn(t *confTarget, allow *ietRules) {
 	}
 }
 
-// tell notes what becomes of an entry, each time.
+// tell adds a note about an entry. Unlike note, it does not suppress repeats.
 func (c *conf) tell(e *entry, format string, a ...any) {
 	c.notes = append(c.notes, e.errorf(format, a...).Error())
 }

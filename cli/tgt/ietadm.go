@@ -26,14 +26,14 @@ The same with other words: clusteradm target, lun, acl, account, session.
 var ietOptions = []option{{"op", 'o', true}, {"tid", 't', true}, {"sid", 's', true}, {"cid", 'c', true}, {"lun", 'l', true}, {"params", 'p', true},
 	{"user", 'u', false}, {"version", 'v', false}, {"help", 'h', false}, {"import", 0, true}, {"pretend", 0, false}}
 
-// Ietadm runs iscsitarget's ietadm and gives its exit code. Nobody packages that
-// tool any more, so it was not compared with the real one.
+// Ietadm runs iscsitarget's ietadm and returns its exit code. The original tool is no longer
+// packaged, so this command has not been compared with it.
 func Ietadm(ctx context.Context, args []string, o IO) int {
 	ctx, cancel := context.WithTimeout(ctx, 10*timeout)
 	defer cancel()
 	s := newSession(ctx, "ietadm", o)
 	defer s.cl.Close()
-	s.zero = true // LUN 0 is an ordinary number there
+	s.zero = true // LUN 0 is an ordinary LUN in iscsitarget
 	err := s.ietadm(args)
 	var e exit
 	if errors.As(err, &e) {
@@ -114,7 +114,7 @@ func (s *session) ietadm(args []string) error {
 		}
 		set('T', get("Name"))
 		s.alias = get("Alias")
-		return s.targetNew(r) // tid 0 is the next free one, as there
+		return s.targetNew(r) // as in ietadm, tid 0 means the next free tid
 	case r.op == "new":
 		return s.ietLUNNew(r, kv, set)
 	case r.op == "delete" && r.sid >= 0:
@@ -151,7 +151,7 @@ func (s *session) ietUpdate(r *request, kv [][2]string, set func(byte, string)) 
 	return nil
 }
 
-// ietRequest reads the numbers among the options.
+// ietRequest builds a request from the operation and the numeric options.
 func ietRequest(v map[string]string) (*request, error) {
 	r := &request{op: v["op"], given: map[byte]bool{}, val: map[byte]string{}, tid: -1, lun: -1, sid: -1, cid: -1, lld: "iscsi"}
 	for _, n := range []string{"tid", "lun", "sid", "cid"} {
@@ -269,7 +269,7 @@ func (s *session) ietUser(r *request, get func(string) string, set func(byte, st
 		if used > 1 {
 			return nil
 		}
-		return s.accountDelete(r) // it counted nowhere else
+		return s.accountDelete(r) // the account was not bound anywhere else
 	}
 	return invalid("operation %s is not possible for users", r.op)
 }

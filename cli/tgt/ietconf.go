@@ -13,16 +13,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// ietParams are parameters of a target in iscsitarget's words.
+// ietParams translates target parameters from iscsitarget's names.
 type ietParams struct {
-	out     [][2]string // by our names
+	out     [][2]string // with Blockhouse's parameter names
 	notes   []string
-	clamped bool // a number out of range counts as its limit, as in ietd; else it is refused
+	clamped bool // clamp out-of-range numbers as ietd does, instead of rejecting them
 
-	interval, timeout string // of pings, in seconds
+	interval, timeout string // NOP ping settings, in seconds
 }
 
-// add takes a parameter; known is false if there is none of the name. Some have no meaning here.
+// add adds a parameter. known is false if there is no parameter with that name. Some known
+// parameters are ignored.
 func (x *ietParams) add(name, value string) (known bool, err error) {
 	switch strings.ToLower(name) {
 	case "alias", "wthreads", "type":
@@ -70,11 +71,12 @@ func (x *ietParams) add(name, value string) (known bool, err error) {
 	return true, nil
 }
 
-// number writes a number in decimal, and one out of range as the limit that it is beyond.
+// number converts a number to decimal. If x.clamped is set, it also clamps the number to the
+// parameter's range.
 func (x *ietParams) number(p *api.TargetParam, value string) string {
 	n, err := strconv.ParseUint(value, 0, 64)
 	if err != nil {
-		return value // refused with its range
+		return value // rejected later, with an error that states the range
 	}
 	if near := min(max(n, p.Min), p.Max); x.clamped && near != n {
 		x.notes = append(x.notes, fmt.Sprintf("%s is out of range and counts as %d", value, near))
@@ -83,8 +85,9 @@ func (x *ietParams) number(p *api.TargetParam, value string) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// list gives the parameters by our names. ietd gives a connection up NOPTimeout seconds after the
-// ping that was not answered; tgt, whose names these are, counts pings.
+// list returns the translated parameters. ietd drops a connection NOPTimeout seconds after an
+// unanswered ping. Blockhouse uses tgt's parameters, which count pings, so the timeout is converted
+// to nop_count.
 func (x *ietParams) list() [][2]string {
 	every, _ := strconv.Atoi(x.interval)
 	after, _ := strconv.Atoi(x.timeout)
@@ -97,10 +100,10 @@ func (x *ietParams) list() [][2]string {
 	return append(x.out, [2]string{"nop_count", strconv.Itoa(min(1+(after+every-1)/every, 100))})
 }
 
-// errNull is a LUN that has no disk.
+// errNull is returned for a nullio LUN, which has no backing store.
 var errNull = errors.New("it keeps nothing that is written, and is left out")
 
-// ietLUN reads the parameters of a LUN, and what it passes over.
+// ietLUN parses the parameters of a LUN. The notes describe the ones that are ignored.
 func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 	l = &confLUN{number: -1}
 	for _, p := range kv {
@@ -121,7 +124,7 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 				l.params = [][2]string{{"readonly", "1"}}
 			case "wt":
 				off := false
-				l.cache = &off // each write is durable before it is answered
+				l.cache = &off // each write is durable before it is acknowledged
 			case "wb":
 			default:
 				return nil, nil, fmt.Errorf("IOMode %s: ro, wt and wb are possible", p[1])
@@ -133,7 +136,7 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 			l.block = p[1]
 		case "scsiid", "scsisn":
 			notes = append(notes, p[0]+": "+frozen)
-		case "sectors": // of nullio
+		case "sectors": // only used by nullio
 		default:
 			return nil, nil, fmt.Errorf("unknown parameter %q of a LUN", p[0])
 		}
@@ -144,8 +147,8 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 	return l, notes, nil
 }
 
-// readIET reads an ietd.conf: lines "Key value", those behind a Target line belong to it. As ietd
-// does, it looks at no more words than it needs, so that a comment may stand behind a value.
+// readIET parses an ietd.conf. Lines have the form "Key value" and belong to the preceding Target
+// line. Like ietd, it ignores surplus words, so a comment may follow a value.
 func readIET(fs files, path string) (*conf, error) {
 	text, err := fs.text(path)
 	if err != nil {
@@ -174,12 +177,12 @@ func readIET(fs files, path string) (*conf, error) {
 	return r.conf, cmp.Or(r.access(), errors.Join(r.faults...))
 }
 
-// ietReader is where a file is being read.
+// ietReader holds the state of parsing an ietd.conf.
 type ietReader struct {
 	*conf
 	t      *confTarget
 	params *ietParams
-	isns   *entry // its server says who may log in
+	isns   *entry // the entry that enables iSNSAccessControl
 }
 
 var ietDirectives = []string{"Target", "IncomingUser", "OutgoingUser", "Lun", "Alias", "MaxSessions", "Wthreads", "QueuedCommands", "NOPInterval",
@@ -247,13 +250,13 @@ func (r *ietReader) line(line string, e *entry) error {
 	return nil
 }
 
-// end completes the target that was read last.
+// end finalizes the most recently read target.
 func (r *ietReader) end() {
 	if r.t == nil {
 		return
 	}
 	for _, kv := range r.params.list() {
-		// The last one counts.
+		// The last value wins.
 		r.t.params = slices.DeleteFunc(r.t.params, func(x [2]string) bool { return x[0] == kv[0] })
 		r.t.params = append(r.t.params, kv)
 	}
@@ -326,12 +329,12 @@ func (r *ietReader) lun(line string, e *entry) error {
 	if slices.ContainsFunc(r.t.luns, func(x *confLUN) bool { return x.number == int(num) }) {
 		return e.errorf("Lun %d is given twice", num)
 	}
-	l.at, l.number, l.share = e, int(num), true // ietd serves a disk in as many targets as name it
+	l.at, l.number, l.share = e, int(num), true // ietd allows a disk in any number of targets
 	r.t.luns = append(r.t.luns, l)
 	return nil
 }
 
-// cutWord gives the first word of a text, and the rest.
+// cutWord splits s into its first word and the rest.
 func cutWord(s string) (word, rest string) {
 	s = strings.TrimSpace(s)
 	i := strings.IndexFunc(s, unicode.IsSpace)
@@ -341,7 +344,8 @@ func cutWord(s string) (word, rest string) {
 	return s[:i], strings.TrimSpace(s[i:])
 }
 
-// access refuses to let in whom an iSNS server would have kept out.
+// access returns an error if the import could admit initiators that iSNS access control would have
+// denied.
 func (r *ietReader) access() error {
 	if r.isns == nil {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// registration is where the targets are registered, in tgtadm's words.
+// registration returns the iSNS registration settings under tgtadm's parameter names.
 func (s *session) registration() (map[string]string, error) {
 	r, err := api.Get[api.ISNSRegistration](s.ctx, s.cl, api.PathISNSRegistration)
 	on := "Off"
@@ -18,7 +18,8 @@ func (s *session) registration() (map[string]string, error) {
 	return map[string]string{"iSNS": on, "iSNSServerIP": r.Address, "iSNSServerPort": strconv.Itoa(r.Port)}, err
 }
 
-// register changes one of them. It is recorded, and no target waits for that server.
+// register changes one iSNS setting. It only records the setting; no target waits for the iSNS
+// server.
 func (s *session) register(name, value string) error {
 	var q api.ISNSRegister
 	on := strings.EqualFold(value, "on")
@@ -47,7 +48,8 @@ func (s *session) register(name, value string) error {
 	return refusal(err, nil)
 }
 
-// isnsOrder has the address before what needs it.
+// isnsOrder returns the settings sorted so that the server address precedes the settings that
+// depend on it.
 func isnsOrder(kv [][2]string) [][2]string {
 	order := []string{"iSNSServerIP", "iSNSServerPort", "iSNS"}
 	kv = slices.Clone(kv)

@@ -65,8 +65,8 @@ func (s *session) targetDelete(r *request) error {
 	return nil
 }
 
-// forget removes the volume of a LUN that is gone if it was made for it: its
-// bytes lie in a file or device of the user's, which stays.
+// forget deletes the volume of a deleted LUN if the volume was created for that LUN. The data is
+// stored in the user's own file or device, which is left in place.
 func (s *session) forget(l *api.LUN) error {
 	v := s.volume(l.Volume)
 	if v == nil || v.Store == "" || len(v.LUNs) > 1 {
@@ -76,16 +76,18 @@ func (s *session) forget(l *api.LUN) error {
 	return refusal(err, nil)
 }
 
-// everywhere stands for ALL: any address, so that names still count beside it.
+// everywhere represents ALL as rules that match any address, so that initiator name rules still
+// apply alongside it.
 var everywhere = []string{"0.0.0.0/0", "::/0"}
 
-// addressRule reads an address, ADDRESS/LENGTH or ALL.
+// addressRule parses an address, ADDRESS/LENGTH or ALL into prefixes.
 func addressRule(a string) ([]string, error) {
 	if a == "ALL" {
 		return everywhere, nil
 	}
 	plain := a
-	if in, rest, ok := strings.Cut(a, "]"); ok && strings.HasPrefix(in, "[") { // of an IPv6 address, as tgtd takes it
+	// tgtd accepts an IPv6 address in brackets
+	if in, rest, ok := strings.Cut(a, "]"); ok && strings.HasPrefix(in, "[") {
 		plain = in[1:] + rest
 	}
 	p, err := netip.ParsePrefix(plain)
@@ -161,7 +163,7 @@ func (s *session) targetUpdate(r *request) error {
 		q.Offline = &off
 	case "RedirectCallback":
 		return invalid("%s: no program is run for a login; use RedirectAddress, RedirectPort and RedirectReason", name)
-	case api.RedirectAddress, api.RedirectPort, api.RedirectReason: // empty takes it back
+	case api.RedirectAddress, api.RedirectPort, api.RedirectReason: // an empty value unsets it
 		if err := api.CheckTargetParam(name, value); err != nil {
 			return invalid("%w", err)
 		}
@@ -185,13 +187,13 @@ func (s *session) targetUpdate(r *request) error {
 	return refusal(err, texts{api.CodeNotFound: "can't find the target"})
 }
 
-// lunNew maps a file, a device or a volume.
+// lunNew creates a LUN from a file, a device or a volume.
 func (s *session) lunNew(r *request) error {
 	if r.lun == 0 && !s.zero {
 		if _, err := s.target(r.tid); err != nil {
 			return err
 		}
-		return fail("this logical unit number already exists") // tgtd's controller
+		return fail("this logical unit number already exists") // LUN 0 is tgtd's controller
 	}
 	return s.mapLUN(r)
 }
@@ -230,7 +232,8 @@ func (s *session) mapLUN(r *request) error {
 			return err
 		}
 		q.Volume = s.freeName(b)
-		// A volume that is left of an earlier LUN, or may have several, is the disk that hosts know.
+		// Reuse a volume that is left over from an earlier LUN or that may be shared, because hosts
+		// identify the disk by its volume.
 		if v := s.volumeOn(q.Store); v != nil && (len(v.LUNs) == 0 || s.share) && (r.block == v.BlockSize || r.block == 0) {
 			q.Volume, q.Store, q.BlockSize = v.Name, "", 0
 		}
@@ -260,7 +263,7 @@ func checkStoreType(e string) error {
 	return invalid("backing store type %s: only rdwr (files and devices) is served", e)
 }
 
-// storeOf is the store that a path names.
+// storeOf returns the backing store URL for a path.
 func storeOf(b string) (string, error) {
 	if b == "" || b == "None" {
 		return "", invalid("--backing-store is missing: a file, a device or volume:NAME is needed")
@@ -282,7 +285,8 @@ func storeOf(b string) (string, error) {
 	return "", invalid("backing store %s: it is neither a file nor a block device", b)
 }
 
-// volumeOn is the volume that lies on a store of this host, nil if there is none.
+// volumeOn returns the volume that uses the given backing store on this node, or nil if there is
+// none.
 func (s *session) volumeOn(store string) *api.Volume {
 	for i := range s.st.Volumes {
 		v := &s.st.Volumes[i]
@@ -296,7 +300,8 @@ func (s *session) volumeOn(store string) *api.Volume {
 	return nil
 }
 
-// diskOf is the same for two names of one file or device, such as those below /dev/disk.
+// diskOf returns an identifier that is equal for all names of one file or device, such as the links
+// under /dev/disk.
 func (s *session) diskOf(store string) string {
 	if id, ok := s.disks[store]; ok {
 		return id
@@ -320,8 +325,8 @@ func (s *session) diskOf(store string) string {
 	return id
 }
 
-// freeName makes a name for the volume on a path: its last part, and a number
-// where that is taken.
+// freeName returns an unused volume name for a path. It uses the last path element and appends a
+// number if that name is taken.
 func (s *session) freeName(b string) string {
 	name := strings.Map(func(c rune) rune {
 		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("-_.", c) {
@@ -344,8 +349,8 @@ func (s *session) freeName(b string) string {
 	return try
 }
 
-// undo takes back what was recorded of a LUN that cannot be served. Only what
-// this request made is touched: the names are checked again.
+// undo deletes the LUN and volume records of a LUN that cannot be served. It first verifies that
+// they match q, so that it deletes only what this request created.
 func (s *session) undo(iqn string, q *api.LUNCreate) {
 	v, err := api.Get[api.Volume](s.ctx, s.cl, path(api.PathVolumes, q.Volume))
 	if err != nil || v.Store != q.Store || !slices.Equal(v.LUNs, []string{fmt.Sprintf("%s/%d", iqn, q.LUN)}) {
@@ -377,7 +382,7 @@ func (s *session) lunDelete(r *request) error {
 	return s.forget(l)
 }
 
-// boolean reads the values that tgtadm takes for yes and no.
+// boolean parses the values that tgtadm accepts for yes and no.
 func boolean(k, v string) (bool, error) {
 	switch strings.ToLower(v) {
 	case "1", "yes", "on":
@@ -388,7 +393,7 @@ func boolean(k, v string) (bool, error) {
 	return false, invalid("%s=%s: 1 or 0 is possible", k, v)
 }
 
-// params takes "k=v,k=v" apart.
+// params splits "k=v,k=v" into pairs.
 func params(s string) ([][2]string, error) {
 	var out [][2]string
 	for p := range strings.SplitSeq(s, ",") {
@@ -409,9 +414,9 @@ func params(s string) ([][2]string, error) {
 
 var errOtherPage = errors.New("page 8 (caching) can be set, and in it the write cache; the other pages follow from the store")
 
-// cachePage reads PAGE:SUBPAGE:LENGTH:BYTE… of the one page that can be set by hand:
-// caching, and in it the write cache (SBC-3 6.5.5). targets.conf's write-cache off
-// becomes this.
+// cachePage parses a mode page of the form PAGE:SUBPAGE:LENGTH:BYTE… and reports whether it
+// disables the write cache. Only the caching page can be set, and within it only the write cache
+// bit (SBC-3 6.5.5). "write-cache off" in targets.conf translates to this page.
 func cachePage(v string) (off bool, err error) {
 	var n []uint64
 	for f := range strings.SplitSeq(v, ":") {
@@ -544,8 +549,8 @@ func (s *session) systemDelete(*request) error {
 	return invalid("the daemon is not ended from here: systemctl stop clusterd")
 }
 
-// portalChange opens or closes a portal of the node that is asked. Like the real
-// tool it has one text for every refusal.
+// portalChange opens or closes a portal on the node that receives the request. Like the original
+// tool, it uses the same message for every error.
 func (s *session) portalChange(r *request) error {
 	k, v, _ := strings.Cut(r.s('P'), "=")
 	if k != "portal" || v == "" {
@@ -561,7 +566,7 @@ func (s *session) portalChange(r *request) error {
 		return refusal(err, nil)
 	}
 	if p.State == "failed" {
-		// tgtd keeps no portal that it could not open.
+		// tgtd does not keep a portal that it failed to open.
 		if _, err := api.Delete(s.ctx, s.cl, path(api.PathPortals, p.Node, p.Address)); err != nil {
 			s.warn("portal %s is left: %v", p.Address, err)
 		}
@@ -572,7 +577,7 @@ func (s *session) portalChange(r *request) error {
 
 func (s *session) lldChange(r *request) error {
 	if r.op == "start" {
-		return nil // it runs
+		return nil // the driver is always running
 	}
 	why := errors.New("the iSCSI driver is not stopped from here: systemctl stop clusterd, or --name state --value offline for a target")
 	if len(s.st.Targets) > 0 {
@@ -581,7 +586,7 @@ func (s *session) lldChange(r *request) error {
 	return invalid("%w", why)
 }
 
-// sid numbers the sessions of all nodes: those of the first are their TSIH.
+// sid returns a cluster-wide session number. On the first node it equals the session's TSIH.
 func (s *session) sid(x *api.Session) int64 {
 	for _, n := range s.st.Nodes {
 		if n.Name == x.Node {
@@ -606,9 +611,9 @@ func (s *session) sessions(iqn string) ([]api.Session, error) {
 	return out, nil
 }
 
-// count gives the targets of the status the sessions that they have now: the status
-// tells those of the nodes' last renewals, and nobody may lose a target under a session
-// that is younger.
+// count updates the session counts in the cached status from the live session list. The counts in
+// the status date from each node's last lease renewal, and a target must not be deleted while a
+// newer session is using it.
 func (s *session) count() error {
 	l, err := s.sessions("")
 	if err != nil {
@@ -624,7 +629,7 @@ func (s *session) count() error {
 	return nil
 }
 
-// bySID finds a session by its number.
+// bySID returns the session with the given number.
 func (s *session) bySID(iqn string, sid int64) (*api.Session, error) {
 	l, err := s.sessions(iqn)
 	if err != nil {

@@ -9,44 +9,45 @@ import (
 	"strings"
 )
 
-// step is a command of tgtadm, or without args a comment.
+// step is a tgtadm command or, if args is nil, a comment.
 type step struct {
-	show  string // the line as the real tool prints it, without secrets
+	show  string // the line as the original tool prints it, without secrets
 	args  []string
-	warn  bool // a comment that is no secret of --verbose
-	share bool // the store may be another LUN's too
-	keep  bool // the volumes of a deleted target: they come back
-	reset bool // the parameter is no longer set
+	warn  bool // print the comment even without --verbose
+	share bool // the backing store may be shared with another LUN
+	keep  bool // keep the deleted target's volumes for reuse
+	reset bool // unset the parameter
 	alias string
-	// made names the target that this step makes, or a part of it.
+	// made is the name of the target whose creation this step is part of.
 	made string
 }
 
-// plan is what tgt-admin does.
+// plan is the list of steps that tgt-admin will run.
 type plan struct {
-	port  string          // of the real tool's daemon; it is printed and handed on
+	port  string          // tgtd's control port; only printed and passed on
 	there map[string]bool // accounts that exist
-	known map[string]bool // and those that the plan makes
+	known map[string]bool // accounts that exist or that the plan creates
 	steps []step
 	made  string                 // the target that is being planned
-	said  func(u [2]string) bool // the file said this secret before
-	users [][2]string            // whose secrets the file says, whatever they were before
-	kept  []string               // volumes of deleted targets that come back
-	left  map[string]bool        // targets that are not made as the file says
+	said  func(u [2]string) bool // reports whether an earlier run applied this secret
+	users [][2]string            // existing accounts whose secret is set from the file
+	kept  []string               // volumes of deleted targets that are kept for reuse
+	left  map[string]bool        // targets to which the file is not fully applied
 }
 
 func (p *plan) comment(format string, a ...any) {
 	p.steps = append(p.steps, step{show: fmt.Sprintf(format, a...)})
 }
 
-// warn is a comment that is also told without --verbose.
+// warn adds a comment that is printed even without --verbose.
 func (p *plan) warn(format string, a ...any) {
 	p.steps = append(p.steps, step{show: fmt.Sprintf(format, a...), warn: true})
 }
 
 func (p *plan) run(args ...string) { p.runAs(strings.Join(args, " "), args...) }
 
-// runAs is run with another spelling of the line: the real tool's is a shell's.
+// runAs is like run, but prints the command as show, because the original tool prints a shell
+// command line.
 func (p *plan) runAs(show string, args ...string) {
 	if p.port == "" {
 		p.port = "0"
@@ -54,10 +55,11 @@ func (p *plan) runAs(show string, args ...string) {
 	p.steps = append(p.steps, step{show: "tgtadm -C " + p.port + " " + show, args: append([]string{"-C", p.port}, args...), made: p.made})
 }
 
-// last is the step that was planned last.
+// last returns the most recently added step.
 func (p *plan) last() *step { return &p.steps[len(p.steps)-1] }
 
-// account plans that an account exists. lld is what stands before the command.
+// account plans the creation of an account unless it exists. The arguments in lld are prepended to
+// the command.
 func (p *plan) account(u [2]string, lld ...string) {
 	if p.known == nil {
 		p.known = map[string]bool{}
@@ -70,7 +72,8 @@ func (p *plan) account(u [2]string, lld ...string) {
 	p.known[u[0]] = true
 }
 
-// secret plans that an account has the file's secret, also if it exists.
+// secret plans to set an existing account's secret from the file, unless an earlier run already
+// applied that secret.
 func (p *plan) secret(u [2]string) {
 	if p.there[u[0]] && !(p.said != nil && p.said(u)) {
 		p.users = append(p.users, u)
@@ -86,7 +89,7 @@ func (p *plan) secrets(t *confTarget) {
 	}
 }
 
-// skip says that a target is left as it is, so that the next run looks at it again.
+// skip marks a target as not applied, so that the next run examines it again.
 func (p *plan) skip(iqn string) {
 	if p.left == nil {
 		p.left = map[string]bool{}
@@ -94,7 +97,7 @@ func (p *plan) skip(iqn string) {
 	p.left[key(iqn)] = true
 }
 
-// cacheOff is what the real tool sends for "write-cache off".
+// cacheOff is the parameter that the original tool sends for "write-cache off".
 const (
 	cacheOff = "mode_page=8:0:18:0x10" + cacheRest
 	cacheOn  = "mode_page=8:0:18:0x14" + cacheRest
@@ -111,19 +114,19 @@ func (p *plan) param(n, name, value string) {
 	p.run("--lld", "iscsi", "--mode", "target", "--op", "update", "--tid", n, "--name", name, "--value", value)
 }
 
-// bind plans that an account counts for target n, or no longer does.
+// bind plans to bind an account to target n or to unbind it.
 func (p *plan) bind(n, op, user string, more ...string) {
 	p.run(append([]string{"--lld", "iscsi", "--mode", "account", "--op", op, "--tid=" + n, "--user=" + user}, more...)...)
 }
 
-// lunParam plans a parameter of a LUN. show is how the real tool writes it.
+// lunParam plans to set a LUN parameter. show is the parameter as the original tool prints it.
 func (p *plan) lunParam(n string, lun int, show, kv string) {
 	args := []string{"--lld", "iscsi", "--op", "update", "--mode", "logicalunit", "--tid", n, fmt.Sprintf("--lun=%d", lun), "--params"}
 	p.runAs(strings.Join(args, " ")+" "+show, append(args, kv)...)
 }
 
-// add plans a target, in the real tool's order: by the names of the directives, so
-// that accounts are bound before anybody may log in.
+// add plans the creation of a target. Like the original tool, it orders the steps by directive
+// name, so that accounts are bound before any initiator is allowed to log in.
 func (p *plan) add(t *confTarget, tid int) {
 	n := fmt.Sprint(tid)
 	p.made = t.iqn
@@ -160,14 +163,15 @@ func (p *plan) add(t *confTarget, tid int) {
 			p.param(n, kv[0], kv[1])
 		}
 	}
-	// The real tool adds ALL also beside names, which then restrict nothing.
+	// The original tool also adds ALL when there are only name rules, which makes those rules
+	// ineffective.
 	if len(t.addresses)+len(t.names) == 0 && !t.closed {
 		p.target(n, "bind", "-I", "ALL")
 	}
 }
 
-// lun plans a LUN of target n. A store that is not there is left out: the other
-// disks of a host are served all the same.
+// lun plans the creation of a LUN of target n. If the backing store does not exist, the LUN is
+// skipped, so that the other LUNs are still served.
 func (p *plan) lun(l *confLUN, n string) {
 	if !strings.HasPrefix(l.path, "volume:") {
 		if st, err := os.Stat(l.path); errors.Is(err, fs.ErrNotExist) || err == nil && st.IsDir() {

@@ -12,10 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// execute prints and runs the steps of a plan. c is the configuration that it is made of, if any.
+// execute prints and runs the steps of a plan. c is the configuration that the plan was built from,
+// or nil.
 //
-// When a step fails, the target that it belongs to is taken back if this run has made it: half a
-// target is none, and the next run would call it complete.
+// If a step fails, its target is rolled back if this run created it. Otherwise the next run would
+// treat the partially configured target as complete.
 func (a *admin) execute(p *plan, c *conf) error {
 	if err := a.setSecrets(p, c); err != nil {
 		return err
@@ -48,8 +49,9 @@ func (a *admin) execute(p *plan, c *conf) error {
 	return a.tidy(p.kept)
 }
 
-// setSecrets gives accounts that exist the secrets that a file says. It comes before everything
-// else, because it may be refused: an account that others use too keeps its secret.
+// setSecrets sets the secrets of existing accounts from the file. It runs before all other steps
+// because it can fail: the secret of an account that is also used outside this file cannot be
+// replaced.
 func (a *admin) setSecrets(p *plan, c *conf) error {
 	if a.pretend || c == nil {
 		return nil
@@ -75,11 +77,11 @@ func (a *admin) setSecrets(p *plan, c *conf) error {
 	return nil
 }
 
-// otherSecrets names the accounts of a target whose secret is not the file's.
+// otherSecrets lists the accounts of a target whose secret differs from the one in the file.
 func (a *admin) otherSecrets(t *confTarget, there *saying) []string {
 	var out []string
 	ask := func(u [2]string) {
-		// With no place where it may replace one, the request says whether it would.
+		// The request permits a replacement nowhere, so it only reveals whether the secret differs.
 		q := api.AccountCreate{Name: u[0], Secret: u[1], RequestID: uuid.NewString(), Replace: &api.Places{"none"}}
 		_, err := api.Post[api.Account](a.ctx, a.cl, api.PathAccounts, q)
 		if err != nil && api.AsError(err).Code == api.CodeConflict {
@@ -99,7 +101,7 @@ func (a *admin) otherSecrets(t *confTarget, there *saying) []string {
 	return out
 }
 
-// remember keeps what the file says now, of the targets that are so.
+// remember records the file's current settings for the targets to which they were applied.
 func (a *admin) remember(p *plan, c *conf) {
 	for _, t := range c.targets {
 		if !p.left[key(t.iqn)] {
@@ -109,10 +111,11 @@ func (a *admin) remember(p *plan, c *conf) {
 	if c.outgoing != nil || len(c.incoming) > 0 {
 		a.memory.Targets[discovery] = a.memory.of(&confTarget{incoming: c.incoming, outgoing: c.outgoing})
 	}
-	_ = a.memory.keep() // who may not write there works without a memory
+	_ = a.memory.keep() // a user without write access works without the record
 }
 
-// takeBack removes a target that could not be completed, and the volumes that were made for it.
+// takeBack deletes a target that could not be completed, along with the volumes that were created
+// for it.
 func (a *admin) takeBack(iqn string) {
 	s := *a.session
 	s.st, s.keep = nil, true
@@ -143,7 +146,7 @@ func (a *admin) takeBack(iqn string) {
 	a.warn("target %s is taken back, because it was not complete", iqn)
 }
 
-// tidy removes volumes that were kept for a target and did not come back.
+// tidy deletes the volumes that were kept for a recreated target but not reused.
 func (a *admin) tidy(kept []string) error {
 	if len(kept) == 0 {
 		return nil

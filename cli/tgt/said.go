@@ -18,34 +18,36 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// A cluster keeps what a file made of it, and what people changed since by other commands. So a
-// file that is read again changes what was edited in it, and nothing else: memory has what it said
-// when it was read last on this host.
+// The cluster retains both the configuration applied from a file and later changes made with other
+// commands. When a file is applied again, only the edits to the file take effect. To find those
+// edits, the type memory records the file's settings from the last time it was applied on this
+// node.
 
-// saying is what a file says of a target.
+// saying holds the settings of a target as a configuration file specifies them.
 type saying struct {
-	Params   map[string]string `json:"params"` // state is one of them
+	Params   map[string]string `json:"params"` // includes state
 	LUNs     map[int]lunSaying `json:"luns"`
-	Rules    []string          `json:"rules"`    // -I and -Q of tgtadm, with their value
+	Rules    []string          `json:"rules"`    // tgtadm's -I and -Q options with their values
 	Incoming map[string]string `json:"incoming"` // digests of the secrets, by name
 	Outgoing map[string]string `json:"outgoing"`
 }
 
 type lunSaying struct {
 	Path      string `json:"path"`
-	Block     int    `json:"block"` // 0: what the disk has
+	Block     int    `json:"block"` // 0 means the disk's current block size
 	ReadOnly  bool   `json:"read_only"`
 	Removable bool   `json:"removable"`
 	NoCache   bool   `json:"no_cache"`
 }
 
-// discovery is where accounts count that no target has.
+// discovery is the pseudo-target to which discovery accounts are bound.
 const discovery = "discovery"
 
-// key is a target's name in the memory.
+// key returns the key of a target in memory.Targets.
 func key(iqn string) string { return strings.ToLower(iqn) }
 
-// on is what a disk is if it is as the file says.
+// on returns the settings that disk has if it matches l. An unspecified block size is taken from
+// disk.
 func (l lunSaying) on(disk lunSaying) lunSaying {
 	if l.Block == 0 {
 		l.Block = disk.Block
@@ -53,16 +55,17 @@ func (l lunSaying) on(disk lunSaying) lunSaying {
 	return l
 }
 
-// memory is what the files said, by target.
+// memory records the settings that were last applied from configuration files, by target.
 type memory struct {
 	Cluster string            `json:"cluster"` // uuid
-	Key     string            `json:"key"`     // of the digests
+	Key     string            `json:"key"`     // HMAC key for the digests of secrets
 	Targets map[string]saying `json:"targets"`
 
 	path string
 }
 
-// memoryFile is where a host keeps it: beside the node's data, or beside a socket of one's own.
+// memoryFile returns the path of the record. It is stored with the node's data, or next to the
+// socket if that is not the default one.
 func memoryFile(socket string) string {
 	dir := filepath.Dir(socket)
 	if socket == verbs.DefaultSocket {
@@ -71,7 +74,8 @@ func memoryFile(socket string) string {
 	return filepath.Join(dir, "imported-targets.json")
 }
 
-// recall reads the memory of a cluster. One that is not there, or not to be read, is empty.
+// recall loads the record for a cluster. It returns an empty record if the file is missing, is
+// unreadable or belongs to another cluster.
 func recall(path, cluster string) *memory {
 	m := &memory{}
 	if b, err := os.ReadFile(path); err != nil || json.Unmarshal(b, m) != nil || m.Cluster != cluster || m.Key == "" {
@@ -84,7 +88,7 @@ func recall(path, cluster string) *memory {
 	return m
 }
 
-// keep stores what was said. Who may not write there works without a memory.
+// keep saves the record. A user without write access works without one.
 func (m *memory) keep() error {
 	b, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
@@ -99,7 +103,7 @@ func (m *memory) digest(secret string) string {
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// has tells whether a file said a secret of an account before.
+// has reports whether a previously applied file specified this secret for this account.
 func (m *memory) has(u [2]string) bool {
 	d := m.digest(u[1])
 	for _, s := range m.Targets {
@@ -110,7 +114,7 @@ func (m *memory) has(u [2]string) bool {
 	return false
 }
 
-// of is what a file says of a target.
+// of returns the settings that the file specifies for a target.
 func (m *memory) of(t *confTarget) saying {
 	s := saying{Params: map[string]string{}, LUNs: map[int]lunSaying{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
 	for _, kv := range t.params {
@@ -165,7 +169,8 @@ func (l *confLUN) saying() lunSaying {
 	return s
 }
 
-// shown is what the cluster has of a target, in a file's words. Nobody sees a secret.
+// shown returns a target's current settings in the cluster, in the same form as a file's settings.
+// The secrets are empty because the API does not reveal them.
 func (s *session) shown(t *api.Target) saying {
 	out := saying{Params: map[string]string{"state": "ready"}, LUNs: map[int]lunSaying{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
 	for _, p := range api.TargetParams {
@@ -197,7 +202,7 @@ func (s *session) shown(t *api.Target) saying {
 	return out
 }
 
-// paramDefault is the value that a parameter has when a file says nothing of it.
+// paramDefault returns the value of a parameter that the file does not set.
 func paramDefault(name string) string {
 	for _, p := range api.TargetParams {
 		if p.Name == name {
@@ -207,7 +212,8 @@ func paramDefault(name string) string {
 	return "ready" // state
 }
 
-// sameRule compares rules as they are stored: -I 10.0.0.0/8 and -I 10.1.0.0/8 are one.
+// sameRule reports whether two rules are equal in their stored form. For example, -I 10.0.0.0/8
+// equals -I 10.1.0.0/8.
 func sameRule(a, b string) bool {
 	if a == b {
 		return true
@@ -226,7 +232,7 @@ func hasRule(rules []string, r string) bool {
 	return slices.ContainsFunc(rules, func(x string) bool { return sameRule(x, r) })
 }
 
-// lacks names what a target of the cluster has not as the file says it.
+// lacks lists the settings in now, from the file, that the cluster's target there does not match.
 func (now *saying) lacks(there *saying) []string {
 	var out []string
 	add := func(what string) {

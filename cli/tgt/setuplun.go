@@ -23,7 +23,7 @@ A target with a disk in one command. Without addresses it lets everybody in.
 The same with other words: clusteradm target, lun, acl.
 `
 
-// SetupLUN runs tgt-setup-lun and gives its exit code.
+// SetupLUN runs tgt-setup-lun and returns its exit code.
 func SetupLUN(ctx context.Context, args []string, o IO) int {
 	ctx, cancel := context.WithTimeout(ctx, 10*timeout)
 	defer cancel()
@@ -41,10 +41,10 @@ func SetupLUN(ctx context.Context, args []string, o IO) int {
 type setup struct {
 	*session
 	val  map[byte]string
-	port []string // what stands before every command
+	port []string // arguments prepended to every tgtadm command
 }
 
-// say prints a refusal; the tool knows one exit code.
+// say prints an error and returns exit code 1, the tool's only failure code.
 func (u *setup) say(format string, a ...any) error {
 	u.printf("Error: "+format+"\n", a...)
 	return exit(1)
@@ -59,7 +59,7 @@ func (u *setup) run(args []string) error {
 		u.print(setupUsage)
 		return exit(1)
 	}
-	// As getopts of a shell: options end at the first other word.
+	// As with the shell's getopts, the options end at the first operand.
 	u.val = map[byte]string{}
 	for len(args) > 0 && len(args[0]) > 1 && args[0][0] == '-' && args[0] != "--" {
 		letter, v := args[0][1], args[0][2:]
@@ -70,7 +70,7 @@ func (u *setup) run(args []string) error {
 			return exit(1)
 		case !strings.ContainsRune("dnbBtC", rune(letter)):
 			fmt.Fprintf(u.Err, "tgt-setup-lun: illegal option -- %c\n", letter)
-			return exit(1) // the real tool goes on without it
+			return exit(1) // the original tool ignores the option and continues
 		case v == "" && len(args) == 0:
 			fmt.Fprintf(u.Err, "tgt-setup-lun: option requires an argument -- %c\n", letter)
 			return exit(1)
@@ -117,7 +117,7 @@ func (u *setup) run(args []string) error {
 	return u.make(name, dev, args)
 }
 
-// make makes the target or takes the one that is there, then the LUN, then the rules.
+// make creates the target or uses the existing one, and then adds the LUN and the access rules.
 func (u *setup) make(name, dev string, initiators []string) error {
 	i := slices.IndexFunc(u.st.Targets, func(t api.Target) bool { return strings.EqualFold(t.IQN, name) })
 	made := i < 0
@@ -178,7 +178,7 @@ func (u *setup) make(name, dev string, initiators []string) error {
 			}
 		}
 		if bad {
-			return exit(1) // the real tool says 0 of a disk that somebody cannot reach
+			return exit(1) // the original tool exits with 0 although an initiator has no access
 		}
 	case !slices.Contains(have, "ALL"):
 		u.printf("Accepting connections from all initiators\n")
@@ -190,8 +190,8 @@ func (u *setup) make(name, dev string, initiators []string) error {
 	return nil
 }
 
-// yes asks whether the target that exists gets another LUN. As read -p of a shell, the
-// question is seen on a terminal only.
+// yes prompts whether to add a LUN to the existing target. As with the shell's read -p, the prompt
+// is shown only on a terminal.
 func (u *setup) yes() bool {
 	if u.In == nil {
 		return false

@@ -28,7 +28,7 @@ func scsiSN(v *api.Volume) string {
 
 func thin(v *api.Volume) bool { return v != nil && !strings.HasPrefix(v.Store, "block:") }
 
-// backing is what -b must be to get the same LUN again.
+// backing returns the -b argument that would recreate the LUN.
 func backing(v *api.Volume, name string) string {
 	if v != nil && v.Store != "" {
 		if u, err := storeurl.Parse(v.Store); err == nil && (u.Scheme == storeurl.File || u.Scheme == storeurl.Block) {
@@ -44,7 +44,7 @@ func (s *session) targetShow(r *request) error {
 		if err != nil {
 			return err
 		}
-		// The real one shows nothing else of a target that sends its initiators away.
+		// For a target that redirects its initiators, the original tool shows only the redirection.
 		if portal, forever := api.RedirectOf(t.Params); portal != "" {
 			reason := "Temporary"
 			if forever {
@@ -103,7 +103,7 @@ func (s *session) showTarget(t *api.Target, sess []api.Session) {
 			alias = "none"
 		}
 		s.printf("        I_T nexus: %d\n            Initiator: %s alias: %s\n", s.sid(&x), x.Initiator, alias)
-		for c := range max(x.Connections, 1) { // of one address: the API names it once
+		for c := range max(x.Connections, 1) { // the API reports one address for all connections
 			s.printf("            Connection: %d\n                IP Address: %s\n", c, host(x.Address))
 		}
 	}
@@ -139,8 +139,7 @@ func (s *session) showTarget(t *api.Target, sess []api.Session) {
 	}
 }
 
-// rules are the entries of an access list in tgtadm's words: addresses, then
-// names.
+// rules returns the entries of an ACL in tgtadm's format, addresses first and then names.
 func rules(l *api.ACL) []string {
 	addrs, names := split(l)
 	return append(addrs, names...)
@@ -152,7 +151,7 @@ func split(l *api.ACL) (addrs, names []string) {
 		if all && slices.Contains(everywhere, a) {
 			continue
 		}
-		// A single address was given without a length.
+		// Print a single address without its prefix length.
 		a = strings.TrimSuffix(a, "/32")
 		if strings.Contains(a, ":") {
 			a = strings.TrimSuffix(a, "/128")
@@ -195,7 +194,7 @@ func (s *session) systemShow(*request) error {
 		return err
 	}
 	s.printf("System:\n    State: ready\n    debug: off\nLLDs:\n    iscsi: ready\nBacking stores:\n    rdwr (bsoflags direct)\nDevice types:\n    disk\n")
-	// Incoming accounts first, as they stand in the daemon's list.
+	// List incoming accounts first, as the daemon does.
 	var in, out []string
 	for _, a := range as {
 		for _, b := range a.Bindings {
@@ -229,7 +228,8 @@ func (s *session) portalShow(*request) error {
 		if n.State != api.NodeOnline || !slices.Contains(n.Roles, "storage") {
 			continue
 		}
-		for _, p := range slices.Backward(n.Portals) { // newest first: those that were added stand behind the file's
+		// newest first; added portals come after those from the config file
+		for _, p := range slices.Backward(n.Portals) {
 			s.printf("Portal: %s,%d\n", p, n.Index)
 		}
 	}
@@ -268,8 +268,9 @@ const (
 	connHead = "sid cid rxdata_octets txdata_octets dataout_pdus datain_pdus cmd_pdus rsp_pdus\n"
 )
 
-// stat prints what each LUN did, over all nodes. tgtd has a row for each session and
-// LUN; here the sessions' numbers are apart (session stat), and sid is a dash.
+// stat prints the I/O statistics of each LUN, summed over all nodes. tgtd prints a row for each
+// session and LUN. Here the sid column is a dash, and "session stat" shows the statistics of a
+// session.
 func (s *session) stat(r *request) error {
 	iqn := ""
 	if r.tid >= 0 {
@@ -306,7 +307,7 @@ func (s *session) stat(r *request) error {
 					}
 				}
 			}
-			if used { // as tgtd: without a session there is no row
+			if used { // like tgtd, print no row for a LUN without sessions
 				s.statRow(t.TID, fmt.Sprint(l.LUN), "-", &sum, errs)
 			}
 		}
@@ -314,12 +315,14 @@ func (s *session) stat(r *request) error {
 	return nil
 }
 
-// statRow: what was submitted and is not done is not told apart.
+// statRow prints one row of statistics. The submitted and done columns are equal, because commands
+// in flight are not counted separately.
 func (s *session) statRow(tid int, lun, sid string, x *api.IOStats, errs uint64) {
 	s.printf("%3d %3s %3s %12d %6d %12d %6d %12d %6d %12d %6d %4d\n", tid, lun, sid, x.ReadBytes, x.Reads, x.ReadBytes, x.Reads, x.WriteBytes, x.Writes, x.WriteBytes, x.Writes, errs)
 }
 
-// connRow counts no PDUs but commands; tgtd prints 0 there.
+// connRow prints a connection's statistics. Of the PDU counters only commands are counted; tgtd
+// prints 0 there.
 func (s *session) connRow(x *api.Session) {
 	s.printf(connHead)
 	s.printf("%3d %3d %13d %13d %12d %11d %8d %8d\n", s.sid(x), 0, x.WriteBytes, x.ReadBytes, 0, 0, x.Commands, 0)
@@ -334,7 +337,7 @@ func (s *session) sessionStat(r *request) error {
 	for _, t := range s.st.Targets {
 		if t.IQN == x.Target {
 			io := x.IO
-			if io == nil { // its node could not be asked
+			if io == nil { // the session's node could not be queried
 				io = &api.IOStats{ReadBytes: x.ReadBytes, WriteBytes: x.WriteBytes}
 			}
 			s.statRow(t.TID, "-", fmt.Sprint(s.sid(x)), io, io.Failed())

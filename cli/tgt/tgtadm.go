@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// version is what -V prints: the tgt whose behaviour this is.
+// version is the version of tgt that these commands imitate. -V prints it.
 const version = "1.0.85"
 
 var tgtadmOptions = []option{
@@ -25,14 +25,15 @@ var tgtadmOptions = []option{
 var modes = map[string]string{"system": "system", "sys": "system", "target": "target", "tgt": "target", "logicalunit": "logicalunit", "lu": "logicalunit",
 	"portal": "portal", "pt": "portal", "session": "session", "sess": "session", "connection": "connection", "conn": "connection", "account": "account", "lld": "lld"}
 
-// ops stand in the order of their numbers, which one message shows.
+// ops lists the operations in the order of their numbers in tgtadm, because one error message
+// prints the number.
 var ops = []string{"new", "delete", "show", "bind", "unbind", "update", "stat", "start", "stop"}
 
-// request is a command line that was understood.
+// request is a parsed command line.
 type request struct {
 	op, mode, lld string
-	given         map[byte]bool // by the letter of the option
-	order         []byte        // the letters as they came
+	given         map[byte]bool // by option letter
+	order         []byte        // option letters in command line order
 	val           map[byte]string
 	tid, lun      int // -1: not given
 	sid, cid      int64
@@ -43,7 +44,8 @@ func (r *request) has(letter byte) bool { return r.given[letter] }
 
 func (r *request) s(letter byte) string { return r.val[letter] }
 
-// errHelp and errVersion end a run in order.
+// done is a pseudo-error that ends a run successfully after printing text, as for --help and
+// --version.
 type done struct{ text string }
 
 func (d done) Error() string { return d.text }
@@ -53,17 +55,17 @@ func number(o option, s string, limit int64) (int64, error) {
 	switch {
 	case errors.Is(err, strconv.ErrRange), err == nil && n > limit:
 		return 0, usage("-%c argument value '%s' out of range", o.short, s)
-	case err != nil, n < 0, strings.ContainsAny(s, "_bBoO"): // Go's literals, not C's
+	case err != nil, n < 0, strings.ContainsAny(s, "_bBoO"): // reject literals that Go accepts but C does not
 		return 0, usage("-%c argument value '%s' invalid", o.short, s)
 	}
 	return n, nil
 }
 
-// parse reads a command line of tgtadm.
+// parse parses a tgtadm command line.
 func parse(args []string) (*request, error) {
 	args = slices.Clone(args)
 	for i, a := range args {
-		// A tutorial writes -lld for --lld.
+		// Accept -lld for --lld, because a tutorial spells it that way.
 		if a == "-lld" {
 			args[i] = "--lld"
 		}
@@ -109,7 +111,7 @@ func parse(args []string) (*request, error) {
 		case 'H':
 			_, perr = number(o, p.arg, math.MaxInt32)
 		case 'C':
-			_, perr = number(o, p.arg, math.MaxInt16) // the port of a tgtd: one daemon serves all
+			_, perr = number(o, p.arg, math.MaxInt16) // tgtd's control port; unused, because there is one daemon
 		}
 		if perr != nil {
 			return nil, perr
@@ -131,11 +133,11 @@ func parse(args []string) (*request, error) {
 	return r, nil
 }
 
-// syntax of one operation in one mode, as the client checks it.
+// syntax describes the options of one operation in one mode, as the tgtadm client validates them.
 type syntax struct {
-	letters string // of the options that are allowed; "*": any, the daemon judges
-	never   bool   // the operation is not one of the mode
-	text    string // of a letter that is not allowed; empty: notAllowed
+	letters string // allowed option letters; "*" leaves validation to the daemon
+	never   bool   // the mode does not have this operation
+	text    string // error for a disallowed option; empty means notAllowed
 }
 
 const (
@@ -143,9 +145,9 @@ const (
 	notSupported = "option '-%[2]c' not supported in %[1]s mode"
 )
 
-// syntaxes by mode and operation: what is not here is no operation of its mode, and
-// session and connection take anything. Captured from the real tool; the test
-// beside it walks every mode, operation and option.
+// syntaxes holds the syntax by mode and operation. A missing entry means that the mode does not
+// have the operation, except that the modes session and connection accept anything. The table was
+// captured from the original tool, and its test covers every mode, operation and option.
 var syntaxes = map[string]syntax{
 	"system update": {letters: "nv"}, "system delete": {letters: "*"}, "system show": {letters: "*"}, "system stat": {letters: "*"},
 	"target new": {letters: "tT"}, "target delete": {letters: "tF"}, "target show": {letters: "t"}, "target stat": {letters: "t"},
@@ -166,7 +168,8 @@ func (r *request) syntax() syntax {
 	return x
 }
 
-// check is what the real tool refuses before it asks its daemon, in its order.
+// check performs the validation that the original tool does before it contacts its daemon, in the
+// same order.
 func (r *request) check() error {
 	switch {
 	case r.op == "":
@@ -215,13 +218,13 @@ func (r *request) check() error {
 		}
 	case "account delete", "account bind", "account unbind":
 		if !r.has('u') {
-			return fail("'user' option is necessary") // the real daemon dies of a delete without
+			return fail("'user' option is necessary") // tgtd crashes on a delete without a user
 		}
 	}
 	return nil
 }
 
-// Tgtadm runs tgtadm and gives its exit code.
+// Tgtadm runs tgtadm and returns its exit code.
 func Tgtadm(ctx context.Context, args []string, o IO) int {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -238,7 +241,7 @@ func Tgtadm(ctx context.Context, args []string, o IO) int {
 	return s.report(err)
 }
 
-// handlers by mode and operation.
+// handlers maps a mode and operation to its handler.
 var handlers = map[string]func(*session, *request) error{
 	"target new": (*session).targetNew, "target delete": (*session).targetDelete, "target show": (*session).targetShow, "target bind": (*session).targetBind,
 	"target unbind": (*session).targetBind, "target update": (*session).targetUpdate, "target stat": (*session).stat,
