@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// hostDir has open-iscsi's configuration, which applies if the record directory has none.
+// hostDir contains open-iscsi's configuration, which applies if the record directory has none.
 const hostDir = "/etc/iscsi"
 
 // maxFileSize limits configuration files and records. Debian's iscsid.conf has 14 kB.
@@ -49,7 +49,7 @@ func readLines(path string) (lines []line, comments []string, err error) {
 	return lines, comments, nil
 }
 
-// configPaths returns the places of a configuration file, in the order of their precedence.
+// configPaths returns the candidate paths of a configuration file, in order of precedence.
 func (t *tool) configPaths(name string) []string {
 	return []string{filepath.Join(t.Dir, name), filepath.Join(hostDir, name)}
 }
@@ -82,7 +82,8 @@ func (t *tool) config() (map[string]string, error) {
 	return conf, nil
 }
 
-// maxSkippedLines is the number of unusable lines above which a file is not taken for an iscsid.conf.
+// maxSkippedLines is the number of unusable lines above which a file is rejected as not being an
+// iscsid.conf.
 const maxSkippedLines = 50
 
 func (t *tool) applyConfig(conf map[string]string, path string, lines []line) error {

@@ -14,7 +14,7 @@ import (
 // isnsTimeout limits an iSNS query. open-iscsi has no setting for it.
 const isnsTimeout = 15 * time.Second
 
-// discovery is -m discovery and -m discoverydb.
+// discovery implements -m discovery and -m discoverydb.
 func (t *tool) discovery() error {
 	if t.kind == "" && t.portal == "" {
 		if t.op&^opShow != 0 || t.has("lDp") {
@@ -99,8 +99,9 @@ func (t *tool) discover(a *discoveryAddress, refresh bool) error {
 	return err
 }
 
-// recordDiscovery applies the operations of -o to the records, and returns a node for each valid endpoint.
-// Without -o it adds, refreshes and deletes records, and keeps what -o update has set in them.
+// recordDiscovery applies the operations of -o to the records, and returns a node for each valid
+// endpoint. Without -o it adds, refreshes and deletes records, and preserves the settings made with
+// -o update.
 func (t *tool) recordDiscovery(a *discoveryAddress, refresh bool, found []endpoint) ([]*node, error) {
 	unlock, err := t.lock()
 	if err != nil {

@@ -51,8 +51,8 @@ func (t *tool) storedDiscovery(a *discoveryAddress) (*record, error) {
 	return r, nil
 }
 
-// discoveryRecord returns the stored record of the address, or a new one. With refresh, a stored record
-// takes the current settings of iscsid.conf, except for those that -o update has changed.
+// discoveryRecord returns the stored record of the address, or a new one. With refresh, a stored
+// record takes the current settings of iscsid.conf, except for those that -o update has changed.
 func (t *tool) discoveryRecord(a *discoveryAddress, refresh bool) (*record, error) {
 	stored, err := t.storedDiscovery(a)
 	if err != nil || stored != nil && !refresh {

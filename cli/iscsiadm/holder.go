@@ -31,30 +31,31 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// The disks of a target are held by a process of their own, from the first login to the last logout.
-// Its folder, disks/NUMBER, has:
+// A separate process, the holder, serves the disks of a target from the first login to the last
+// logout. Its directory, disks/NUMBER, contains:
 //
-//	lock     locked as long as the process lives, and from before it begins
-//	session  the login that began it
-//	disks    what is there, as JSON
-//	control  a socket that tells the counters to who connects
-//	lunN     the disk as a file; lunN.sock as an NBD socket
-//	log, pid, and error: why something was not durable at the end
+//	lock      locked from before the holder starts until it exits
+//	session   the login that started the holder
+//	disks     the attached disks, as JSON
+//	control   a socket that sends the counters to each client that connects
+//	lunN      the disk as a file; lunN.sock is the disk as an NBD socket
+//	log, pid  the holder's log and process ID
+//	error     the reason if some data could not be made durable on exit
 
-// holdFlag makes this program that process.
+// holdFlag makes this binary run as the holder process.
 const holdFlag = "--hold-disks-in"
 
-// endTime is how long the process may take to make everything durable.
+// endTime is how long the holder may take to make all data durable when it stops.
 const endTime = export.LeaveTime + export.FlushTime + 10*time.Second
 
-// disk is a logical unit that programs can use.
+// disk is a logical unit that is attached for applications to use.
 type disk struct {
 	LUN  int    `json:"lun"`
-	Path string `json:"path"` // of the file, or of the socket where there is no FUSE
+	Path string `json:"path"` // the file, or the NBD socket if FUSE is not available
 }
 
-// attachTime is how long a disk may take until it can be used, less than a login may take. One that
-// another node serves takes longer, and is looked at again.
+// attachTime is how long the holder waits for a disk to become usable. It is shorter than the login
+// timeout. A disk that another node serves takes longer, and is retried every lookAgain.
 const (
 	attachTime = 5 * time.Second
 	lookAgain  = 10 * time.Second
@@ -69,7 +70,7 @@ func (t *tool) holder(n int, file string) string {
 	return filepath.Join(t.Dir, "disks", strconv.Itoa(n), file)
 }
 
-// held tells whether the process lives.
+// held reports whether holder n is running.
 func (t *tool) held(n int) bool {
 	f, err := os.OpenFile(t.holder(n, "lock"), os.O_RDWR|syscall.O_CLOEXEC, 0)
 	if err != nil {
@@ -79,7 +80,7 @@ func (t *tool) held(n int) bool {
 	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
-// holderSession returns the login whose settings the process for the disks of s uses.
+// holderSession returns the login whose settings the holder of s uses.
 func (t *tool) holderSession(s *session) *session {
 	first := &session{}
 	if b, err := os.ReadFile(t.holder(s.Disks, "session")); err != nil || json.Unmarshal(b, first) != nil {
@@ -88,7 +89,7 @@ func (t *tool) holderSession(s *session) *session {
 	return first
 }
 
-// startHolder returns when the disks can be used.
+// startHolder starts the holder process and waits until its disks can be used.
 func (t *tool) startHolder(ctx context.Context, s *session) error {
 	dir := filepath.Dir(t.holder(s.Disks, "lock"))
 	b, err := json.Marshal(s)
@@ -126,7 +127,7 @@ func (t *tool) startHolder(ctx context.Context, s *session) error {
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = "/", log, log, []*os.File{lock, w}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = cmd.Start()
-	_ = w.Close() // the process has it
+	_ = w.Close() // the child has its own copy
 	if err != nil {
 		return err
 	}
@@ -156,7 +157,8 @@ func cmpErr(err error) error {
 	return err
 }
 
-// stopHolder ends the process, and says what it could not make durable.
+// stopHolder stops the holder process. It returns an error if the holder could not make all data
+// durable.
 func (t *tool) stopHolder(s *session) error {
 	n, limit := s.Disks, endTime+t.holderSession(s).config().LogoutTimeout
 	b, err := os.ReadFile(t.holder(n, "pid"))
@@ -199,11 +201,11 @@ func (t *tool) counters(n int) (c counters) {
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
-	_ = json.NewDecoder(conn).Decode(&c) // without an answer they are 0
+	_ = json.NewDecoder(conn).Decode(&c) // the counters stay 0 if there is no response
 	return c
 }
 
-// rescan has the process look for new disks.
+// rescan signals the holder to scan for new disks.
 func (t *tool) rescan(n int) error {
 	b, err := os.ReadFile(t.holder(n, "pid"))
 	pid, perr := strconv.Atoi(strings.TrimSpace(string(b)))
@@ -213,7 +215,7 @@ func (t *tool) rescan(n int) error {
 	return syscall.Kill(pid, syscall.SIGUSR1)
 }
 
-// holding is the process.
+// holding is the state of the holder process.
 type holding struct {
 	*tool
 	s    session
@@ -221,7 +223,7 @@ type holding struct {
 	log  *zap.Logger
 	open map[scsi.LUN]*export.Export
 	list []disk
-	// waits is why other disks are not there yet.
+	// waits lists the reason for each disk that is not attached yet.
 	waits []string
 
 	portalsMu   sync.Mutex
@@ -230,7 +232,8 @@ type holding struct {
 	sent, received atomic.Int64
 }
 
-// hold has the disks of a target until a signal ends it.
+// hold is the main function of the holder process. It serves the disks of a target until a signal
+// stops it.
 func hold(ctx context.Context, dir string, o IO) int {
 	ready := os.NewFile(4, "ready")
 	h := &holding{tool: &tool{IO: o, ctx: ctx, options: options{sid: -1}}, dir: dir, open: map[scsi.LUN]*export.Export{}}
@@ -283,7 +286,7 @@ func hold(ctx context.Context, dir string, o IO) int {
 	return 0
 }
 
-// tell gives the counters to who connects.
+// tell sends the counters to each client that connects.
 func (h *holding) tell(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
@@ -291,7 +294,8 @@ func (h *holding) tell(ln net.Listener) {
 			return
 		}
 		_ = c.SetDeadline(time.Now().Add(time.Second))
-		_ = json.NewEncoder(c).Encode(counters{h.sent.Load(), h.received.Load()}) // whoever asked is gone
+		// an error means that the client is gone
+		_ = json.NewEncoder(c).Encode(counters{h.sent.Load(), h.received.Load()})
 		_ = c.Close()
 	}
 }
@@ -313,9 +317,9 @@ func (h *holding) begin() error {
 	return h.scan()
 }
 
-// portals returns the portal of the first login, and then the target's other known portals. It leaves
-// out a portal whose record demands protection that the first login does not have. A portal that is
-// in use stays, because a changed record applies to the next login.
+// portals returns the portal of the first login, followed by the target's other known portals. It
+// omits a portal whose record requires protection that the first login does not have. A portal that
+// is in use is kept, because a changed record applies only to the next login.
 func (h *holding) portals() []string {
 	h.portalsMu.Lock()
 	defer h.portalsMu.Unlock()
@@ -349,7 +353,8 @@ func (h *holding) paths(lun scsi.LUN) (out []multipath.Target) {
 	return out
 }
 
-// config counts what goes over its connections.
+// config returns the session's initiator configuration, with a dialer that counts the bytes sent
+// and received.
 func (h *holding) config() initiator.Config {
 	c := h.s.config()
 	c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -379,7 +384,7 @@ func (c *counted) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// scan opens the disks that are new.
+// scan attaches the disks that are not attached yet.
 func (h *holding) scan() error {
 	cfg := h.config()
 	cfg.Path = 1
@@ -408,7 +413,7 @@ func (h *holding) scan() error {
 		err error
 	}, len(luns))
 	var wg sync.WaitGroup
-	for i, lun := range luns { // together, since one that is not ready takes its time
+	for i, lun := range luns { // concurrently, because a disk that is not ready is slow
 		wg.Go(func() { found[i].disk, found[i].x, found[i].err = h.attach(lun) })
 	}
 	wg.Wait()
@@ -430,7 +435,7 @@ func (h *holding) scan() error {
 	return write(filepath.Join(h.dir, "disks"), string(b))
 }
 
-// attach offers a disk as a file, or without FUSE as a socket.
+// attach exports a disk as a file, or as an NBD socket if FUSE is not available.
 func (h *holding) attach(lun scsi.LUN) (disk, *export.Export, error) {
 	ctx, cancel := context.WithTimeout(h.ctx, attachTime)
 	defer cancel()

@@ -19,7 +19,7 @@ func (t *tool) checkIfaces() error {
 	return nil
 }
 
-// iface is -m iface.
+// iface implements -m iface.
 func (t *tool) iface() error {
 	switch {
 	case t.level > 1:

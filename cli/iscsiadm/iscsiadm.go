@@ -36,11 +36,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// EnvDir names the folder of the records; without it root has /var/lib/blockhouse-iscsi, and others
-// .local/state/blockhouse-iscsi in their home.
+// EnvDir is the environment variable that sets the record directory. The default is
+// /var/lib/blockhouse-iscsi for root, and ~/.local/state/blockhouse-iscsi for other users.
 const EnvDir = "BLOCKHOUSE_ISCSI_DIR"
 
-// version is that of open-iscsi whose outputs these are.
+// version is the version of open-iscsi whose output this command imitates.
 const version = "2.1.8"
 
 // Exit codes of iscsiadm(8).
@@ -68,7 +68,8 @@ var reasons = map[int]string{errTrans: "encountered connection failure", errTime
 	errFatal: "encountered non-retryable iSCSI login failure", errAuth: "iSCSI login failed due to authorization failure",
 	errISNS: "iSNS query failed", errInvalid: "invalid parameter", errExists: "session exists", errSome: "unknown error"}
 
-// failure ends a run: what is said, and the exit code. An empty text is said already.
+// failure is an error that ends the command with a message and an exit code. An empty text means
+// that there is nothing more to print.
 type failure struct {
 	code int
 	text string
@@ -88,13 +89,13 @@ func (t *tool) warn(format string, a ...any) {
 	fmt.Fprintln(t.Err, printable.Text("iscsiadm: warning: "+fmt.Sprintf(format, a...)))
 }
 
-// IO is where the tool writes.
+// IO holds the command's output streams and its record directory.
 type IO struct {
 	Out, Err io.Writer
-	Dir      string // of the records; empty: see EnvDir
+	Dir      string // record directory; if empty, see EnvDir
 }
 
-// tool is one run.
+// tool holds the state of one invocation.
 type tool struct {
 	IO
 	ctx context.Context
@@ -102,7 +103,7 @@ type tool struct {
 	conf map[string]string // conf caches the result of config.
 }
 
-// Main runs iscsiadm and gives its exit code.
+// Main runs iscsiadm and returns its exit code.
 func Main(ctx context.Context, args []string, o IO) int {
 	if len(args) == 2 && args[0] == holdFlag {
 		return hold(ctx, args[1], o)
@@ -175,7 +176,8 @@ func (t *tool) run() error {
 	return t.discovery()
 }
 
-// printf writes what others have named as text, each on its line.
+// printf prints to standard output. It sanitizes string arguments, because they may hold names from
+// other systems, so that each is printable and stays on one line.
 func (t *tool) printf(format string, a ...any) {
 	for i, v := range a {
 		if s, ok := v.(string); ok {
@@ -191,7 +193,7 @@ func newName(prefix string) string {
 	return fmt.Sprintf("%s:%x", prefix, b)
 }
 
-// Iname is iscsi-iname: it prints a new initiator name.
+// Iname implements iscsi-iname, which prints a new initiator name.
 func Iname(args []string, o IO) int {
 	const usage = "Usage: iscsi-iname [OPTIONS]\nWhere OPTIONS are from:\n" +
 		"    -p/--prefix <prefix>          -- set IQN prefix [iqn.2016-04.com.open-iscsi]\n" +

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// login logs in to nodes, one after the other. The first reason for a failure is the exit code.
+// login logs in to the nodes one after another. The first failure determines the exit code.
 func (t *tool) login(nodes []*node) error {
 	there, err := t.sessions()
 	if err != nil {
@@ -53,8 +53,8 @@ func (t *tool) login(nodes []*node) error {
 	return nil
 }
 
-// loginByStartup is -L. Among the nodes with node.leading_login, it logs in to one portal of each
-// target: the first that accepts the login.
+// loginByStartup implements -L. Among the nodes with node.leading_login, it logs in to only one
+// portal of each target, the first that accepts the login.
 func (t *tool) loginByStartup(nodes []*node) error {
 	var ordinary, leading []*node
 	for _, n := range nodes {
@@ -86,7 +86,8 @@ func (t *tool) loginByStartup(nodes []*node) error {
 	return first
 }
 
-// loginTo sees whether the target lets us in at this portal, and has its disks held.
+// loginTo verifies with a test login that the target accepts this initiator at the node's portal.
+// It then starts the target's holder process, unless one is running.
 func (t *tool) loginTo(n *node) error {
 	unlock, err := t.lockOf("login-" + n.target)
 	if err != nil {
@@ -114,7 +115,7 @@ func (t *tool) loginTo(n *node) error {
 	ctx, cancel := context.WithTimeout(t.ctx, s.Options.LoginTimeout)
 	defer cancel()
 	cfg := s.config()
-	cfg.Path = 1 // beside the disks' own
+	cfg.Path = 1 // a different ISID from the holder's first path
 	cfg.LoginTimeout = s.Options.LoginTimeout
 	cfg.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := (&net.Dialer{}).DialContext(ctx, network, addr)
@@ -153,7 +154,7 @@ func (t *tool) loginTo(n *node) error {
 	if err := t.record(s); err != nil || s.Options.ManualScan {
 		return err
 	}
-	return t.rescan(s.Disks) // another portal may lead to more of them
+	return t.rescan(s.Disks) // another portal may provide more disks
 }
 
 func digest(crc32c bool) string {
@@ -170,7 +171,7 @@ func yes(b bool) string {
 	return "No"
 }
 
-// codeOf is the exit code for a login that has failed.
+// codeOf returns the exit code for a failed login.
 func codeOf(err error) int {
 	var refused *iscsi.LoginError
 	var ne net.Error

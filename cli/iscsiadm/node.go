@@ -8,7 +8,7 @@ import (
 
 var errNoRecords = fail(errNone, "iscsiadm: No records found")
 
-// node is -m node.
+// node implements -m node.
 func (t *tool) node() error {
 	switch {
 	case t.has("UuRs"):
@@ -69,7 +69,7 @@ func (t *tool) selectedNodes(sel selection) ([]*node, error) {
 	return nil, errNoRecords
 }
 
-// nodeNew is -o new. If the portal already has a record, nodeNew refreshes that record.
+// nodeNew implements -o new. If the portal already has a record, nodeNew refreshes that record.
 func (t *tool) nodeNew() error {
 	if t.target == "" || t.portal == "" {
 		return refuse(errInvalid, "give both options", "a new record needs -T TARGET and -p HOST[:PORT]")
@@ -105,7 +105,7 @@ func (t *tool) nodeNew() error {
 	return nil
 }
 
-// changeNodes is -o update and -o delete.
+// changeNodes implements -o update and -o delete.
 func (t *tool) changeNodes(sel selection) error {
 	if t.op == opUpdate && len(t.assignments) == 0 {
 		return errIncompleteUpdate

@@ -34,7 +34,7 @@ func (e endpoint) portal() string { return fmt.Sprintf("%s,%d", e.host, e.port) 
 // address returns the portal as net.Dial takes it.
 func (e endpoint) address() string { return net.JoinHostPort(e.host, strconv.Itoa(e.port)) }
 
-// same reports whether both name the same target and portal, whatever their tags are.
+// same reports whether e and o name the same target and portal, ignoring their tags.
 func (e endpoint) same(o endpoint) bool {
 	return e.target == o.target && sameHost(e.host, o.host) && e.port == o.port
 }
@@ -44,7 +44,7 @@ func (e endpoint) inUse(sessions []*session) bool {
 	return slices.ContainsFunc(sessions, func(s *session) bool { return e.same(endpoint{target: s.Target, host: s.Host, port: s.Port}) })
 }
 
-// check fails if the endpoint cannot name the directories of a record.
+// check returns an error if the endpoint cannot be used in the directory names of a record.
 func (e endpoint) check() error {
 	if iscsi.CheckName(e.target) != nil || strings.ContainsAny(e.target+e.host, "/,") || e.host == "" {
 		return refuse(errInvalid, "use a name such as iqn.2001-04.com.example:disk", "invalid target %q at %q", e.target, e.host)

@@ -113,7 +113,8 @@ func (s *session) config() initiator.Config {
 	return c
 }
 
-// lacks returns the name of a setting with which other demands more protection than s has, or "".
+// lacks returns the name of a setting in which other requires more protection than s has, or "" if
+// there is none.
 func (s *session) lacks(other *session) string {
 	have, want := iscsi.DefaultWant(), other.Options.Want
 	if s.Options != nil {

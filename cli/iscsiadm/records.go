@@ -200,7 +200,7 @@ func (r *record) save() error {
 	return write(r.path, b.String())
 }
 
-// write makes a file that only this user can read, as a whole.
+// write atomically replaces a file. Only the current user can read the new file.
 func write(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -219,11 +219,11 @@ func write(path, text string) error {
 	return err
 }
 
-// lock keeps other runs away from the records until the result is called. Nothing that waits for
-// others is done meanwhile.
+// lock locks the records against other invocations until unlock is called. The caller must not wait
+// for other processes while it holds the lock.
 func (t *tool) lock() (unlock func(), err error) { return t.lockOf("records") }
 
-// lockOf keeps other runs from doing what has that name.
+// lockOf acquires the named lock, which is shared by all invocations.
 func (t *tool) lockOf(name string) (unlock func(), err error) {
 	dir := filepath.Join(t.Dir, "locks")
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// session is a login to a target at a portal. Those of one target share its disks.
+// session is a login to a target at a portal. All sessions with one target share its disks.
 type session struct {
 	SID       int                    `json:"sid"`
 	Target    string                 `json:"target"`
@@ -22,11 +22,11 @@ type session struct {
 	Port      int                    `json:"port"`
 	Tag       int                    `json:"tag"`
 	Initiator string                 `json:"initiator"`
-	Local     string                 `json:"local"` // address of ours
+	Local     string                 `json:"local"` // local IP address
 	CHAP      *iscsi.CHAPCredentials `json:"chap,omitempty"`
 	Recovery  string                 `json:"recovery"` // seconds
-	Params    [][2]string            `json:"params"`   // that were negotiated
-	Disks     int                    `json:"disks"`    // number of the folder that has them
+	Params    [][2]string            `json:"params"`   // negotiated parameters
+	Disks     int                    `json:"disks"`    // number of the holder's directory
 	// Options is nil in a session that an earlier release started.
 	Options *sessionOptions `json:"options,omitempty"`
 }
@@ -49,7 +49,7 @@ func (t *tool) record(s *session) error {
 	return write(t.sessionPath(s.SID), string(b))
 }
 
-// nextSID gives a number that no session has had.
+// nextSID returns a session ID that has never been used.
 func (t *tool) nextSID() (int, error) {
 	unlock, err := t.lock()
 	if err != nil {
@@ -57,12 +57,12 @@ func (t *tool) nextSID() (int, error) {
 	}
 	defer unlock()
 	path := filepath.Join(t.Dir, "last-sid")
-	b, _ := os.ReadFile(path) // the first one has none
+	b, _ := os.ReadFile(path) // the file is missing before the first session
 	n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 	return n + 1, write(path, fmt.Sprintln(n+1))
 }
 
-// sessions are those that are there. What is left of one whose process is gone is taken away.
+// sessions returns the active sessions. It deletes the files of sessions whose holder has exited.
 func (t *tool) sessions() ([]*session, error) {
 	files, err := filepath.Glob(filepath.Join(t.Dir, "sessions", "*"))
 	if err != nil {
@@ -85,7 +85,7 @@ func (t *tool) sessions() ([]*session, error) {
 	return out, nil
 }
 
-// session is -m session.
+// session implements -m session.
 func (t *tool) session() error {
 	if t.has("uRs") {
 		return t.sessionsOf()
@@ -133,7 +133,7 @@ func only(all []*session, sid int) ([]*session, error) {
 	return nil, fail(errSysfs, "iscsiadm: could not read session targetname: 5\niscsiadm: Could not get session info for sid %d", sid)
 }
 
-// sessionsOf does what the command line says with the sessions that it means.
+// sessionsOf applies the requested action (logout, rescan or statistics) to the selected sessions.
 func (t *tool) sessionsOf() error {
 	all, err := t.sessions()
 	if err != nil {
@@ -188,8 +188,8 @@ func (t *tool) sessionsOf() error {
 	return t.logout(all)
 }
 
-// logout ends sessions. The disks of a target go with the last of them, when everything that was
-// written is durable.
+// logout logs out of the sessions. A target's disks are detached with its last session, after all
+// written data is durable.
 func (t *tool) logout(all []*session) error {
 	for _, s := range all {
 		t.printf("Logging out of session %s\n", s.String())
@@ -230,7 +230,7 @@ func (t *tool) end(s *session) error {
 	return nil
 }
 
-// tree is what -P 1 to 3 show.
+// tree prints the output for -P 1 to -P 3.
 func (t *tool) tree(all []*session) {
 	const line = "\t\t************************\n"
 	last := ""

@@ -95,7 +95,8 @@ func parseAlgorithms(v string) (string, error) {
 // errUnsupported marks a value that open-iscsi accepts and that would not work here.
 var errUnsupported = errors.New("is not supported")
 
-// check returns the value as a record stores it. The error names the setting, and never has a secret.
+// check validates a value and returns it as a record stores it. The error names the setting and
+// never contains a secret.
 func (s *setting) check(value string) (string, error) {
 	v, err := s.parse(value)
 	switch {
@@ -154,7 +155,7 @@ func variable(name, def string, typ valueType, supported ...string) setting {
 	return setting{name: name, def: def, valueType: typ, supported: supported}
 }
 
-// constant returns a setting of which only the default works here.
+// constant returns a setting that supports only its default value.
 func constant(name, def string, typ valueType) setting { return variable(name, def, typ, def) }
 
 func identity(name, def string) setting {
