@@ -6,28 +6,29 @@ import (
 	"strconv"
 )
 
-// ports of a node, the same on each of its own address.
+// ports holds the ports of a node. All nodes use the same ports, each on its own address.
 type ports struct {
 	API    int `json:"api"`
 	Raft   int `json:"raft"`
 	Gossip int `json:"gossip"`
 	ISCSI  int `json:"iscsi"`
-	// Replica is 0 in demos made before there was one: then it follows from Raft's.
+	// Replica is 0 in demos created before this port existed. The port is then derived from the
+	// Raft port.
 	Replica int `json:"replica,omitempty"`
 }
 
 var defaultPorts = ports{API: 7420, Raft: 7421, Gossip: 7422, ISCSI: 3260, Replica: 7424}
 
-// place is where the nodes listen: Prefix + ".11" and so on.
+// place describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so on.
 type place struct {
 	Prefix string `json:"prefix"` // "127.0.0"
 	Ports  ports  `json:"ports"`
 }
 
-// addr is the address of node i, 0-based.
+// addr returns the address of node i, counting from 0.
 func (p place) addr(i int) string { return p.Prefix + "." + strconv.Itoa(11+i) }
 
-// free tells whether all addresses can be bound now.
+// free returns an error unless all addresses and ports can be bound now.
 func (p place) free() error {
 	for i := range nodeNames {
 		for _, port := range []int{p.Ports.API, p.Ports.Raft, p.Ports.Gossip, p.Ports.ISCSI, p.Ports.Replica} {
@@ -46,9 +47,9 @@ func (p place) free() error {
 	return nil
 }
 
-// choose finds a free place: the documented addresses first, then other
-// loopback networks (another demo runs), then other ports (somebody listens on
-// all addresses).
+// choose finds free addresses and ports. It tries the documented addresses first, then other
+// loopback networks in case another demo is running, and then other ports in case a process listens
+// on all addresses.
 func choose() (place, error) {
 	var first error
 	for _, shift := range []int{0, 10000, 20000, 30000, 40000} {

@@ -23,16 +23,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
-// Demo is a demo in one folder.
+// Demo is a demo cluster stored in one directory.
 type Demo struct {
 	Dir        string // absolute
-	Clusteradm string // programs, absolute paths
+	Clusteradm string // absolute paths of the binaries
 	Clusterd   string
 	Mkfs       string
-	Out, Err   io.Writer // data; progress
+	Out, Err   io.Writer // Out receives results, Err progress messages
 }
 
-// DefaultDir is where the demo lies if the user does not say.
+// DefaultDir returns the demo directory to use if the user does not specify one.
 func DefaultDir(env func(string) string) (string, error) {
 	if d := env("XDG_DATA_HOME"); filepath.IsAbs(d) {
 		return filepath.Join(d, "blockhouse-demo"), nil
@@ -44,20 +44,20 @@ func DefaultDir(env func(string) string) (string, error) {
 	return filepath.Join(home, ".local", "share", "blockhouse-demo"), nil
 }
 
-// maxSocket is sizeof(sun_path) less the final zero (unix(7)).
+// maxSocket is sizeof(sun_path) minus the terminating NUL (unix(7)).
 const maxSocket = 107
 
-// check refuses folders in which no demo can live.
+// check returns an error if the directory's path is too long for the demo's Unix sockets.
 func (d *Demo) check() error {
-	// The longest socket is a worker's: run/clusterd-storage.sock.
+	// The longest socket path is that of a worker, run/clusterd-storage.sock.
 	if n := len(filepath.Join(d.Dir, "n1", "run", "clusterd-storage.sock")); n > maxSocket {
 		return api.Errorf(api.CodeUsage, "clusteradm demo up --dir /tmp/blockhouse-demo", "demo: the folder %s is %d characters too long for unix sockets", d.Dir, n-maxSocket)
 	}
 	return nil
 }
 
-// Up brings the demo up: from nothing, or what was killed again. If it fails
-// from nothing, everything is undone.
+// Up creates the demo, or restarts the killed nodes of an existing one. If creating the demo fails,
+// everything is rolled back.
 func (d *Demo) Up(ctx context.Context) error {
 	if err := d.check(); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (d *Demo) Up(ctx context.Context) error {
 		return fmt.Errorf("demo up: %w", err)
 	}
 	release, err := d.lock(ctx)
-	for errors.Is(err, errGone) { // a down was faster
+	for errors.Is(err, errGone) { // a concurrent "demo down" removed the directory
 		if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 			return fmt.Errorf("demo up: %w", err)
 		}
@@ -117,7 +117,7 @@ func (d *Demo) Up(ctx context.Context) error {
 	return d.show(ctx, st)
 }
 
-// mayUse refuses a folder with files of somebody else.
+// mayUse returns an error if the directory contains files but is not a demo directory.
 func (d *Demo) mayUse() error {
 	ents, err := os.ReadDir(d.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +139,7 @@ func (d *Demo) mayUse() error {
 	return nil
 }
 
-// build makes everything from nothing.
+// build creates the demo from scratch.
 func (d *Demo) build(ctx context.Context, st *state) error {
 	var err error
 	if st.Place, err = choose(); err != nil {
@@ -173,8 +173,9 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err != nil {
 		return err
 	}
-	// Where a person would be asked for it: a token on a command line is seen by everybody.
-	file := filepath.Join(d.node("n1"), "token") // goes with the demo
+	// Pass the token in a file, because every user can see a command line. A person would enter it
+	// at a prompt.
+	file := filepath.Join(d.node("n1"), "token") // removed along with the demo
 	if err := os.WriteFile(file, []byte(tok+"\n"), 0o600); err != nil {
 		return fmt.Errorf("demo up: %w", err)
 	}
@@ -194,8 +195,8 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err != nil {
 		return err
 	}
-	// The access list before the LUN: n3 obeys the records in their order, so when
-	// it serves the LUN it also knows who may use it.
+	// Set the ACL before creating the LUNs. n3 applies the records in order, so the ACL is in
+	// effect by the time it serves a LUN.
 	if _, err := adm("n1", "acl", "open", iqn); err != nil {
 		return err
 	}
@@ -203,7 +204,8 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	for _, i := range []int{2, 0, 1} {
 		portals = append(portals, st.Place.addr(i)+":"+strconv.Itoa(st.Place.Ports.ISCSI))
 	}
-	// n3 serves both, and every node has a copy: the demo shows what the loss of one means.
+	// n3 serves both LUNs and every node has a replica, so that the demo can show the effect of
+	// losing a node.
 	for _, l := range []struct {
 		name, size string
 		url        *string
@@ -223,7 +225,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	return d.serve(ctx)
 }
 
-// served tells whether the LUN IQN/N is up and redundant.
+// served reports whether the LUN, given as IQN/N, is up and redundant.
 func served(s api.Status, lun string) bool {
 	luns := s.LUNs
 	for _, t := range s.Targets {
@@ -234,11 +236,12 @@ func served(s api.Status, lun string) bool {
 	})
 }
 
-// admitTimeout is how long up waits for restarted nodes, and for their copies, before
-// it shows the status as it is.
+// admitTimeout is how long Up waits for restarted nodes and their replicas before it shows the
+// status anyway.
 const admitTimeout = 30 * time.Second
 
-// whole tells whether all nodes and copies are there. A volume of the user's with a single copy is never well.
+// whole reports whether all nodes are online and all volumes are healthy. A user's volume with a
+// single replica is always degraded, so that state is accepted.
 func whole(s api.Status) bool {
 	return online(s) == len(nodeNames) && !slices.ContainsFunc(s.Volumes, func(v api.Volume) bool {
 		return v.Health != api.HealthOK && (v.Health != api.HealthDegraded || len(v.Replicas) > 1)
@@ -254,7 +257,7 @@ func online(s api.Status) (n int) {
 	return n
 }
 
-// again restarts what was killed.
+// again restarts the nodes that were killed.
 func (d *Demo) again(ctx context.Context, st *state) error {
 	var restarted []string
 	for _, n := range nodeNames {
@@ -283,8 +286,8 @@ func (d *Demo) again(ctx context.Context, st *state) error {
 	if err := d.waitStatus(ctx, "n1", "a quorum", func(s api.Status) bool { return s.Quorum.Quorate }); err != nil {
 		return d.withLogs(err)
 	}
-	// A node that was evicted is admitted anew, which may take a moment or need a
-	// word of the operator: status tells which.
+	// An evicted node has to be readmitted, which may take a moment or need manual confirmation.
+	// The status output shows which.
 	if len(restarted) > 0 {
 		octx, cancel := context.WithTimeout(ctx, admitTimeout)
 		err := d.waitStatus(octx, "n1", "the nodes to be admitted, and their copies to be in sync", whole)
@@ -346,8 +349,8 @@ func (d *Demo) configure(p place, i int) error {
 	return nil
 }
 
-// start runs clusterd of a node in a session of its own: it outlives this
-// command and the terminal.
+// start runs a node's clusterd in its own session, so that it outlives this command and the
+// terminal.
 func (d *Demo) start(n string) error {
 	dir := d.node(n)
 	log, err := os.OpenFile(d.logFile(n), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
@@ -359,7 +362,7 @@ func (d *Demo) start(n string) error {
 	cmd := exec.Command(d.Clusterd, args...)
 	cmd.Dir = dir
 	cmd.Stdout, cmd.Stderr = log, log
-	// What systemd said to this shell is not for the demo's daemons.
+	// Do not pass this shell's systemd variables to the demo's daemons.
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(s string) bool {
 		k, _, _ := strings.Cut(s, "=")
 		return k == envNode || k == "NOTIFY_SOCKET" || strings.HasPrefix(k, "WATCHDOG_") || strings.HasPrefix(k, "LISTEN_")
@@ -376,7 +379,7 @@ func (d *Demo) start(n string) error {
 	return nil
 }
 
-// waitStatus asks a node until ok likes its answer.
+// waitStatus polls a node's status until ok returns true.
 func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Status) bool) error {
 	c := api.Dial(d.socket(n))
 	defer c.Close()
@@ -392,8 +395,8 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 		if perr != nil {
 			return perr
 		}
-		// A moment of grace: between fork and exec the process does not yet
-		// look like clusterd.
+		// Allow a grace period, because between fork and exec the process does not look like
+		// clusterd yet.
 		if time.Since(began) > time.Second && (len(ps) == 0 || !ps[0].control) {
 			return api.Errorf(api.CodeInternal, "", "%s: clusterd ended while the demo waited for %s", n, what)
 		}
@@ -441,7 +444,7 @@ func (d *Demo) print(prog string, args ...string) {
 	fmt.Fprintln(d.Err, "$ "+s)
 }
 
-// typed is the shortest way to call a program from here.
+// typed returns the shortest way to invoke a binary from the current directory.
 func typed(prog string) string {
 	name := filepath.Base(prog)
 	if p, err := exec.LookPath(name); err == nil && sameFile(p, prog) {
@@ -464,7 +467,7 @@ func sameFile(a, b string) bool {
 	return err1 == nil && err2 == nil && os.SameFile(x, y)
 }
 
-// quote writes a word for a shell.
+// quote quotes s for a shell.
 func quote(s string) string {
 	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@=,+") == "" {
 		return s
@@ -472,8 +475,8 @@ func quote(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// undo removes what a failed up made and returns its error, after the ends of
-// the logs, which say why.
+// undo removes what a failed Up created and returns cause. It first prints the end of each log,
+// which shows why Up failed.
 func (d *Demo) undo(cause error) error {
 	cause = d.withLogs(cause)
 	d.say("the demo did not come up; everything is undone")
@@ -512,7 +515,7 @@ func (d *Demo) killAll() error {
 	return errors.Join(errs...)
 }
 
-// open loads the state of a demo that must be there.
+// open loads the demo's state. It fails if there is no demo.
 func (d *Demo) open() (*state, error) {
 	st, err := d.load()
 	if err != nil {
@@ -524,14 +527,14 @@ func (d *Demo) open() (*state, error) {
 	return st, nil
 }
 
-// Living gives the socket of a node that answers, one with a quorum if there is
-// one, and the names of the nodes that do not run.
+// Living returns the socket of a responding node, preferably one with quorum, and the names of the
+// nodes that are not running.
 func (d *Demo) Living(ctx context.Context) (socket string, dead []string, err error) {
 	socket, _, dead, err = d.living(ctx)
 	return socket, dead, err
 }
 
-// living is Living, with what that node says.
+// living is like Living, but also returns that node's status.
 func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead []string, err error) {
 	if _, err := d.open(); err != nil {
 		return "", said, nil, err
@@ -566,7 +569,7 @@ func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead
 	return socket, said, dead, nil
 }
 
-// rest adds the nodes behind n that do not run.
+// rest appends to dead the nodes after n that are not running.
 func (d *Demo) rest(dead []string, n string) []string {
 	for _, m := range nodeNames[slices.Index(nodeNames, n)+1:] {
 		if ps, err := procs(d.node(m)); err == nil && (len(ps) == 0 || !ps[0].control) {
@@ -576,7 +579,7 @@ func (d *Demo) rest(dead []string, n string) []string {
 	return dead
 }
 
-// show runs status on a living node, and says what to try next.
+// show runs "clusteradm status" on a running node and suggests what to try next.
 func (d *Demo) show(ctx context.Context, st *state) error {
 	socket, said, _, err := d.living(ctx)
 	if err != nil {
@@ -614,7 +617,8 @@ func (d *Demo) next(st *state, said api.Status) {
 	}
 }
 
-// typed is how to call this program from here, and the flag that it needs.
+// typed returns the command that invokes clusteradm from the current directory, and the --dir flag
+// if one is needed.
 func (d *Demo) typed() (adm, dir string) {
 	if def, err := DefaultDir(os.Getenv); err != nil || def != d.Dir {
 		dir = " --dir " + quote(d.Dir)
@@ -622,7 +626,7 @@ func (d *Demo) typed() (adm, dir string) {
 	return typed(d.Clusteradm), dir
 }
 
-// Kill ends every process of a node with SIGKILL, as a power cut would.
+// Kill kills every process of a node with SIGKILL to simulate a power failure.
 func (d *Demo) Kill(ctx context.Context, n string) error {
 	if _, err := d.open(); err != nil {
 		return err
@@ -640,7 +644,8 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 		d.say("killed %s of %s (pid %d)", p.what, n, p.pid)
 	}
 	if err == nil {
-		// Nothing of it is left. After a power cut a machine would know that by itself: it has booted.
+		// All processes of the node are gone, so delete its service state files. After a real power
+		// failure, the reboot would show the node that nothing is running.
 		err = os.RemoveAll(memory.Dir(filepath.Join(d.node(n), "run")))
 	}
 	if err != nil {
@@ -652,7 +657,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 	return nil
 }
 
-// Down ends the demo and removes it, whatever is left of it.
+// Down stops the demo and removes whatever remains of it.
 func (d *Demo) Down(ctx context.Context) error {
 	if _, err := os.Stat(d.Dir); errors.Is(err, fs.ErrNotExist) {
 		d.say("there is no demo in %s", d.Dir)

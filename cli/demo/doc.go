@@ -1,11 +1,8 @@
-// Package demo runs a whole cluster on one machine, as an ordinary user: three
-// nodes of three processes each on loopback addresses, with their data below
-// one folder. Every step is a command that a user could type: it is printed and
-// then really run.
+// Package demo runs a complete cluster on one machine as an ordinary user. The cluster has three
+// nodes of three processes each, which listen on loopback addresses and keep their data under one
+// directory. Every step is a command that a user could type, and it is printed before it runs.
 //
-// The folder says everything: demo.json holds what was chosen, one folder a node
-// holds the rest. Processes are found by what /proc says of them now, never by a
-// remembered number alone, so that nothing foreign is ever killed.
-//
-// cli/verbs imports it; it imports api, config, and multipath for demo write.
+// The directory holds all of the demo's state. demo.json records the chosen settings, and each node
+// has a subdirectory. Processes are identified by their current entries in /proc, never by a stored
+// PID alone, so an unrelated process is never killed.
 package demo

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// envNode marks every process of a node: children inherit it, whatever their
-// arguments are.
+// envNode is the environment variable that marks every process of a node. Child processes inherit
+// it, whatever their arguments are.
 const envNode = "BLOCKHOUSE_DEMO_NODE"
 
 // proc is one running process. pid and start together are unique until the next
@@ -28,10 +28,10 @@ type proc struct {
 	what    string // "clusterd", "worker storage", …
 }
 
-// procs finds the processes of the node whose folder is dir: by the mark in
-// their environment, by the configuration in their arguments, and by the node's
-// pid files, in each case only if they are this user's clusterd now; and what its
-// service runs. The control process comes first, because it starts workers anew.
+// procs returns the processes of the node whose directory is dir. It recognizes them by the marker
+// in their environment, by the configuration file in their arguments or by the node's pid files,
+// and only if they are currently this user's clusterd. It also includes the processes of the node's
+// demo service. The control process comes first, because it would restart killed workers.
 func procs(dir string) ([]proc, error) {
 	ents, err := os.ReadDir("/proc")
 	if err != nil {
@@ -60,16 +60,16 @@ func procs(dir string) ([]proc, error) {
 	return found, nil
 }
 
-// inspect tells whether pid is now a process of the node in dir. hint is the
-// start time that a pid file of the node gives for pid, or 0.
+// inspect reports whether pid is currently a process of the node in dir. hint is the start time
+// that one of the node's pid files records for pid, or 0.
 func inspect(pid int, dir string, hint uint64) (proc, bool) {
 	base := "/proc/" + strconv.Itoa(pid)
 	var st unix.Stat_t
 	if unix.Stat(base, &st) != nil || int(st.Uid) != os.Geteuid() {
 		return proc{}, false
 	}
-	// Read before the rest: if the pid is given to another process in
-	// between, kill sees another start time and leaves it alone.
+	// Read the start time first. If the pid is reused during the checks below, kill sees a
+	// different start time and leaves the new process alone.
 	start, err := startTime(pid)
 	if err != nil {
 		return proc{}, false
@@ -101,7 +101,7 @@ func inspect(pid int, dir string, hint uint64) (proc, bool) {
 	return p, true
 }
 
-// pidFiles reads pid → start time from the pid files that clusterd keeps.
+// pidFiles returns the start time by pid from clusterd's pid files.
 func pidFiles(run string) map[int]uint64 {
 	m := map[int]uint64{}
 	files, _ := filepath.Glob(filepath.Join(run, "*.pid"))
@@ -117,13 +117,13 @@ func pidFiles(run string) map[int]uint64 {
 	return m
 }
 
-// startTime reads field 22 of /proc/PID/stat; a zombie is gone.
+// startTime returns field 22 of /proc/PID/stat. For a zombie it returns os.ErrProcessDone.
 func startTime(pid int) (uint64, error) {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return 0, err
 	}
-	i := bytes.LastIndexByte(b, ')') // comm may hold blanks and brackets
+	i := bytes.LastIndexByte(b, ')') // comm may contain spaces and parentheses
 	f := bytes.Fields(b[i+1:])
 	if i < 0 || len(f) < 20 {
 		return 0, fmt.Errorf("/proc/%d/stat is too short", pid)
@@ -140,16 +140,16 @@ func (p proc) alive() bool {
 	return err == nil && st == p.start
 }
 
-// reap takes the exit status of a child of ours, so that it is not left a
-// zombie. For any other process it does nothing.
+// reap collects the exit status of a child process, so that it does not remain a zombie. It does
+// nothing for other processes.
 func reap(pid int) (unix.WaitStatus, bool) {
 	var ws unix.WaitStatus
 	n, err := unix.Wait4(pid, &ws, unix.WNOHANG, nil)
 	return ws, err == nil && n == pid
 }
 
-// kill sends SIGKILL to p and to nobody else: the pidfd pins the process, and
-// only then its start time is compared.
+// kill sends SIGKILL to p, and never to a process that has reused its pid. It pins the process with
+// a pidfd first and compares the start time afterward.
 func (p proc) kill() error {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if errors.Is(err, unix.ESRCH) {
@@ -161,7 +161,7 @@ func (p proc) kill() error {
 	if !p.alive() {
 		return nil
 	}
-	if err != nil { // a kernel without pidfd: the check above is the best there is
+	if err != nil { // without pidfd support, rely on the check above
 		err = unix.Kill(p.pid, unix.SIGKILL)
 	} else {
 		err = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
@@ -172,9 +172,9 @@ func (p proc) kill() error {
 	return nil
 }
 
-// killNode kills every process of the node in dir and waits until they are
-// gone. It looks again until it finds none, because a control process may have
-// been starting a worker. It returns what it killed.
+// killNode kills every process of the node in dir and waits until they have exited. It repeats the
+// scan until it finds none, because the control process may have been starting a worker. It returns
+// the processes that it killed.
 func killNode(dir string) ([]proc, error) {
 	var killed []proc
 	deadline := time.Now().Add(20 * time.Second)

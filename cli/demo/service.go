@@ -9,17 +9,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// The demo's service, and what it writes, in the demo's folder.
+// The demo service's script and log file, in the demo directory.
 const (
 	serviceFile = "service"
 	serviceLog  = "service.log"
-	clock       = "clock" // its name
+	clock       = "clock" // name of the service
 )
 
-// envService marks what the service runs, beside envNode: it dies with its node, as it would in a power cut.
+// envService, together with envNode, marks the processes of the service. They are killed with their
+// node, as they would be in a power failure.
 const envService = "BLOCKHOUSE_DEMO_SERVICE"
 
-// service is an init script. Its parent belongs to its node, and has the mark of that.
+// service is an init script. It finds its node from the marker in its parent's environment.
 const service = `#!/bin/sh
 # The service of "clusteradm demo": once a second it writes down where it runs.
 node=$(tr '\0' '\n' </proc/$PPID/environ | sed -n 's/^` + envNode + `=//p')
@@ -34,7 +35,7 @@ status) kill -0 "$(cat "$node/service.pid")" || exit 3 ;;
 esac
 `
 
-// serve adds the service, which starts at once.
+// serve adds the service, which starts immediately.
 func (d *Demo) serve(ctx context.Context) error {
 	file := filepath.Join(d.Dir, serviceFile)
 	if err := os.WriteFile(file, []byte(service), 0o700); err != nil {
@@ -44,8 +45,9 @@ func (d *Demo) serve(ctx context.Context) error {
 	return err
 }
 
-// settle stops the services that somebody has added: their addresses, mounts and servers are this machine's, and would
-// outlive the demo. It does what it can, and says what it could not.
+// settle stops the services that the user has added, because their addresses, mounts and servers
+// would otherwise remain on this machine after the demo. It is best effort and reports what it
+// could not stop.
 func (d *Demo) settle(ctx context.Context) {
 	socket, said, _, err := d.living(ctx)
 	if err != nil || !said.Quorum.Quorate {

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Names of the demo.
+// Names that the demo uses.
 const (
 	cluster       = "demo"
 	configFile    = "clusterd.toml"
@@ -26,14 +26,14 @@ const (
 
 var nodeNames = []string{"n1", "n2", "n3"}
 
-// state is demo.json: what was chosen, and how far up came.
+// state is the content of demo.json: the chosen settings and the progress of Up.
 type state struct {
 	Version int       `json:"version"` // 1
 	Phase   string    `json:"phase"`   // "starting", "up"
 	Place   place     `json:"place"`
 	Created time.Time `json:"created"`
 	URL     string    `json:"url,omitempty"`     // of the LUN with the filesystem
-	Scratch string    `json:"scratch,omitempty"` // of the one for Write
+	Scratch string    `json:"scratch,omitempty"` // URL of the LUN for Write
 }
 
 const (
@@ -41,7 +41,7 @@ const (
 	up       = "up"
 )
 
-// load reads demo.json; without one it returns nil.
+// load reads demo.json. It returns nil if the file does not exist.
 func (d *Demo) load() (*state, error) {
 	b, err := os.ReadFile(filepath.Join(d.Dir, stateFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,8 +52,8 @@ func (d *Demo) load() (*state, error) {
 	}
 	var s state
 	if err := json.Unmarshal(b, &s); err != nil || s.Version != 1 {
-		// Half a file is what an interrupted write leaves; down must work
-		// all the same, and needs nothing of it.
+		// An interrupted write can leave a partial file. Down must still work, and it does not need
+		// the content.
 		return &state{Phase: starting}, nil
 	}
 	return &s, nil
@@ -75,8 +75,8 @@ func (d *Demo) save(s *state) error {
 	return nil
 }
 
-// lock keeps two commands from changing one demo at once. The file goes with the
-// folder, so whoever gets the lock looks whether it still is that file.
+// lock prevents two commands from changing one demo concurrently. The lock file is deleted with the
+// directory, so after acquiring the lock it checks that the path still refers to the same file.
 func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 	path := filepath.Join(d.Dir, lockFile)
 	told := false
@@ -118,14 +118,14 @@ func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 
 var errGone = errors.New("the demo's folder is gone")
 
-// remove deletes what the demo made and nothing else.
+// remove deletes the files that the demo created, and nothing else.
 func (d *Demo) remove() error {
 	for _, n := range nodeNames {
 		if err := os.RemoveAll(d.node(n)); err != nil {
 			return fmt.Errorf("remove the demo: %w", err)
 		}
 	}
-	// demo.json second to last: while it stands, the folder is known as ours.
+	// Remove demo.json second to last, because it identifies the directory as a demo's.
 	for _, f := range []string{serviceFile, serviceLog, stateFile + ".new", stateFile, lockFile} {
 		if err := os.Remove(filepath.Join(d.Dir, f)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the demo: %w", err)

@@ -19,25 +19,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
-// Written is what Write did and found.
+// Written is the result of Write.
 type Written struct {
 	APIVersion string        `json:"apiVersion" yaml:"apiVersion"`
-	Writes     uint64        `json:"writes" yaml:"writes"`   // that were acknowledged
+	Writes     uint64        `json:"writes" yaml:"writes"`   // acknowledged writes
 	Checked    int           `json:"checked" yaml:"checked"` // blocks that were read back at the end
-	Lost       int           `json:"lost" yaml:"lost"`       // of them, those without their newest acknowledged write
+	Lost       int           `json:"lost" yaml:"lost"`       // checked blocks that lost their last acknowledged write
 	Pause      time.Duration `json:"longest_pause_ns" yaml:"longest_pause_ns"`
 }
 
 const (
 	blockLen = 4096
-	blocks   = 1024 // that are written in turn
+	blocks   = 1024 // written in rotation
 	between  = time.Millisecond
-	long     = 300 * time.Millisecond // a pause that is told
-	readBack = 2 * time.Minute        // also when the disk has to come back first
+	long     = 300 * time.Millisecond // shortest pause that is reported
+	readBack = 2 * time.Minute        // includes waiting for the disk to return
 )
 
-// Write writes numbered blocks to the demo's second disk, over the portals of all nodes,
-// until ctx ends. Then it reads back what was acknowledged.
+// Write writes numbered blocks to the demo's second disk, using the portals of all nodes, until ctx
+// is done. It then reads back and verifies the acknowledged writes.
 func (d *Demo) Write(ctx context.Context) (*Written, error) {
 	st, err := d.open()
 	if err != nil {
@@ -58,14 +58,15 @@ func (d *Demo) Write(ctx context.Context) (*Written, error) {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
 	d.say("reading back what was acknowledged")
-	rctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM) // another ^C
+	// a second ^C interrupts the check
+	rctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	rctx, cancel := context.WithTimeout(rctx, readBack)
 	defer cancel()
 	return w.check(rctx)
 }
 
-// node names the one through which the disk is used now.
+// node returns the name of the node that currently serves the disk.
 func (w *writer) node() string {
 	m, ok := w.dev.(*multipath.Device)
 	if !ok {
@@ -84,17 +85,18 @@ func (w *writer) node() string {
 type writer struct {
 	d     *Demo
 	dev   block.Device
-	run   uint64   // tells our blocks from those of an earlier writer
+	run   uint64   // distinguishes our blocks from those of an earlier run
 	acked []uint64 // number of the newest acknowledged write, by block
 	place place
 
 	mu   sync.Mutex
 	n    uint64
-	last time.Time // the newest acknowledgement
+	last time.Time // time of the latest acknowledgment
 	most time.Duration
 }
 
-// fill makes a block: every 16 bytes say which write it was, so that half of one shows.
+// fill fills a block with the run ID and sequence number in every 16 bytes, so that a torn write is
+// detected.
 func (w *writer) fill(p []byte, seq uint64) {
 	for o := 0; o < len(p); o += 16 {
 		binary.LittleEndian.PutUint64(p[o:], w.run)
@@ -114,7 +116,7 @@ func (w *writer) write(ctx context.Context) error {
 		b := int64(seq % blocks)
 		w.fill(p, seq)
 		if err := w.dev.WriteAt(ctx, p, b*blockLen, 0); ctx.Err() != nil {
-			// It may have been done, or not: either is right.
+			// The interrupted write may or may not have happened, so do not check this block.
 			w.acked[b] = 0
 			return nil
 		} else if err != nil {
@@ -138,7 +140,7 @@ func (w *writer) say(format string, a ...any) {
 	w.d.say(time.Now().Format(time.TimeOnly)+"  "+format, a...)
 }
 
-// tell says every two seconds how it goes.
+// tell prints the progress every two seconds.
 func (w *writer) tell(quit <-chan struct{}) {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
@@ -159,7 +161,7 @@ func (w *writer) tell(quit <-chan struct{}) {
 	}
 }
 
-// check reads back what was acknowledged.
+// check reads back and verifies the acknowledged writes.
 func (w *writer) check(ctx context.Context) (*Written, error) {
 	out := &Written{APIVersion: api.Version, Writes: w.n, Pause: w.most}
 	got, want := make([]byte, blockLen), make([]byte, blockLen)
