@@ -23,10 +23,10 @@ const (
 	MaxCDB = 260
 )
 
-// DecodeAHS reads the additional header segments of a SCSI command, as long as
-// TotalAHSLength says. ExtCDB aliases ahs. Unknown types are skipped, as §11.2.2
-// lets a receiver do; lengths that lie, a second segment of a type, and an extended
-// CDB longer than MaxCDB give a *ProtocolError with RejectInvalidField.
+// DecodeAHS parses the additional header segments of a SCSI command. ahs has the length given by
+// TotalAHSLength, and ExtCDB aliases it. Unknown types are skipped, as §11.2.2 allows. An
+// inconsistent length, a second segment of one type, or an extended CDB longer than MaxCDB returns
+// a *ProtocolError with RejectInvalidField.
 func (p *ScsiCommand) DecodeAHS(ahs []byte) error {
 	p.ExtCDB, p.Bidi, p.BidiEDTL = nil, false, 0
 	for len(ahs) > 0 {

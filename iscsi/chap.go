@@ -25,7 +25,7 @@ const (
 	CHAPSHA3256 CHAPAlgorithm = 8
 )
 
-// CHAPAlgorithms are all that we know, strongest first.
+// CHAPAlgorithms lists all supported algorithms, strongest first.
 var CHAPAlgorithms = []CHAPAlgorithm{CHAPSHA3256, CHAPSHA256, CHAPSHA1, CHAPMD5}
 
 func (a CHAPAlgorithm) hash() hash.Hash {
@@ -42,10 +42,10 @@ func (a CHAPAlgorithm) hash() hash.Hash {
 	return nil
 }
 
-// Known tells whether we can compute the algorithm.
+// Known reports whether the algorithm is supported.
 func (a CHAPAlgorithm) Known() bool { return a >= CHAPMD5 && a <= CHAPSHA3256 }
 
-// Size is the length of a response in bytes, 0 if the algorithm is not known.
+// Size returns the length of a response in bytes, or 0 if the algorithm is not known.
 func (a CHAPAlgorithm) Size() int {
 	if h := a.hash(); h != nil {
 		return h.Size()
@@ -67,7 +67,7 @@ func (a CHAPAlgorithm) String() string {
 	return fmt.Sprintf("algorithm %d", uint8(a))
 }
 
-// Bounds of a challenge that we accept, in bytes.
+// Limits of the length of an accepted challenge, in bytes.
 const (
 	CHAPMinChallenge = 16
 	CHAPMaxChallenge = MaxBinary
@@ -86,7 +86,7 @@ func CHAPResponse(a CHAPAlgorithm, id uint8, secret, challenge []byte) []byte {
 	return h.Sum(nil)
 }
 
-// CHAPVerify compares a response in constant time.
+// CHAPVerify reports whether response is correct. It compares in constant time.
 func CHAPVerify(a CHAPAlgorithm, id uint8, secret, challenge, response []byte) bool {
 	want := CHAPResponse(a, id, secret, challenge)
 	return want != nil && hmac.Equal(want, response)
@@ -101,8 +101,8 @@ func FormatCHAPAlgorithms(as []CHAPAlgorithm) string {
 	return strings.Join(s, ",")
 }
 
-// PickCHAPAlgorithm returns the first algorithm of an offered CHAP_A list that is
-// in allowed; ok is false if there is none, err a *TextError for a malformed list.
+// PickCHAPAlgorithm returns the first algorithm in an offered CHAP_A list that is also in allowed.
+// ok is false if there is none. A malformed list returns a *TextError.
 func PickCHAPAlgorithm(offer string, allowed []CHAPAlgorithm) (a CHAPAlgorithm, ok bool, err error) {
 	for v := range strings.SplitSeq(offer, ",") {
 		n, err := ParseNumber(v, 0, 1<<32-1)

@@ -1,10 +1,9 @@
-// Package iscsi is the codec of iSCSI (RFC 7143): PDUs, digests, text keys,
-// their negotiation, the login phase and CHAP, for both ends.
+// Package iscsi is the iSCSI (RFC 7143) codec for both initiators and targets. It covers PDUs,
+// digests, text keys and their negotiation, the login phase and CHAP.
 //
-// It is pure: it opens no socket, starts no goroutine, reads no clock and takes
-// randomness from its caller. It knows nothing of SCSI beyond the sizes of a CDB
-// and of the sense data that travels in a response, and nothing of the cluster.
-// target, initiator and tools import it; it imports the standard library only.
+// The package is pure: it opens no socket, starts no goroutine, reads no clock and gets its
+// randomness from the caller. It knows nothing about the cluster, and nothing about SCSI beyond the
+// sizes of a CDB and of the sense data in a response.
 //
 //	pdu.go, opcode.go   the basic header segment and one struct for every PDU
 //	ahs.go              additional header segments

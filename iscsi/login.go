@@ -71,11 +71,10 @@ var statusNames = map[LoginStatus]string{
 	StatusOutOfResources:     "out of resources",
 }
 
-// Class is the status class: 0 success, 1 redirection, 2 initiator error, 3 target
-// error.
+// Class returns the status class: 0 success, 1 redirection, 2 initiator error, 3 target error.
 func (s LoginStatus) Class() uint8 { return uint8(s >> 8) }
 
-// Detail is the status detail.
+// Detail returns the status detail.
 func (s LoginStatus) Detail() uint8 { return uint8(s) }
 
 func (s LoginStatus) String() string {
@@ -86,14 +85,14 @@ func (s LoginStatus) String() string {
 	return fmt.Sprintf("%s (%d/%d)", n, s.Class(), s.Detail())
 }
 
-// LoginError is a login that failed, on either side.
+// LoginError describes a failed login, on either side.
 type LoginError struct {
 	Status LoginStatus
 	// Address is the TargetAddress of a redirection.
 	Address string
 	Why     string
 
-	reply []Pair // what the failing response says besides the status
+	reply []Pair // keys to send with the failure status
 }
 
 func (e *LoginError) Error() string {
@@ -107,7 +106,7 @@ func (e *LoginError) Error() string {
 	return s
 }
 
-// Limits of a login (§6.3 leaves them to us). The time limit is the caller's.
+// Limits of a login, which §6.3 leaves to the implementation. The caller enforces the time limit.
 const (
 	MaxLoginPDUs = 32 // requests of one login, C-bit continuation included
 	MaxLoginText = MaxText

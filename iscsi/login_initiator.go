@@ -7,30 +7,30 @@ import (
 	"strconv"
 )
 
-// CHAPCredentials is what an initiator authenticates with.
+// CHAPCredentials holds the credentials with which an initiator authenticates.
 type CHAPCredentials struct {
 	User   string
 	Secret []byte
-	// PeerUser and PeerSecret: the target has to prove itself, too (mutual CHAP). An
-	// empty PeerUser takes any name that the target gives.
+	// PeerUser and PeerSecret require the target to authenticate too (mutual CHAP). An empty
+	// PeerUser accepts any name from the target.
 	PeerUser   string
 	PeerSecret []byte
-	// Algorithms that are offered, best first; nil means CHAPAlgorithms.
+	// Algorithms lists the algorithms to offer, in order of preference; nil means CHAPAlgorithms.
 	Algorithms []CHAPAlgorithm
 }
 
-// String and GoString leave the secrets out, so that no log shows them by accident.
+// String describes the credentials without the secrets, so that they cannot be logged by accident.
 func (c CHAPCredentials) String() string {
 	return fmt.Sprintf("CHAP user %q, mutual %v", c.User, c.Mutual())
 }
 
-// GoString is String.
+// GoString returns the same as String, so that %#v also omits the secrets.
 func (c CHAPCredentials) GoString() string { return c.String() }
 
-// Mutual tells whether the target has to prove itself.
+// Mutual reports whether the target has to authenticate.
 func (c *CHAPCredentials) Mutual() bool { return len(c.PeerSecret) > 0 }
 
-// InitiatorLoginConfig is what an InitiatorLogin logs in with.
+// InitiatorLoginConfig configures an InitiatorLogin.
 type InitiatorLoginConfig struct {
 	InitiatorName  string
 	InitiatorAlias string
@@ -43,11 +43,11 @@ type InitiatorLoginConfig struct {
 	CmdSN          Serial
 	CHAP           *CHAPCredentials // nil: AuthMethod=None
 	Want           Want
-	Base           Params // of the session when TSIH is not 0
+	Base           Params // the session's parameters, if TSIH is not 0
 	Rand           io.Reader
 }
 
-// InitiatorLogin is the initiator's side of a login (§6.3), pure.
+// InitiatorLogin is the state machine for the initiator's side of a login (§6.3). It does no I/O.
 //
 //	req, data := l.Start()
 //	for { send; receive; req, data, done, err = l.Step(resp, data); ... }
@@ -65,8 +65,8 @@ type InitiatorLogin struct {
 		challenge []byte // ours, for mutual CHAP
 	}
 	rounds  int
-	begun   bool // a response came
-	transit bool // we want to leave the stage, once the text is through
+	begun   bool // a response has been received
+	transit bool // request a stage transition once all text is sent
 	tsih    uint16
 	tpgt    uint16
 	stat    Serial
@@ -76,7 +76,7 @@ type InitiatorLogin struct {
 	max     Serial
 }
 
-// NewInitiatorLogin returns the machine for one connection.
+// NewInitiatorLogin returns the login state machine for one connection.
 func NewInitiatorLogin(cfg InitiatorLoginConfig) *InitiatorLogin {
 	base := cfg.Base
 	if cfg.TSIH == 0 || base == (Params{}) {
@@ -87,28 +87,30 @@ func NewInitiatorLogin(cfg InitiatorLoginConfig) *InitiatorLogin {
 	return &InitiatorLogin{cfg: cfg, neg: n}
 }
 
-// Params is what was negotiated; valid after done.
+// Params returns the negotiated parameters. It is valid once the login is done.
 func (l *InitiatorLogin) Params() Params { return l.p }
 
-// Negotiator goes on in full feature phase; valid after done.
+// Negotiator returns the negotiator to use in full feature phase. It is valid once the login is
+// done.
 func (l *InitiatorLogin) Negotiator() *Negotiator { return l.neg }
 
-// TSIH is the session's handle; valid after done.
+// TSIH returns the session's handle. It is valid once the login is done.
 func (l *InitiatorLogin) TSIH() uint16 { return l.tsih }
 
-// TPGT is the portal group tag that the target declared.
+// TPGT returns the portal group tag that the target declared.
 func (l *InitiatorLogin) TPGT() uint16 { return l.tpgt }
 
-// TargetAlias is what the target declared, or empty.
+// TargetAlias returns the alias that the target declared, if any.
 func (l *InitiatorLogin) TargetAlias() string { return l.alias }
 
-// CHAPAlgorithm is the one that the target chose, 0 if it chose none; also after a failure.
+// CHAPAlgorithm returns the algorithm that the target chose, or 0 if it chose none. It is valid
+// even after a failure.
 func (l *InitiatorLogin) CHAPAlgorithm() CHAPAlgorithm { return l.chap.alg }
 
-// ExpStatSN is the StatSN that the next response has to carry.
+// ExpStatSN returns the StatSN that the next response must carry.
 func (l *InitiatorLogin) ExpStatSN() Serial { return l.stat }
 
-// Window is the command window of the last response.
+// Window returns the command window of the last response.
 func (l *InitiatorLogin) Window() (exp, max Serial) { return l.exp, l.max }
 
 // Start returns the first request.
@@ -134,13 +136,14 @@ func (l *InitiatorLogin) Start() (LoginRequest, []byte) {
 	}
 	method := "CHAP"
 	if !l.cfg.CHAP.Mutual() {
-		method = "CHAP,None" // who wants no proof of us may say so
+		method = "CHAP,None" // the target may choose to skip authentication
 	}
 	l.out.Put(Pair{KeyAuthMethod, method})
 	return l.request(false)
 }
 
-// request builds the next request of the current stage; transit asks to leave it.
+// request builds the next request of the current stage. transit requests a transition to the next
+// stage.
 func (l *InitiatorLogin) request(transit bool) (LoginRequest, []byte) {
 	l.transit = transit
 	seg, more := l.out.Next(DefaultMaxRecv)
@@ -156,9 +159,9 @@ func (l *InitiatorLogin) request(transit bool) (LoginRequest, []byte) {
 	return r, seg
 }
 
-// Step takes a response and returns the next request, or done. An error is a
-// *LoginError (its Status is the target's, or 2/0 or 2/1 for what we refused) or a
-// *TextError; the connection is of no use then.
+// Step processes a response and returns the next request, or done. An error is a *TextError or a
+// *LoginError, whose Status is either the target's, or 2/0 or 2/1 if the initiator rejected the
+// response. The connection is unusable after an error.
 func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginRequest, out []byte, done bool, err error) {
 	fail := func(e error) (LoginRequest, []byte, bool, error) { return LoginRequest{}, nil, false, e }
 	if err := l.judge(resp, data); err != nil {
@@ -198,7 +201,7 @@ func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginReques
 			}
 			l.tpgt = uint16(n)
 		case known && k.Kind == KindDeclare:
-			// TargetAddress without a redirection, an echoed name: nothing to do.
+			// Ignore declarations such as an echoed name or a TargetAddress without a redirection.
 		default:
 			oper = append(oper, p)
 		}
@@ -232,7 +235,8 @@ func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginReques
 	return LoginRequest{}, nil, true, nil
 }
 
-// judge refuses a response that does not fit to where the login is.
+// judge returns an error if the response reports a failure or does not match the state of the
+// login.
 func (l *InitiatorLogin) judge(resp *LoginResponse, data []byte) error {
 	if l.rounds++; l.rounds > MaxLoginPDUs {
 		return negError("target keeps the login going for %d responses", l.rounds)
@@ -321,7 +325,7 @@ func (l *InitiatorLogin) security(resp *LoginResponse, in map[string]string) (Lo
 	return r, seg, false, nil
 }
 
-// respond answers the target's challenge and, for mutual CHAP, sends ours.
+// respond responds to the target's challenge and, for mutual CHAP, sends our own challenge.
 func (l *InitiatorLogin) respond(in map[string]string) error {
 	c := l.cfg.CHAP
 	bad := func(f string, a ...any) error {
@@ -367,7 +371,7 @@ func (l *InitiatorLogin) respond(in map[string]string) error {
 	return nil
 }
 
-// verify checks the target's answer to our challenge.
+// verify checks the target's response to our challenge.
 func (l *InitiatorLogin) verify(in map[string]string) error {
 	c := l.cfg.CHAP
 	if !c.Mutual() {

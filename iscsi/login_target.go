@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// LoginIdentity is who logs in to what.
+// LoginIdentity identifies the initiator and the target of a login.
 type LoginIdentity struct {
 	ISID           ISID
-	TSIH           uint16 // 0: a new session, else add the connection to that one
+	TSIH           uint16 // 0 for a new session, otherwise the session to join
 	CID            uint16
 	InitiatorName  string // normalized
 	InitiatorAlias string
@@ -23,7 +23,7 @@ type LoginIdentity struct {
 
 // Admission is a target's decision on an identity, before authentication.
 type Admission struct {
-	// Status other than success ends the login. The two redirections also need
+	// Status ends the login unless it is StatusSuccess. The two redirection statuses also require
 	// Address.
 	Status  LoginStatus
 	Address string // TargetAddress: host[:port][,tag]
@@ -32,52 +32,50 @@ type Admission struct {
 	Auth    LoginAuth
 	// Base is the session's Params when TSIH is not 0, else zero.
 	Base Params
-	// Want are the limits for this login in place of TargetLoginConfig.Want; nil =
-	// those.
+	// Want, if not nil, replaces TargetLoginConfig.Want for this login.
 	Want *Want
 }
 
-// LoginAuth says how an initiator proves itself. The zero value takes everyone.
+// LoginAuth specifies how an initiator must authenticate. The zero value accepts every initiator.
 type LoginAuth struct {
-	// Required: only CHAP is accepted. Without it CHAP is accepted if the initiator
-	// prefers it and Secret is set, and None otherwise.
+	// Required means that only CHAP is accepted. Otherwise CHAP is used if the initiator prefers it
+	// and Secret is set, and None in all other cases.
 	Required bool
-	// Algorithms that are accepted; nil means CHAPAlgorithms.
+	// Algorithms lists the accepted algorithms; nil means CHAPAlgorithms.
 	Algorithms []CHAPAlgorithm
-	// Secret returns the secret of a CHAP name; nil or empty means that there is no
-	// such account. It is called once a login, also for unknown names.
+	// Secret returns the secret for a CHAP name, or an empty slice if there is no such account. It
+	// is called once per login, even for an unknown name.
 	Secret func(user string) []byte
-	// OutName and OutSecret answer an initiator that wants the target to prove
-	// itself; an empty secret refuses that.
+	// OutName and OutSecret are the target's credentials for mutual CHAP. If OutSecret is empty,
+	// mutual CHAP is refused.
 	OutName   string
 	OutSecret []byte
-	// Outstanding tells whether a challenge is one that this target has outstanding
-	// on another connection, to refuse its reflection. May be nil.
+	// Outstanding reports whether this target has the challenge outstanding on another connection,
+	// so that a reflected challenge can be rejected. It may be nil.
 	Outstanding func(challenge []byte) bool
-	// Issued is told each challenge that the login sends. May be nil.
+	// Issued is called with each challenge that the login sends. It may be nil.
 	Issued func(challenge []byte)
 }
 
-// TargetLoginConfig is what a TargetLogin needs of its target. The functions are
-// called by Step, on its goroutine.
+// TargetLoginConfig configures a TargetLogin. Step calls its functions synchronously.
 type TargetLoginConfig struct {
 	Want Want
-	// Rand gives challenges and identifiers: crypto/rand.Reader but in tests.
+	// Rand is the source of challenges and identifiers. It is crypto/rand.Reader except in tests.
 	Rand io.Reader
-	// Admit decides on an identity; called once.
+	// Admit decides whether to admit an identity. It is called once.
 	Admit func(*LoginIdentity) Admission
-	// Start is called when the login has succeeded, before the last response is
-	// sent: it makes or finds the session and returns its TSIH, not 0. Any status but
-	// success ends the login. Not called for what was refused before.
+	// Start is called when the login has succeeded, before the last response is sent. It creates or
+	// finds the session and returns its nonzero TSIH. Any status other than success ends the login.
+	// Start is not called for a login that has already been refused.
 	Start func(*LoginIdentity, Params) (tsih uint16, status LoginStatus)
-	// StatSN is the first StatSN of the connection, Window the number of commands in
-	// MaxCmdSN - ExpCmdSN + 1 that login responses announce (at least 1).
+	// StatSN is the first StatSN of the connection. Window is the size of the command window
+	// (MaxCmdSN - ExpCmdSN + 1) that login responses announce, at least 1.
 	StatSN Serial
 	Window uint32
 }
 
-// TargetLogin is the target's side of a login (§6.3), pure: a request in, a response
-// out. Not safe for concurrent use.
+// TargetLogin is the state machine for the target's side of a login (§6.3). It maps each request to
+// a response and does no I/O. It is not safe for concurrent use.
 type TargetLogin struct {
 	cfg    TargetLoginConfig
 	id     LoginIdentity
@@ -94,9 +92,9 @@ type TargetLogin struct {
 	pdus   int
 	bytes  int
 	pairs  int
-	seen   map[string]string // of declarations
+	seen   map[string]string // declared keys and their values
 	auth   authState
-	method string // AuthMethod that was agreed on
+	method string // the negotiated AuthMethod
 	chap   struct {
 		alg       CHAPAlgorithm
 		id        uint8
@@ -109,46 +107,47 @@ type TargetLogin struct {
 type authState uint8
 
 const (
-	authNone   authState = iota // nothing said
+	authNone   authState = iota // no AuthMethod yet
 	authMethod                  // CHAP agreed, CHAP_A expected
 	authAnswer                  // challenge sent, CHAP_N and CHAP_R expected
 	authDone
 )
 
-// NewTargetLogin returns the machine for one connection.
+// NewTargetLogin returns the login state machine for one connection.
 func NewTargetLogin(cfg TargetLoginConfig) *TargetLogin {
 	return &TargetLogin{cfg: cfg, seen: map[string]string{}, stat: cfg.StatSN}
 }
 
-// LoginStep is what a target has to send. The response carries StatSN, ExpCmdSN and
-// MaxCmdSN; ExpCmdSN is the request's CmdSN, which is right for the first connection
-// of a session and to be replaced for others.
+// LoginStep is the response that the target has to send. It carries StatSN, ExpCmdSN and MaxCmdSN.
+// ExpCmdSN is the request's CmdSN, which is correct for the first connection of a session. The
+// caller must replace it for other connections.
 type LoginStep struct {
 	Resp LoginResponse
 	Data []byte
 	Done bool // full feature phase has begun
-	// Err is why the login failed, for logs; the connection is closed after Resp was
-	// sent.
+	// Err is the reason why the login failed, for logging. The caller closes the connection after
+	// sending Resp.
 	Err *LoginError
 }
 
-// Identity is what is known of the initiator so far.
+// Identity returns what is known about the initiator so far.
 func (t *TargetLogin) Identity() LoginIdentity { return t.id }
 
-// Params is what was negotiated; valid when Done.
+// Params returns the negotiated parameters. It is valid after Done.
 func (t *TargetLogin) Params() Params { return t.p }
 
-// Negotiator goes on in full feature phase (EnterFull was called); valid when Done.
+// Negotiator returns the negotiator to use in full feature phase, on which EnterFull has been
+// called. It is valid after Done.
 func (t *TargetLogin) Negotiator() *Negotiator { return t.neg }
 
-// StatSN is the next StatSN of the connection.
+// StatSN returns the next StatSN of the connection.
 func (t *TargetLogin) StatSN() Serial { return t.stat }
 
-// AuthMethod is the method agreed on: CHAP, None, or empty when nothing was said.
+// AuthMethod returns the negotiated method: CHAP, None, or empty if it was not negotiated.
 func (t *TargetLogin) AuthMethod() string { return t.method }
 
-// Step takes a login request with its data segment and returns the response. After
-// Done or Err there must be no further Step.
+// Step processes a login request with its data segment and returns the response. It must not be
+// called again after Done or Err.
 func (t *TargetLogin) Step(req *LoginRequest, data []byte) LoginStep {
 	resp := LoginResponse{CSG: req.CSG, ISID: req.ISID, TSIH: req.TSIH, ITT: req.ITT, ExpCmdSN: req.CmdSN}
 	seg, err := t.step(req, data, &resp)
@@ -206,7 +205,7 @@ func (t *TargetLogin) step(req *LoginRequest, data []byte, resp *LoginResponse) 
 		return nil, err
 	}
 	if req.Continue {
-		return nil, nil // empty response asks for the rest
+		return nil, nil // an empty response requests the rest
 	}
 	t.pairs += len(pairs)
 	if t.pairs > MaxPairs {
@@ -227,8 +226,8 @@ func (t *TargetLogin) step(req *LoginRequest, data []byte, resp *LoginResponse) 
 	return t.send(req, resp)
 }
 
-// send takes the next part of our text. Only the last part can carry the T bit, and
-// only in answer to a request that has it (§11.13.1).
+// send returns the next part of our text. Only the last part can carry the T bit, and only in
+// response to a request that has it (§11.13.1).
 func (t *TargetLogin) send(req *LoginRequest, resp *LoginResponse) ([]byte, error) {
 	seg, more := t.out.Next(DefaultMaxRecv)
 	resp.Continue = more
@@ -248,7 +247,7 @@ func (t *TargetLogin) send(req *LoginRequest, resp *LoginResponse) ([]byte, erro
 	return seg, nil
 }
 
-// header checks what must hold for every request.
+// header validates the header fields of every request.
 func (t *TargetLogin) header(req *LoginRequest) error {
 	if !t.begun {
 		t.begun = true
@@ -276,7 +275,7 @@ func (t *TargetLogin) header(req *LoginRequest) error {
 	return nil
 }
 
-// name reads who the initiator is and asks for admission.
+// name reads the initiator's identity from the first keys and calls Admit.
 func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 	t.named = true
 	get := func(key string) (string, bool) {
@@ -291,7 +290,7 @@ func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 	if !ok {
 		return nil, fail(StatusMissingParameter, "no InitiatorName")
 	}
-	ini = strings.TrimSpace(ini) // a fence must find a name that was typed with a blank behind it
+	ini = strings.TrimSpace(ini) // fencing must match a name that was typed with a trailing space
 	if err := CheckInitiator(ini); err != nil {
 		return nil, fail(StatusInitiatorError, "InitiatorName: %v", err)
 	}
@@ -341,8 +340,8 @@ func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 	return reply, nil
 }
 
-// negotiate handles the pairs of a complete text. ready says that we agree to leave
-// the stage.
+// negotiate handles the pairs of a complete text. ready reports whether we agree to leave the
+// stage.
 func (t *TargetLogin) negotiate(req *LoginRequest, pairs []Pair) (ready bool, reply []Pair, err error) {
 	sec, now := map[string]string{}, map[string]bool{}
 	var oper []Pair
@@ -357,7 +356,7 @@ func (t *TargetLogin) negotiate(req *LoginRequest, pairs []Pair) (ready bool, re
 			return false, nil, fail(StatusInitiatorError, "key %s came twice", p.Key)
 		}
 		if now[p.Key], t.seen[p.Key] = true, p.Value; before {
-			continue // libiscsi says its names once more behind AuthMethod=None
+			continue // libiscsi repeats its names after AuthMethod=None
 		}
 		switch {
 		case k.Security:
@@ -425,8 +424,8 @@ func (t *TargetLogin) security(in map[string]string, req *LoginRequest) ([]Pair,
 			}
 			return []Pair{{KeyAuthMethod, t.method}}, nil
 		}
-		// CHAP_A in the same request as AuthMethod: not in the standard's examples, but
-		// nothing forbids a sure initiator.
+		// CHAP_A is in the same request as AuthMethod. The standard's examples do not show this,
+		// but nothing forbids it for an initiator that expects CHAP to be chosen.
 		reply, err := t.security(map[string]string{KeyCHAPA: in[KeyCHAPA]}, req)
 		if err == nil && len(in) > 2 {
 			err = fail(StatusInitiatorError, "CHAP keys before the challenge")
@@ -448,7 +447,7 @@ func (t *TargetLogin) security(in map[string]string, req *LoginRequest) ([]Pair,
 	return nil, nil
 }
 
-// challenge answers CHAP_A.
+// challenge responds to CHAP_A with a challenge.
 func (t *TargetLogin) challenge(in map[string]string) ([]Pair, error) {
 	offer, ok := in[KeyCHAPA]
 	if !ok || len(in) != 1 {
@@ -479,8 +478,8 @@ func (t *TargetLogin) challenge(in map[string]string) ([]Pair, error) {
 	return []Pair{{KeyCHAPA, strconv.Itoa(int(alg))}, {KeyCHAPI, strconv.Itoa(int(c.id))}, {KeyCHAPC, FormatBinary(c.challenge)}}, nil
 }
 
-// answer verifies CHAP_N and CHAP_R and, for mutual CHAP, answers the initiator's
-// challenge. Reasons are for our log: the initiator sees 2/1 for all of them.
+// answer verifies CHAP_N and CHAP_R and, for mutual CHAP, responds to the initiator's challenge.
+// The reason for an authentication failure is only logged; the initiator always sees status 2/1.
 func (t *TargetLogin) answer(in map[string]string) ([]Pair, error) {
 	a, c := &t.adm.Auth, &t.chap
 	user, okN := in[KeyCHAPN]
@@ -500,7 +499,7 @@ func (t *TargetLogin) answer(in map[string]string) ([]Pair, error) {
 	}
 	known := len(secret) > 0
 	if !known {
-		secret = c.challenge // the same work for unknown names
+		secret = c.challenge // do the same work for an unknown name
 	}
 	if good := CHAPVerify(c.alg, c.id, secret, c.challenge, r); !good || !known {
 		why := "wrong secret"

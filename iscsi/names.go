@@ -24,17 +24,17 @@ const MaxName = 223
 //	4-5       D           qualifier
 type ISID [6]byte
 
-// RandomISID returns an ISID of the random format with 24 bits of number and
-// qualifier q.
+// RandomISID returns an ISID in the random format, from the low 24 bits of number and the qualifier
+// q.
 func RandomISID(number uint32, q uint16) ISID {
 	return ISID{0x80, byte(number >> 16), byte(number >> 8), byte(number), byte(q >> 8), byte(q)}
 }
 
 func (i ISID) String() string { return fmt.Sprintf("%x", i[:]) }
 
-// NormalizeName returns an iSCSI name in the form in which names are compared:
-// iqn. lower-cased, eui. and naa. with upper-cased hexadecimal digits (§4.2.7.2 and
-// the stringprep profile of RFC 3722, of which the ASCII part is done).
+// NormalizeName returns an iSCSI name in the form used for comparison. An iqn. name is converted to
+// lower case, and the hexadecimal digits of eui. and naa. names to upper case (§4.2.7.2). Only the
+// ASCII part of the stringprep profile of RFC 3722 is implemented.
 func NormalizeName(s string) string {
 	if len(s) >= 4 && strings.EqualFold(s[:4], "eui.") {
 		return "eui." + strings.ToUpper(s[4:])
@@ -45,9 +45,9 @@ func NormalizeName(s string) string {
 	return strings.ToLower(s)
 }
 
-// CheckName returns nil for an iSCSI name of type iqn., eui. or naa. (§4.2.7). A
-// month of one digit is let through: old tutorials have iqn.2010-8.com.example, and
-// the tools of their time took it.
+// CheckName returns nil for a valid iSCSI name of type iqn., eui. or naa. (§4.2.7). A one-digit
+// month is accepted, because old tutorials use names such as iqn.2010-8.com.example and the tools
+// of their time accepted them.
 func CheckName(s string) error {
 	bad := func(why string) error { return fmt.Errorf("iSCSI name %q: %s", s, why) }
 	if len(s) > MaxName {
@@ -98,8 +98,8 @@ func CheckName(s string) error {
 	return nil
 }
 
-// CheckInitiator returns nil for a name that a host may have. Many hosts have names that are none
-// by the standard, and other targets let them in: any text is taken that stays text in a list.
+// CheckInitiator returns nil for an acceptable initiator name. Many hosts have nonstandard names
+// that other targets accept, so any text that can be displayed safely in a list is allowed.
 func CheckInitiator(s string) error {
 	switch {
 	case s == "" || len(s) > MaxName:
@@ -135,12 +135,12 @@ type Portal struct {
 	Host string // IPv4, IPv6 without brackets, or a DNS name
 	Port uint16
 	TPGT uint16 // valid with HasTPGT
-	// HasTPGT tells that a tag was given.
+	// HasTPGT is set if a tag was given.
 	HasTPGT bool
 }
 
-// ParsePortal parses ADDRESS[:PORT][,TAG]; IPv6 addresses stand in brackets. The
-// port defaults to DefaultPort.
+// ParsePortal parses ADDRESS[:PORT][,TAG]. An IPv6 address must be in brackets. The port defaults
+// to DefaultPort.
 func ParsePortal(s string) (Portal, error) {
 	bad := func(why string) (Portal, error) {
 		return Portal{}, fmt.Errorf("portal %q: %s, want ADDRESS[:PORT][,TAG] with IPv6 in brackets", s, why)

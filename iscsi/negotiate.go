@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// Kind is how the value of a key comes about (§6.2).
+// Kind specifies how the value of a key is determined (§6.2).
 type Kind uint8
 
 // Kinds of keys.
 const (
-	KindDeclare    Kind = iota // text said by one side, not answered
-	KindDeclareNum             // number said by each side for itself, not answered
+	KindDeclare    Kind = iota // text declared by one side, not answered
+	KindDeclareNum             // number that each side declares for itself, not answered
 	KindList                   // responder takes the first value that it accepts
 	KindMin                    // smaller of two numbers
 	KindMax                    // larger of two numbers
-	KindOr                     // Yes if either says Yes
-	KindAnd                    // Yes if both say Yes
+	KindOr                     // Yes if either side sends Yes
+	KindAnd                    // Yes if both sides send Yes
 	KindObsolete               // RFC 3720 only: answered with No, or Irrelevant
 )
 
-// When a key may be sent (§13, "Use").
+// When specifies when a key may be sent (§13, "Use").
 type When uint8
 
 // Uses of keys.
@@ -43,9 +43,9 @@ type KeyInfo struct {
 	// Sender is Initiator, Target, or 0 for both.
 	Sender   Role
 	Min, Max uint64
-	// Normal: irrelevant in discovery sessions.
+	// Normal is set for a key that is irrelevant in discovery sessions.
 	Normal bool
-	// Security: belongs to the security stage.
+	// Security is set for a key that belongs to the security stage.
 	Security bool
 	Binary   bool // value may be as long as MaxBinary allows
 
@@ -89,8 +89,8 @@ const (
 	KeyCHAPR                    = "CHAP_R"
 )
 
-// DefaultMaxRecv is the MaxRecvDataSegmentLength that holds until one is declared,
-// and throughout login (§13.12).
+// DefaultMaxRecv is the MaxRecvDataSegmentLength that applies throughout login and until another
+// one is declared (§13.12).
 const DefaultMaxRecv = 8192
 
 const maxSegNum = MaxDataSegment
@@ -160,7 +160,7 @@ var keyIndex = func() map[string]int {
 	return m
 }()
 
-// LookupKey returns the row of a key.
+// LookupKey returns the table entry for a key.
 func LookupKey(name string) (*KeyInfo, bool) {
 	i, ok := keyIndex[name]
 	if !ok {
@@ -169,8 +169,8 @@ func LookupKey(name string) (*KeyInfo, bool) {
 	return &keys[i], true
 }
 
-// Params are the values in force. The zero value is not useful, see DefaultParams.
-// Lengths are in bytes, times in seconds.
+// Params holds the parameter values in effect. The zero value is not useful; see DefaultParams.
+// Lengths are in bytes and times in seconds.
 type Params struct {
 	HeaderDigest, DataDigest bool // CRC32C
 	MaxConnections           int
@@ -190,26 +190,27 @@ type Params struct {
 	ProtocolLevel            int
 }
 
-// DefaultParams are the values that hold when nothing is negotiated (§13).
+// DefaultParams returns the values that apply if nothing is negotiated (§13).
 func DefaultParams() Params {
 	return Params{MaxConnections: 1, InitialR2T: true, ImmediateData: true, MaxRecv: DefaultMaxRecv, MaxSend: DefaultMaxRecv,
 		MaxBurstLength: 262144, FirstBurstLength: 65536, MaxOutstandingR2T: 1, DataPDUInOrder: true, DataSequenceInOrder: true,
 		DefaultTime2Wait: 2, DefaultTime2Retain: 20, TaskReporting: "RFC3720", ProtocolLevel: 1}
 }
 
-// Want is what one side wants of a negotiation: offers of an initiator, limits of
-// a target. In Params, MaxRecv is what we declare; MaxSend and the fields that have
-// a list here are not used.
+// Want holds one side's preferences for a negotiation: an initiator's offers or a target's limits.
+// In the embedded Params, MaxRecv is the value to declare. MaxSend and the fields that have a list
+// in Want are not used.
 type Want struct {
 	Params
-	// What we take of HeaderDigest, DataDigest and TaskReporting, best first.
+	// HeaderDigests, DataDigests and TaskReportings list the accepted values of their keys, in
+	// order of preference.
 	HeaderDigests, DataDigests []string
 	TaskReportings             []string
 }
 
-// DefaultWant suits both sides on a local network: 256 KiB segments and first
-// burst, 1 MiB bursts, immediate and unsolicited data, either digest setting with
-// none preferred.
+// DefaultWant returns settings that suit both sides on a local network: 256 KiB segments and first
+// burst, 1 MiB bursts, immediate and unsolicited data, and digests that are accepted but not
+// preferred.
 func DefaultWant() Want {
 	w := Want{Params: DefaultParams(), HeaderDigests: []string{"None", "CRC32C"}, DataDigests: []string{"None", "CRC32C"},
 		TaskReportings: []string{"RFC3720"}}
@@ -245,8 +246,8 @@ func (w *Want) Validate() error {
 	return nil
 }
 
-// Negotiator is the state of one side of an operational negotiation (§6.2), pure.
-// Keys of KindDeclare are the login machines' business, not its.
+// Negotiator is the state of one side of an operational negotiation (§6.2). It does no I/O. Keys of
+// KindDeclare are handled by the login state machines instead.
 type Negotiator struct {
 	role      Role
 	leading   bool
@@ -259,23 +260,25 @@ type Negotiator struct {
 	declared  bool              // our MaxRecvDataSegmentLength was sent
 }
 
-// NewNegotiator returns the negotiator of a side. leading says that the connection
-// is the session's first; others negotiate connection-scope keys only. base is what
-// is in force before: DefaultParams, or for a further connection the session's.
+// NewNegotiator returns the negotiator for one side. leading means that the connection is the
+// session's first; other connections negotiate only keys with connection scope. base holds the
+// values in effect beforehand, which are DefaultParams or, for an additional connection, the
+// session's parameters.
 func NewNegotiator(role Role, leading bool, base Params, want Want) *Negotiator {
 	base.HeaderDigest, base.DataDigest, base.MaxRecv, base.MaxSend = false, false, DefaultMaxRecv, DefaultMaxRecv
 	return &Negotiator{role: role, leading: leading, want: want, p: base, offered: map[string]string{}, seen: map[string]bool{}}
 }
 
-// SetDiscovery says that the session is for discovery.
+// SetDiscovery sets whether the session is a discovery session.
 func (n *Negotiator) SetDiscovery(on bool) { n.discovery = on }
 
-// EnterFull says that the connection is in full feature phase: from here only keys
-// with use ALL are negotiated, in text exchanges, and may come up again.
+// EnterFull switches to full feature phase. From then on only keys with use ALL are negotiated, in
+// text exchanges, and they may be negotiated again.
 func (n *Negotiator) EnterFull() { n.full, n.seen = true, map[string]bool{} }
 
-// Offers returns what we say without being asked: an initiator all its offers, a
-// target its MaxRecvDataSegmentLength. A second call returns what is still unsaid.
+// Offers returns the keys that this side sends unprompted: all offers for an initiator, and
+// MaxRecvDataSegmentLength for a target. A later call returns only the keys that have not been sent
+// yet.
 func (n *Negotiator) Offers() []Pair {
 	var out []Pair
 	if n.role == Initiator && !n.full {
@@ -289,7 +292,7 @@ func (n *Negotiator) Offers() []Pair {
 			}
 			v := n.ours(k)
 			if v == k.Default && k.Name == KeyProtocolLevel || v == k.Default && k.Name == KeyTaskReporting {
-				continue // unknown to older targets; nothing to gain
+				continue // older targets do not know these keys, and the default applies anyway
 			}
 			n.offered[k.Name] = v
 			out = append(out, Pair{k.Name, v})
@@ -303,7 +306,7 @@ func (n *Negotiator) Offers() []Pair {
 	return out
 }
 
-// ours is our own value of a key as it goes on the wire.
+// ours returns our own value of a key in wire format.
 func (n *Negotiator) ours(k *KeyInfo) string {
 	switch {
 	case k.list != nil:
@@ -316,20 +319,19 @@ func (n *Negotiator) ours(k *KeyInfo) string {
 	return k.Default
 }
 
-// negError is a negotiation that has to end: the login fails with 2/0, a text
-// exchange with Reject.
+// negError returns an error that ends the negotiation. A login then fails with status 2/0, and a
+// text exchange with a Reject.
 func negError(format string, a ...any) error {
 	return &LoginError{Status: StatusInitiatorError, Why: fmt.Sprintf(format, a...)}
 }
 
-// Receive takes pairs of the peer, answers to our offers and offers of its own, and
-// returns our answers in order. Values out of the legal range are answered with
-// Reject and change nothing; keys not in the table with NotUnderstood. An error is a
-// *LoginError: a key twice, a reserved word as an offer, an answer that does not
-// fit its offer.
+// Receive processes the peer's pairs, which are answers to our offers or offers of its own, and
+// returns our answers in order. A value outside the legal range is answered with Reject and changes
+// nothing. An unknown key is answered with NotUnderstood. Receive returns a *LoginError for a
+// duplicate key, a reserved word used as an offer, or an answer that does not match its offer.
 func (n *Negotiator) Receive(pairs []Pair) ([]Pair, error) {
 	out := make([]Pair, 0, len(pairs))
-	// FirstBurstLength depends on MaxBurstLength, in whatever order they come.
+	// FirstBurstLength depends on MaxBurstLength, so process it last.
 	for _, p := range pairs {
 		if p.Key != KeyFirstBurstLength {
 			continue
@@ -374,7 +376,7 @@ func (n *Negotiator) receive(p Pair) (answer string, ok bool, err error) {
 	k, known := LookupKey(p.Key)
 	if !known {
 		if reservedWord(p.Value) {
-			return "", false, nil // an answer to nothing we said; no answer to an answer
+			return "", false, nil // an unsolicited answer, which must not be answered
 		}
 		return NotUnderstood, true, nil
 	}
@@ -445,12 +447,11 @@ func (n *Negotiator) receive(p Pair) (answer string, ok bool, err error) {
 	}
 }
 
-// answered takes the answer to our offer mine.
+// answered processes the peer's answer to our offer mine.
 func (n *Negotiator) answered(p Pair, mine string) error {
 	k, _ := LookupKey(p.Key)
 	if reservedWord(p.Value) {
-		// The default stays in force. Where that is a value we did not offer, there
-		// is no agreement.
+		// The default stays in effect. If we did not offer the default, the negotiation has failed.
 		if k.Kind == KindList && !slices.Contains(k.list(&n.want), k.Default) {
 			return negError("peer answered our offer %s=%s with %s", p.Key, mine, p.Value)
 		}
@@ -487,9 +488,9 @@ func (n *Negotiator) answered(p Pair, mine string) error {
 	return nil
 }
 
-// Finish ends the negotiation and returns what is in force. Boolean offers whose
-// answer may be left out (§6.2.2: No for AND, Yes for OR) are settled; any other
-// offer without an answer is a *LoginError.
+// Finish ends the negotiation and returns the values in effect. It resolves the Boolean offers
+// whose answer may be omitted (§6.2.2: No for AND, Yes for OR). Any other unanswered offer results
+// in a *LoginError.
 func (n *Negotiator) Finish() (Params, error) {
 	for name, mine := range n.offered {
 		k, _ := LookupKey(name)
@@ -507,5 +508,5 @@ func (n *Negotiator) Finish() (Params, error) {
 	return n.p, nil
 }
 
-// Params is what is in force now.
+// Params returns the values currently in effect.
 func (n *Negotiator) Params() Params { return n.p }

@@ -6,7 +6,7 @@ import "fmt"
 // the wire (immediate delivery, reserved) are not part of it.
 type Opcode uint8
 
-// Opcodes. Those of initiators are below 0x20, those of targets from 0x20.
+// Opcodes. Initiator opcodes are below 0x20, and target opcodes start at 0x20.
 const (
 	OpNopOut       Opcode = 0x00
 	OpScsiCommand  Opcode = 0x01
@@ -30,11 +30,11 @@ const (
 
 // PDU is one of the typed structs of this package.
 //
-// Encode writes all 48 bytes of the header, except TotalAHSLength and
-// DataSegmentLength, which it leaves zero: the Writer knows them. Decode reads a
-// header whose opcode is the struct's; it ignores reserved bits and fields, as
-// §11 demands, and returns a *ProtocolError for what no receiver can act upon.
-// Additional header segments and the data segment are not part of the struct.
+// Encode writes all 48 bytes of the header, but leaves TotalAHSLength and DataSegmentLength zero
+// for the Writer to fill in. Decode reads a header whose opcode matches the struct. It ignores
+// reserved bits and fields, as §11 requires, and returns a *ProtocolError for a header that no
+// receiver could process. Additional header segments and the data segment are not part of the
+// struct.
 type PDU interface {
 	Opcode() Opcode
 	Encode(*BHS)
@@ -45,7 +45,7 @@ type PDU interface {
 type opInfo struct {
 	name   string
 	sender Role
-	// immediate: the I bit may be set (requests other than Data-Out and SNACK)
+	// immediate is true if the I bit may be set, as in all requests except Data-Out and SNACK.
 	immediate bool
 	ahs       bool // additional header segments are defined for it
 	data      bool // a data segment is defined for it
@@ -73,19 +73,20 @@ var opTable = [64]opInfo{
 	OpReject:       {"Reject", Target, false, false, true, func() PDU { return new(Reject) }},
 }
 
-// Known tells whether the opcode is one of RFC 7143.
+// Known reports whether RFC 7143 defines the opcode.
 func (o Opcode) Known() bool { return int(o) < len(opTable) && opTable[o].new != nil }
 
-// FromInitiator tells whether initiators send the opcode: below 0x20, known or not.
+// FromInitiator reports whether the opcode is in the initiator range (below 0x20), even if it is
+// not known.
 func (o Opcode) FromInitiator() bool { return o < 0x20 }
 
-// MayHaveData tells whether a data segment is defined for the opcode.
+// MayHaveData reports whether a data segment is defined for the opcode.
 func (o Opcode) MayHaveData() bool { return o.Known() && opTable[o].data }
 
-// MayHaveAHS tells whether additional header segments are defined for the opcode.
+// MayHaveAHS reports whether additional header segments are defined for the opcode.
 func (o Opcode) MayHaveAHS() bool { return o.Known() && opTable[o].ahs }
 
-// MayBeImmediate tells whether the I bit is defined for the opcode.
+// MayBeImmediate reports whether the I bit is defined for the opcode.
 func (o Opcode) MayBeImmediate() bool { return o.Known() && opTable[o].immediate }
 
 func (o Opcode) String() string {
@@ -104,8 +105,8 @@ func New(o Opcode) (PDU, error) {
 	return opTable[o].new(), nil
 }
 
-// DecodePDU returns the typed struct for b. It allocates; hot paths call Decode of
-// a struct of their own.
+// DecodePDU returns the typed struct for b. It allocates, so hot paths call Decode on their own
+// struct instead.
 func DecodePDU(b *BHS) (PDU, error) {
 	p, err := New(b.Opcode())
 	if err != nil {
@@ -136,9 +137,9 @@ func (r Role) String() string {
 	return "nobody"
 }
 
-// ProtocolError is a PDU that breaks the standard. Reason is what a target would
-// put in a Reject; Fatal tells that the byte stream cannot be followed further, so
-// that the connection has to be closed (§7.7, format errors).
+// ProtocolError describes a PDU that violates the standard. Reason is the code that a target would
+// put in a Reject. Fatal means that the byte stream cannot be parsed any further, so the connection
+// must be closed (§7.7, format errors).
 type ProtocolError struct {
 	Reason RejectReason
 	Opcode Opcode

@@ -21,32 +21,31 @@ const MaxDataSegment = 1<<24 - 1
 //	2-3      specific      8-15  LUN or specific
 type BHS [BHSLen]byte
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (b *BHS) Opcode() Opcode { return Opcode(b[0] & 0x3f) }
 
-// Immediate is the I bit: the PDU is for immediate delivery.
+// Immediate returns the I bit, which marks the PDU for immediate delivery.
 func (b *BHS) Immediate() bool { return b[0]&0x40 != 0 }
 
-// Final is the F bit (T in login).
+// Final returns the F bit (the T bit in login PDUs).
 func (b *BHS) Final() bool { return b[1]&0x80 != 0 }
 
-// AHSLen is the length of all additional header segments in bytes.
+// AHSLen returns the length of all additional header segments in bytes.
 func (b *BHS) AHSLen() int { return int(b[4]) * 4 }
 
-// DataLen is DataSegmentLength in bytes, without padding.
+// DataLen returns DataSegmentLength in bytes, without padding.
 func (b *BHS) DataLen() int { return int(b[5])<<16 | int(b[6])<<8 | int(b[7]) }
 
-// LUN is bytes 8-15.
+// LUN returns bytes 8-15 as a LUN.
 func (b *BHS) LUN() LUN { return LUN(binary.BigEndian.Uint64(b[8:])) }
 
-// ITT is the initiator task tag.
+// ITT returns the initiator task tag.
 func (b *BHS) ITT() uint32 { return binary.BigEndian.Uint32(b[16:]) }
 
-// CmdSN is bytes 24-27, which hold CmdSN in requests that have one and StatSN in
-// responses.
+// CmdSN returns bytes 24-27, which hold CmdSN in requests that have one and StatSN in responses.
 func (b *BHS) CmdSN() Serial { return Serial(binary.BigEndian.Uint32(b[24:])) }
 
-// ExpStatSN is bytes 28-31 of a request.
+// ExpStatSN returns bytes 28-31 of a request.
 func (b *BHS) ExpStatSN() Serial { return Serial(binary.BigEndian.Uint32(b[28:])) }
 
 // SetAHSLen sets TotalAHSLength; n is in bytes, a multiple of 4 up to 1020.
@@ -144,7 +143,7 @@ const (
 	AttrACA      Attr = 4
 )
 
-// ScsiCommand is §11.3.
+// ScsiCommand is a SCSI Command PDU (§11.3).
 type ScsiCommand struct {
 	Immediate   bool
 	Final       bool // no unsolicited Data-Out follows
@@ -162,7 +161,7 @@ type ScsiCommand struct {
 	BidiEDTL uint32 // expected bidirectional read data length
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*ScsiCommand) Opcode() Opcode { return OpScsiCommand }
 
 // Encode writes the header.
@@ -216,7 +215,7 @@ const (
 	ResponseTargetFailure Response = 0x01
 )
 
-// ScsiResponse is §11.4. Its data segment holds sense and response data, see
+// ScsiResponse is a SCSI Response PDU (§11.4). Its data segment holds sense and response data; see
 // AppendSense and ParseSense.
 type ScsiResponse struct {
 	BidiOverflow, BidiUnderflow bool // of the read part of a bidirectional command
@@ -233,7 +232,7 @@ type ScsiResponse struct {
 	Residual                    uint32 // bytes
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*ScsiResponse) Opcode() Opcode { return OpScsiResponse }
 
 // Encode writes the header.
@@ -336,7 +335,7 @@ var taskFuncNames = [...]string{1: "ABORT TASK", 2: "ABORT TASK SET", 3: "CLEAR 
 
 func (f TaskFunc) String() string { return name(int(f), taskFuncNames[:], "task management function") }
 
-// name returns names[i], or what and the number when there is none.
+// name returns names[i] or, if there is no such name, the string what followed by the number.
 func name(i int, names []string, what string) string {
 	if i >= 0 && i < len(names) && names[i] != "" {
 		return names[i]
@@ -344,7 +343,7 @@ func name(i int, names []string, what string) string {
 	return fmt.Sprintf("%s %d", what, i)
 }
 
-// TaskMgmtRequest is §11.5.
+// TaskMgmtRequest is a Task Management Function Request PDU (§11.5).
 type TaskMgmtRequest struct {
 	Immediate bool
 	Function  TaskFunc
@@ -357,7 +356,7 @@ type TaskMgmtRequest struct {
 	ExpDataSN uint32
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*TaskMgmtRequest) Opcode() Opcode { return OpTaskMgmtReq }
 
 // Encode writes the header.
@@ -373,8 +372,8 @@ func (p *TaskMgmtRequest) Encode(b *BHS) {
 	b.put32(36, p.ExpDataSN)
 }
 
-// Decode reads the header. The function is not judged: an unknown one is answered
-// with TaskRejected, not with a Reject.
+// Decode reads the header. It does not validate the function, because an unknown function is
+// answered with TaskRejected rather than with a Reject.
 func (p *TaskMgmtRequest) Decode(b *BHS) error {
 	if err := b.want(OpTaskMgmtReq); err != nil {
 		return err
@@ -393,7 +392,7 @@ func (p *TaskMgmtRequest) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// TaskResp is the answer to a task management function (§11.6.1).
+// TaskResp is the response code of a task management function (§11.6.1).
 type TaskResp uint8
 
 // Task management responses.
@@ -416,7 +415,7 @@ func (r TaskResp) String() string {
 		"task allegiance reassignment not supported", "function not supported", "function authorization failed"}, "task management response")
 }
 
-// TaskMgmtResponse is §11.6.
+// TaskMgmtResponse is a Task Management Function Response PDU (§11.6).
 type TaskMgmtResponse struct {
 	Response TaskResp
 	ITT      uint32
@@ -425,7 +424,7 @@ type TaskMgmtResponse struct {
 	MaxCmdSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*TaskMgmtResponse) Opcode() Opcode { return OpTaskMgmtResp }
 
 // Encode writes the header.
@@ -446,7 +445,7 @@ func (p *TaskMgmtResponse) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// DataOut is §11.7. The data segment is the payload.
+// DataOut is a SCSI Data-Out PDU (§11.7). The data segment is the payload.
 type DataOut struct {
 	Final     bool
 	LUN       LUN // valid with a TTT
@@ -457,7 +456,7 @@ type DataOut struct {
 	Offset    uint32 // of the payload in the command's buffer, bytes
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*DataOut) Opcode() Opcode { return OpDataOut }
 
 // Encode writes the header.
@@ -489,11 +488,11 @@ func (p *DataOut) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// DataIn is §11.7. The data segment is the payload. Status, the residual and
+// DataIn is a SCSI Data-In PDU (§11.7). The data segment is the payload. Status, the residual and
 // StatSN are valid when HasStatus (S bit) is set.
 type DataIn struct {
 	Final               bool
-	Ack                 bool // the target asks for a SNACK DataACK
+	Ack                 bool // the target requests a SNACK DataACK
 	Overflow, Underflow bool
 	HasStatus           bool
 	Status              uint8
@@ -508,7 +507,7 @@ type DataIn struct {
 	Residual            uint32
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*DataIn) Opcode() Opcode { return OpDataIn }
 
 // Encode writes the header.
@@ -558,7 +557,7 @@ func (p *DataIn) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// R2T is §11.8.
+// R2T is a Ready To Transfer PDU (§11.8).
 type R2T struct {
 	LUN      LUN
 	ITT      uint32
@@ -571,7 +570,7 @@ type R2T struct {
 	Length   uint32 // desired data transfer length, not 0
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*R2T) Opcode() Opcode { return OpR2T }
 
 // Encode writes the header.
@@ -633,7 +632,7 @@ func (e AsyncEvent) String() string {
 		"target requests negotiation", "tasks terminated"}, "asynchronous event")
 }
 
-// Async is §11.9.
+// Async is an Asynchronous Message PDU (§11.9).
 type Async struct {
 	LUN      LUN
 	StatSN   Serial
@@ -646,7 +645,7 @@ type Async struct {
 	Param3   uint16
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*Async) Opcode() Opcode { return OpAsync }
 
 // Encode writes the header.
@@ -679,11 +678,11 @@ func (p *Async) Decode(b *BHS) error {
 	return nil
 }
 
-// TextRequest is §11.10. The data segment holds pairs.
+// TextRequest is a Text Request PDU (§11.10). The data segment holds key=value pairs.
 type TextRequest struct {
 	Immediate bool
 	Final     bool
-	Continue  bool // C bit: the pairs go on in the next request
+	Continue  bool // C bit: the pairs continue in the next request
 	LUN       LUN
 	ITT       uint32
 	TTT       uint32 // ReservedTag opens an exchange
@@ -691,7 +690,7 @@ type TextRequest struct {
 	ExpStatSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*TextRequest) Opcode() Opcode { return OpTextReq }
 
 // Encode writes the header.
@@ -727,7 +726,7 @@ func (p *TextRequest) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// TextResponse is §11.11. The data segment holds pairs.
+// TextResponse is a Text Response PDU (§11.11). The data segment holds key=value pairs.
 type TextResponse struct {
 	Final    bool
 	Continue bool
@@ -739,7 +738,7 @@ type TextResponse struct {
 	MaxCmdSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*TextResponse) Opcode() Opcode { return OpTextResp }
 
 // Encode writes the header.
@@ -753,7 +752,7 @@ func (p *TextResponse) Encode(b *BHS) {
 	b.putSN(p.StatSN, p.ExpCmdSN, p.MaxCmdSN)
 }
 
-// Decode reads the header. F with C, and F with a TTT, are refused (§11.11.1).
+// Decode reads the header. F with C is refused (§11.11.1).
 func (p *TextResponse) Decode(b *BHS) error {
 	if err := b.want(OpTextResp); err != nil {
 		return err
@@ -772,11 +771,11 @@ func (p *TextResponse) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// LoginRequest is §11.12. The data segment holds pairs. Login requests are always
-// immediate.
+// LoginRequest is a Login Request PDU (§11.12). The data segment holds key=value pairs. Login
+// requests are always immediate.
 type LoginRequest struct {
 	Transit    bool // T: ready to leave the stage for NSG
-	Continue   bool // C: the pairs go on in the next request
+	Continue   bool // C: the pairs continue in the next request
 	CSG, NSG   Stage
 	VersionMax uint8
 	VersionMin uint8
@@ -788,7 +787,7 @@ type LoginRequest struct {
 	ExpStatSN  Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*LoginRequest) Opcode() Opcode { return OpLoginReq }
 
 // Encode writes the header.
@@ -806,8 +805,8 @@ func (p *LoginRequest) Encode(b *BHS) {
 	b.put32(28, uint32(p.ExpStatSN))
 }
 
-// Decode reads the header. Stages are judged by the login state machine, which
-// answers with a status instead of a Reject.
+// Decode reads the header. The login state machine validates the stages, because it responds with a
+// status instead of a Reject.
 func (p *LoginRequest) Decode(b *BHS) error {
 	if err := b.want(OpLoginReq); err != nil {
 		return err
@@ -829,7 +828,7 @@ func (p *LoginRequest) Decode(b *BHS) error {
 	return nil
 }
 
-// LoginResponse is §11.13. The data segment holds pairs.
+// LoginResponse is a Login Response PDU (§11.13). The data segment holds key=value pairs.
 type LoginResponse struct {
 	Transit       bool
 	Continue      bool
@@ -845,7 +844,7 @@ type LoginResponse struct {
 	Status        LoginStatus
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*LoginResponse) Opcode() Opcode { return OpLoginResp }
 
 // Encode writes the header.
@@ -886,7 +885,7 @@ func (p *LoginResponse) Decode(b *BHS) error {
 	return nil
 }
 
-// LogoutReason is why an initiator logs out (§11.14.1).
+// LogoutReason is the reason code of a logout (§11.14.1).
 type LogoutReason uint8
 
 // Logout reasons.
@@ -896,7 +895,7 @@ const (
 	LogoutRecovery   LogoutReason = 2 // remove connection CID for recovery
 )
 
-// LogoutRequest is §11.14.
+// LogoutRequest is a Logout Request PDU (§11.14).
 type LogoutRequest struct {
 	Immediate bool
 	Reason    LogoutReason
@@ -906,7 +905,7 @@ type LogoutRequest struct {
 	ExpStatSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*LogoutRequest) Opcode() Opcode { return OpLogoutReq }
 
 // Encode writes the header.
@@ -938,7 +937,7 @@ func (p *LogoutRequest) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// LogoutResult is the answer to a logout (§11.15.1).
+// LogoutResult is the response code of a logout (§11.15.1).
 type LogoutResult uint8
 
 // Logout responses.
@@ -953,7 +952,7 @@ func (r LogoutResult) String() string {
 	return name(int(r), []string{"closed successfully", "CID not found", "connection recovery not supported", "cleanup failed"}, "logout response")
 }
 
-// LogoutResponse is §11.15.
+// LogoutResponse is a Logout Response PDU (§11.15).
 type LogoutResponse struct {
 	Response    LogoutResult
 	ITT         uint32
@@ -964,7 +963,7 @@ type LogoutResponse struct {
 	Time2Retain uint16 // seconds
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*LogoutResponse) Opcode() Opcode { return OpLogoutResp }
 
 // Encode writes the header.
@@ -987,18 +986,18 @@ func (p *LogoutResponse) Decode(b *BHS) error {
 	return b.taskTag()
 }
 
-// SNACKType is what a SNACK asks for (§11.16.1).
+// SNACKType specifies what a SNACK requests (§11.16.1).
 type SNACKType uint8
 
 // SNACK types.
 const (
-	SNACKData    SNACKType = 0 // Data-In or R2T PDUs again
+	SNACKData    SNACKType = 0 // retransmit Data-In or R2T PDUs
 	SNACKStatus  SNACKType = 1
 	SNACKDataACK SNACKType = 2
-	SNACKRData   SNACKType = 3 // Data-In again, possibly in other portions
+	SNACKRData   SNACKType = 3 // retransmit Data-In, possibly resegmented
 )
 
-// SNACK is §11.16.
+// SNACK is a SNACK Request PDU (§11.16).
 type SNACK struct {
 	Type      SNACKType
 	LUN       LUN
@@ -1009,7 +1008,7 @@ type SNACK struct {
 	RunLength uint32 // 0 = all from BegRun
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*SNACK) Opcode() Opcode { return OpSNACK }
 
 // Encode writes the header.
@@ -1044,7 +1043,7 @@ func (p *SNACK) Decode(b *BHS) error {
 	return nil
 }
 
-// RejectReason is why a PDU was refused (§11.17.1).
+// RejectReason is the reason code of a Reject (§11.17.1).
 type RejectReason uint8
 
 // Reject reasons.
@@ -1067,8 +1066,8 @@ func (r RejectReason) String() string {
 		0xa: "long operation reject", 0xc: "waiting for logout"}, "reject reason")
 }
 
-// Reject is §11.17. The data segment holds the header of the refused PDU,
-// including its AHS.
+// Reject is a Reject PDU (§11.17). The data segment holds the header of the rejected PDU, including
+// its AHS.
 type Reject struct {
 	Reason   RejectReason
 	StatSN   Serial
@@ -1077,7 +1076,7 @@ type Reject struct {
 	DataSN   uint32 // next DataSN or R2TSN, valid for data digest errors
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*Reject) Opcode() Opcode { return OpReject }
 
 // Encode writes the header.
@@ -1099,8 +1098,8 @@ func (p *Reject) Decode(b *BHS) error {
 	return nil
 }
 
-// NopOut is §11.18. The data segment is ping data, echoed by the target. It needs
-// an answer unless ITT is ReservedTag; with a TTT it answers a NOP-In.
+// NopOut is a NOP-Out PDU (§11.18). The data segment is ping data, which the target echoes. It
+// requires a response unless ITT is ReservedTag. With a TTT, it is the response to a NOP-In.
 type NopOut struct {
 	Immediate bool
 	LUN       LUN // copied from the NOP-In it answers
@@ -1110,7 +1109,7 @@ type NopOut struct {
 	ExpStatSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*NopOut) Opcode() Opcode { return OpNopOut }
 
 // Encode writes the header.
@@ -1143,8 +1142,8 @@ func (p *NopOut) Decode(b *BHS) error {
 	return nil
 }
 
-// NopIn is §11.19. With a TTT it asks for a NOP-Out; with an ITT it answers one and
-// the data segment echoes the ping data.
+// NopIn is a NOP-In PDU (§11.19). With a TTT, it requests a NOP-Out. With an ITT, it is the
+// response to a NOP-Out, and the data segment echoes the ping data.
 type NopIn struct {
 	LUN      LUN
 	ITT      uint32
@@ -1154,7 +1153,7 @@ type NopIn struct {
 	MaxCmdSN Serial
 }
 
-// Opcode of the PDU.
+// Opcode returns the PDU's opcode.
 func (*NopIn) Opcode() Opcode { return OpNopIn }
 
 // Encode writes the header.

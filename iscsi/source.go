@@ -2,24 +2,26 @@ package iscsi
 
 import "io"
 
-// Buffer is the Source of a connection. It reads ahead far while PDUs are short, so
-// that many come with one read, and hardly where long data segments stand between the
-// headers: those go past the buffer into the caller's slice, and what was read ahead of
-// one is copied twice. Not safe for concurrent use.
+// Buffer is the Source for a connection. While PDUs are short it reads far ahead, so that one read
+// returns many of them. Between long data segments it reads ahead very little, because those
+// segments bypass the buffer and go directly into the caller's slice, and any part that was read
+// ahead is copied twice. A Buffer is not safe for concurrent use.
 type Buffer struct {
 	src  io.Reader
 	buf  []byte
 	r, w int  // buf[r:w] is unread
-	fill int  // how much the next read ahead takes at most
-	full bool // the last read took all of buf
+	fill int  // maximum size of the next read-ahead
+	full bool // the last read filled buf
 	err  error
 }
 
 const (
 	bufferSize = 64 << 10
-	bufferMost = 256 << 10 // of a peer that fills it: what has arrived together is begun together
-	// longRead and more is read past an empty buffer; shortFill is what is read ahead
-	// after that: a header and some short PDUs.
+	// bufferMost is the size to which the buffer grows if the peer keeps filling it, so that PDUs
+	// that arrive together are started together.
+	bufferMost = 256 << 10
+	// A read of at least longRead bytes bypasses an empty buffer. The next read-ahead is then
+	// limited to shortFill, which is enough for a header and a few short PDUs.
 	longRead  = 16 << 10
 	shortFill = 1 << 10
 )
@@ -29,10 +31,10 @@ func NewBuffer(src io.Reader) *Buffer {
 	return &Buffer{src: src, buf: make([]byte, bufferSize), fill: bufferSize}
 }
 
-// Buffered is the number of bytes that can be read without waiting.
+// Buffered returns the number of bytes that can be read without blocking.
 func (b *Buffer) Buffered() int { return b.w - b.r }
 
-// Whole tells whether the next PDU can be read without waiting, with the digests that it has.
+// Whole reports whether the next PDU, including its digests, can be read without blocking.
 func (b *Buffer) Whole(headerDigest, dataDigest bool) bool {
 	if b.Buffered() < BHSLen {
 		return false
@@ -48,13 +50,13 @@ func (b *Buffer) Whole(headerDigest, dataDigest bool) bool {
 	return b.Buffered() >= n
 }
 
-// Read implements io.Reader: what is buffered, or else one read of the source.
+// Read implements io.Reader. It returns buffered data, or else reads from the source once.
 func (b *Buffer) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
 	if len(p) >= longRead {
-		b.full = false // a longer buffer would only hold what goes past it
+		b.full = false // long reads bypass the buffer, so do not grow it
 	}
 	if b.r == b.w {
 		if err := b.err; err != nil {
@@ -74,8 +76,8 @@ func (b *Buffer) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// more reads ahead into the empty buffer. An error that came with bytes is kept for
-// the next call.
+// more reads ahead into the empty buffer. An error that arrives together with data is kept for the
+// next call.
 func (b *Buffer) more() error {
 	if b.full && len(b.buf) < bufferMost {
 		b.buf = make([]byte, 2*len(b.buf))
@@ -89,18 +91,18 @@ func (b *Buffer) more() error {
 		return nil
 	}
 	if err == nil {
-		err = io.ErrNoProgress // a Reader should not; waiting for it in a loop would be worse
+		err = io.ErrNoProgress // a Reader should not return 0, nil; fail rather than spin
 	}
 	return err
 }
 
-// Poller is a source that tells what has arrived without waiting for more: n is 0 if nothing has.
+// Poller is a source that supports nonblocking reads. Poll returns 0 if no data has arrived.
 type Poller interface {
 	Poll(p []byte) (n int, err error)
 }
 
-// Poll reads ahead what has arrived meanwhile, without waiting, and tells whether there was any.
-// It does nothing between long data segments, which would be copied twice.
+// Poll buffers any data that has arrived, without blocking, and reports whether there was any. It
+// does nothing between long data segments, because they would be copied twice.
 func (b *Buffer) Poll() bool {
 	p, ok := b.src.(Poller)
 	if !ok || b.err != nil || b.fill == shortFill {
@@ -115,7 +117,7 @@ func (b *Buffer) Poll() bool {
 	return n > 0
 }
 
-// Discard drops the next n bytes; with an error it dropped fewer.
+// Discard skips the next n bytes. It returns an error if it skipped fewer.
 func (b *Buffer) Discard(n int) (int, error) {
 	done := 0
 	for done < n {

@@ -11,48 +11,48 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// CRC32C updates a digest (§13.1) with p; start with 0. On the wire the digest
-// stands little-endian: AppendDigest.
+// CRC32C updates a digest (§13.1) with p. The initial value is 0. On the wire the digest is
+// little-endian.
 func CRC32C(crc uint32, p []byte) uint32 { return crc32.Update(crc, castagnoli, p) }
 
 // DigestLen is the length of a digest in bytes.
 const DigestLen = 4
 
-// Errors of a Reader. A header digest error leaves no way to find the next PDU, a
-// data digest error does: the PDU was read to its end.
+// Errors of a Reader. After a header digest error the next PDU cannot be located. After a data
+// digest error reading can continue, because the PDU was read to its end.
 var (
 	ErrHeaderDigest = errors.New("header digest does not match")
 	ErrDataDigest   = errors.New("data digest does not match")
 )
 
-// Source is what a Reader reads from; *bufio.Reader is one. Reads longer than its
-// buffer should go past the buffer into the caller's slice, as bufio's do.
+// Source is the input of a Reader, for example a *bufio.Reader. A read that is longer than the
+// source's buffer should bypass it and go directly into the caller's slice, as in bufio.
 type Source interface {
 	io.Reader
 	Discard(n int) (int, error)
 	Buffered() int
 }
 
-// Reader takes a byte stream apart into PDUs. The data segment is not buffered:
-// Next stops in front of it and the caller says where it goes. Nothing is allocated
-// in steady state. Not safe for concurrent use.
+// Reader splits a byte stream into PDUs. It does not buffer the data segment. Next stops before the
+// data segment, and the caller chooses where to read it to. Nothing is allocated in steady state. A
+// Reader is not safe for concurrent use.
 //
 //	for {
-//		h, err := r.Next()            // header, AHS, header digest; bounds checked
+//		h, err := r.Next()          // header, AHS, header digest; bounds checked
 //		switch h.Opcode() { ... r.ReadData(task.buf[off:off+r.DataLen()]) ... }
 //	}
 type Reader struct {
-	// MaxData is the MaxRecvDataSegmentLength that we declared (8192 in login): a
-	// longer data segment is a fatal ProtocolError, before anything is read of it.
+	// MaxData is the MaxRecvDataSegmentLength that we declared (8192 during login). A longer data
+	// segment causes a fatal ProtocolError before any of it is read.
 	MaxData int
 	// HeaderDigest and DataDigest take effect with the next PDU.
 	HeaderDigest, DataDigest bool
 
 	src  Source
 	left int    // bytes of the data segment not yet read
-	pad  int    // padding behind it
+	pad  int    // padding after the data segment
 	dig  bool   // a data digest follows
-	crc  uint32 // of what was read of the data segment
+	crc  uint32 // digest of the data read so far
 	tail [3 + DigestLen]byte
 	hdr  [BHSLen + MaxAHS + DigestLen]byte
 	bhs  BHS
@@ -62,13 +62,13 @@ type Reader struct {
 // NewReader returns a reader for src that refuses data segments over maxData bytes.
 func NewReader(src Source, maxData int) *Reader { return &Reader{src: src, MaxData: maxData} }
 
-// Buffered is the number of bytes that can be read without waiting.
+// Buffered returns the number of bytes that can be read without blocking.
 func (r *Reader) Buffered() int { return r.src.Buffered() }
 
-// Next reads the next header. What is left of the data segment before it is read
-// and dropped first, its digest included. The header and AHS are valid until the
-// next call. io.EOF means that the stream ended between PDUs. A *ProtocolError with
-// Fatal false has consumed header and AHS, and the header is returned with it.
+// Next reads the next header. It first discards the rest of the previous data segment, including
+// its digest. The header and AHS are valid until the next call. io.EOF means that the stream ended
+// between PDUs. A *ProtocolError with Fatal false has consumed header and AHS, and the header is
+// returned with it.
 func (r *Reader) Next() (*BHS, error) {
 	if err := r.DiscardData(); err != nil && !errors.Is(err, ErrDataDigest) {
 		return nil, err
@@ -108,16 +108,16 @@ func (r *Reader) Next() (*BHS, error) {
 	return b, nil
 }
 
-// AHS is the additional header of the current PDU, valid until Next.
+// AHS returns the additional header segments of the current PDU. They are valid until Next is
+// called.
 func (r *Reader) AHS() []byte { return r.ahs }
 
-// DataLen is the number of bytes of the data segment that were not read yet.
+// DataLen returns the number of unread bytes in the data segment.
 func (r *Reader) DataLen() int { return r.left }
 
-// ReadData reads len(p) bytes of the data segment into p, at most DataLen. With the
-// last byte it reads padding and digest too, and returns an error that wraps
-// ErrDataDigest when the digest does not match; p must not be used then, and the
-// stream can be read on.
+// ReadData reads len(p) bytes of the data segment into p. len(p) must not exceed DataLen. After the
+// last byte it also reads the padding and the digest. If the digest does not match, it returns an
+// error that wraps ErrDataDigest. The data in p must then not be used, but reading can continue.
 func (r *Reader) ReadData(p []byte) error {
 	if len(p) > r.left {
 		return fmt.Errorf("read %d bytes of a data segment with %d left", len(p), r.left)
@@ -161,8 +161,8 @@ func (r *Reader) finish() error {
 	return nil
 }
 
-// AppendData reads the rest of the data segment behind dst and returns the longer
-// slice. Its length is bounded by MaxData.
+// AppendData appends the rest of the data segment to dst and returns the extended slice. MaxData
+// limits the appended length.
 func (r *Reader) AppendData(dst []byte) ([]byte, error) {
 	n := len(dst)
 	if need := n + r.left; need > cap(dst) {
@@ -178,8 +178,8 @@ func (r *Reader) AppendData(dst []byte) ([]byte, error) {
 // DiscardData reads the rest of the PDU and drops it. The digest is checked.
 func (r *Reader) DiscardData() error {
 	for r.left > 0 && r.dig {
-		// The digest needs the bytes; the header buffer is free while a data
-		// segment is read unless an AHS lies in it, and an AHS is short.
+		// The bytes must be read to compute the digest. Use the header buffer as scratch space,
+		// except for the part that holds the AHS, which is normally short.
 		p := r.hdr[BHSLen+len(r.ahs):]
 		if len(p) < 64 {
 			p = make([]byte, 4096)
@@ -206,24 +206,24 @@ func unexpected(err error) error {
 
 const (
 	arenaChunk = 64 << 10
-	// inlineData: shorter data is copied behind its header, since an iovec costs
-	// more than the copy.
+	// inlineData is the size up to which data is copied directly after its header, because an iovec
+	// costs more than the copy.
 	inlineData = 512
-	// maxHeader is what one PDU can take of the arena.
+	// maxHeader is the most arena space that one PDU can use.
 	maxHeader = BHSLen + MaxAHS + DigestLen + inlineData + 3 + DigestLen
 )
 
-// Writer puts PDUs together and writes many of them with one writev. Headers,
-// padding and digests live in an arena of the Writer; data segments are referenced,
-// not copied, and belong to the Writer from End to the return of Flush. Nothing is
-// allocated in steady state. Not safe for concurrent use.
+// Writer assembles PDUs and writes many of them with one writev. Headers, padding and digests are
+// stored in the Writer's arena. Data segments are referenced rather than copied, and belong to the
+// Writer from End until Flush returns. Nothing is allocated in steady state. A Writer is not safe
+// for concurrent use.
 //
 //	rsp.Encode(w.Begin())
 //	err := w.End(nil, data)
 //	...
 //	err = w.Flush()
 type Writer struct {
-	// MaxData is the peer's MaxRecvDataSegmentLength: End refuses more.
+	// MaxData is the peer's MaxRecvDataSegmentLength. End rejects a longer data segment.
 	MaxData int
 	// HeaderDigest and DataDigest take effect with the next PDU.
 	HeaderDigest, DataDigest bool
@@ -231,30 +231,31 @@ type Writer struct {
 	dst     io.Writer
 	chunks  [][]byte // arena
 	cur     int      // chunk in use
-	used    int      // bytes of it
-	begun   int      // where the header of the PDU under way stands, or -1
+	used    int      // bytes used in that chunk
+	begun   int      // offset of the header of the PDU being built, or -1
 	iov     [][]byte // what Flush writes, in order
 	tail    bool     // last iov is the end of the arena and can grow
 	pending int
-	bufs    net.Buffers // Flush's view of iov, kept to not escape per call
+	bufs    net.Buffers // Flush's view of iov; a field, to avoid an allocation per call
 }
 
-// BuffersWriter is a connection that writes many pieces at once, as net.Buffers does to one of net.
+// BuffersWriter is a connection that can write many buffers with one call, as net.Buffers does with
+// the connections of package net.
 type BuffersWriter interface {
 	WriteBuffers(b *net.Buffers) (int64, error)
 }
 
-// NewWriter returns a writer to dst that refuses data segments over maxData bytes.
-// A dst that is a *net.TCPConn, or a BuffersWriter, gets all that is queued with one call.
+// NewWriter returns a writer to dst that rejects data segments over maxData bytes. If dst is a
+// *net.TCPConn or a BuffersWriter, all queued data is written with one call.
 func NewWriter(dst io.Writer, maxData int) *Writer {
 	return &Writer{dst: dst, MaxData: maxData, begun: -1}
 }
 
-// Pending is the number of bytes queued.
+// Pending returns the number of bytes queued.
 func (w *Writer) Pending() int { return w.pending }
 
-// Begin returns the header of a new PDU to encode into. End follows, or the next
-// Begin gives the header up.
+// Begin returns the header of a new PDU for the caller to encode into. The caller then calls End.
+// Calling Begin again instead discards the header.
 func (w *Writer) Begin() *BHS {
 	if len(w.chunks) == 0 || arenaChunk-w.used < maxHeader {
 		if len(w.chunks) > 0 {
@@ -344,8 +345,7 @@ func (w *Writer) End(ahs []byte, data ...[]byte) error {
 	return nil
 }
 
-// arena queues [from, to) of the current chunk, by extending the last piece where
-// it ends at from.
+// arena queues [from, to) of the current chunk. It extends the last iov entry if that ends at from.
 func (w *Writer) arena(from, to int) {
 	if from == to {
 		return
@@ -360,7 +360,7 @@ func (w *Writer) arena(from, to int) {
 	w.tail = true
 }
 
-// Append queues p with its data segment; for PDUs off the hot path.
+// Append queues p with its data segment. It is meant for PDUs that are not on the hot path.
 func (w *Writer) Append(p PDU, data ...[]byte) error {
 	h := w.Begin()
 	p.Encode(h)
@@ -371,8 +371,8 @@ func (w *Writer) Append(p PDU, data ...[]byte) error {
 	return w.End(ahs, data...)
 }
 
-// Flush writes everything queued and releases the data segments, also on error.
-// After an error the stream is broken.
+// Flush writes all queued PDUs and releases the data segments, even if it fails. After an error the
+// stream is unusable.
 func (w *Writer) Flush() error {
 	if len(w.iov) == 0 {
 		return nil
@@ -384,7 +384,7 @@ func (w *Writer) Flush() error {
 	} else {
 		_, err = w.bufs.WriteTo(w.dst)
 	}
-	clear(w.iov) // let go of the data
+	clear(w.iov) // drop the references to the data
 	w.iov = w.iov[:0]
 	w.bufs = nil
 	w.cur, w.used, w.tail, w.pending, w.begun = 0, 0, false, 0, -1

@@ -11,10 +11,10 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of text (§6.1); MaxText and MaxPairs are ours.
+// Text limits (§6.1). MaxText and MaxPairs are specific to this implementation.
 const (
 	MaxKeyLen   = 63              // bytes of a key
-	MaxValueLen = 255             // bytes of a value, unless its key says more
+	MaxValueLen = 255             // bytes of a value, unless its key allows more
 	MaxBinary   = 1024            // bytes of a binary value, decoded
 	MaxText     = 64 << 10        // bytes of one logical text, over all its PDUs
 	MaxPairs    = 128             // pairs of one logical text
@@ -33,7 +33,7 @@ type Pair struct{ Key, Value string }
 
 func (p Pair) String() string { return p.Key + "=" + p.Value }
 
-// TextError is text that breaks §6.1.
+// TextError describes text that violates §6.1.
 type TextError struct{ Why string }
 
 func (e *TextError) Error() string { return "text: " + e.Why }
@@ -54,10 +54,10 @@ func AppendText(dst []byte, pairs []Pair) []byte {
 	return dst
 }
 
-// ParseText takes a whole logical text apart: NUL-terminated pairs. Order and
-// repetition are kept. It returns a *TextError for a missing NUL or '=', a key that
-// is no standard label, a value that is too long or has control characters, and
-// over MaxText bytes or MaxPairs pairs. Superfluous NULs are skipped.
+// ParseText splits a complete logical text into its NUL-terminated pairs, preserving order and
+// duplicates. It returns a *TextError for a missing NUL or '=', a key that is not a standard label,
+// a value that is too long or has control characters, or a text of more than MaxText bytes or
+// MaxPairs pairs. Superfluous NULs are skipped.
 func ParseText(b []byte) ([]Pair, error) {
 	if len(b) > MaxText {
 		return nil, &TextError{fmt.Sprintf("%d bytes exceed the limit of %d", len(b), MaxText)}
@@ -92,9 +92,9 @@ func ParseText(b []byte) ([]Pair, error) {
 	return out, nil
 }
 
-// validKey: a letter, then letters, digits and . - + @ _ (§6.1), X# and Y# and Z#
-// keys with '#'. The standard wants a capital first letter; "iSCSIProtocolLevel"
-// (RFC 7144) breaks that rule itself.
+// validKey reports whether k is a letter followed by letters, digits and . - + @ _ (§6.1). '#' is
+// also allowed, for X#, Y# and Z# keys. The standard requires a capital first letter, but its own
+// key "iSCSIProtocolLevel" (RFC 7144) breaks that rule.
 func validKey(k []byte) bool {
 	if len(k) == 0 || len(k) > MaxKeyLen {
 		return false
@@ -124,14 +124,14 @@ func checkValue(p Pair) error {
 	return nil
 }
 
-// acts tells whether a character does something where it is shown: it controls a terminal, as
-// U+009B does like ESC [, ends a line, or turns the direction of writing.
+// acts reports whether a character has a side effect when it is displayed. Such a character
+// controls a terminal (U+009B acts like ESC [), ends a line, or changes the text direction.
 func acts(r rune) bool {
 	return unicode.IsControl(r) || unicode.In(r, unicode.Zl, unicode.Zp, unicode.Bidi_Control)
 }
 
-// CheckAlias returns nil for what may be the alias of an initiator or target: up to MaxValueLen
-// bytes of UTF-8 without control characters.
+// CheckAlias returns nil if s is a valid initiator or target alias: at most MaxValueLen bytes of
+// UTF-8 without control characters.
 func CheckAlias(s string) error {
 	switch i := strings.IndexFunc(s, acts); {
 	case len(s) > MaxValueLen:
@@ -150,9 +150,9 @@ type TextBuffer struct {
 	pdus int
 }
 
-// Add appends a segment. With more (C bit) it returns nil, nil; otherwise it
-// parses what was collected and empties the buffer. A *TextError for over MaxText
-// bytes comes with the segment that exceeds it.
+// Add appends a segment. If more (the C bit) is set, it returns nil, nil. Otherwise it parses the
+// collected text and empties the buffer. It returns a *TextError as soon as the text exceeds
+// MaxText bytes.
 func (t *TextBuffer) Add(seg []byte, more bool) ([]Pair, error) {
 	if len(t.buf)+len(seg) > MaxText {
 		return nil, &TextError{fmt.Sprintf("more than %d bytes", MaxText)}
@@ -170,17 +170,17 @@ func (t *TextBuffer) Add(seg []byte, more bool) ([]Pair, error) {
 	return p, err
 }
 
-// Empty tells that no segment waits for more.
+// Empty reports whether the buffer holds no partial text.
 func (t *TextBuffer) Empty() bool { return t.pdus == 0 }
 
-// TextQueue cuts a logical text into data segments for sending.
+// TextQueue splits a logical text into data segments for sending.
 type TextQueue struct{ buf []byte }
 
 // Put appends pairs.
 func (q *TextQueue) Put(pairs ...Pair) { q.buf = AppendText(q.buf, pairs) }
 
-// Next returns the next data segment of at most limit bytes, and whether more
-// follow (C bit). An empty queue gives an empty segment.
+// Next returns the next data segment of at most limit bytes, and whether more follow (C bit). An
+// empty queue returns an empty segment.
 func (q *TextQueue) Next(limit int) (seg []byte, more bool) {
 	if len(q.buf) <= limit {
 		seg, q.buf = q.buf, nil
@@ -190,7 +190,7 @@ func (q *TextQueue) Next(limit int) (seg []byte, more bool) {
 	return seg, true
 }
 
-// Empty tells that nothing waits.
+// Empty reports whether nothing is left to send.
 func (q *TextQueue) Empty() bool { return len(q.buf) == 0 }
 
 // ParseNumber parses a numerical value: decimal without leading zeroes, or 0x and
@@ -231,8 +231,9 @@ func FormatBool(b bool) string {
 	return "No"
 }
 
-// ParseBinary decodes a binary value: 0x and hexadecimal digits, an odd number of
-// them with a zero in front, or 0b and base64 (§6.1). 1 to MaxBinary bytes result.
+// ParseBinary decodes a binary value (§6.1), which is either 0x and hexadecimal digits or 0b and
+// base64. An odd number of hexadecimal digits is padded with a leading zero. The result must have 1
+// to MaxBinary bytes.
 func ParseBinary(s string) ([]byte, error) {
 	if len(s) > maxEncoded {
 		return nil, &TextError{fmt.Sprintf("binary value of %d characters", len(s))}
@@ -248,7 +249,7 @@ func ParseBinary(s string) ([]byte, error) {
 		b, err = hex.DecodeString(h)
 	case len(s) > 2 && (s[:2] == "0b" || s[:2] == "0B"):
 		b, err = base64.StdEncoding.Strict().DecodeString(s[2:])
-		if strings.ContainsAny(s, "\r\n") { // which the decoder skips
+		if strings.ContainsAny(s, "\r\n") { // the decoder would skip these
 			err = &TextError{"line break in base64"}
 		}
 	default:
