@@ -13,8 +13,8 @@ type Capacity struct {
 	ThinReadsZeros bool // LBPRZ
 }
 
-// Bytes10 is the data of READ CAPACITY (10); the last LBA is FFFFFFFFh if it
-// does not fit, which sends the initiator to the 16-byte form.
+// Bytes10 returns the data of READ CAPACITY (10). If the last LBA does not fit, it is reported as
+// FFFFFFFFh, which makes the initiator use the 16-byte command.
 func (c *Capacity) Bytes10() []byte {
 	b := make([]byte, 8)
 	binary.BigEndian.PutUint32(b, uint32(min(c.LastLBA, 0xFFFFFFFF)))
@@ -22,7 +22,7 @@ func (c *Capacity) Bytes10() []byte {
 	return b
 }
 
-// Bytes16 is the 32 bytes of READ CAPACITY (16).
+// Bytes16 returns the 32 bytes of READ CAPACITY (16) data.
 func (c *Capacity) Bytes16() []byte {
 	b := make([]byte, 32)
 	binary.BigEndian.PutUint64(b, c.LastLBA)
@@ -34,7 +34,7 @@ func (c *Capacity) Bytes16() []byte {
 	return b
 }
 
-// ParseCapacity10 reads 8 bytes.
+// ParseCapacity10 parses the 8 bytes of READ CAPACITY (10) data.
 func ParseCapacity10(b []byte) (*Capacity, error) {
 	if len(b) < 8 {
 		return nil, short("read capacity (10) data", len(b), 8)
@@ -42,7 +42,7 @@ func ParseCapacity10(b []byte) (*Capacity, error) {
 	return &Capacity{LastLBA: uint64(binary.BigEndian.Uint32(b)), BlockSize: binary.BigEndian.Uint32(b[4:])}, nil
 }
 
-// ParseCapacity16 reads at least 12 bytes.
+// ParseCapacity16 parses READ CAPACITY (16) data of at least 12 bytes.
 func ParseCapacity16(b []byte) (*Capacity, error) {
 	if len(b) < 12 {
 		return nil, short("read capacity (16) data", len(b), 12)

@@ -5,18 +5,18 @@ import (
 	"fmt"
 )
 
-// Errors of CDB decoding. The target answers them with INVALID COMMAND
-// OPERATION CODE and INVALID FIELD IN CDB.
+// Errors of CDB decoding. The target reports them as INVALID COMMAND OPERATION CODE and INVALID
+// FIELD IN CDB.
 var (
 	ErrOpcode        = errors.New("operation code is not known")         // 05/20/00
 	ErrServiceAction = errors.New("service action is not known")         // 05/24/00, field pointer to byte 1
 	ErrShortCDB      = errors.New("cdb is shorter than its command")     // 05/24/00
 	ErrControl       = errors.New("NACA or LINK in the control byte")    // 05/24/00
-	ErrNoField       = errors.New("the command has no such field")       // a programming error of a builder's caller
+	ErrNoField       = errors.New("the command has no such field")       // a programming error in a caller of Build
 	ErrFieldRange    = errors.New("value does not fit the field's bits") // likewise
 )
 
-// MaxCDB is the longest CDB of the table.
+// MaxCDB is the length of the longest CDB in the table.
 const MaxCDB = 16
 
 // CDB is a decoded command descriptor block.
@@ -25,8 +25,8 @@ type CDB struct {
 	Raw [MaxCDB]byte
 }
 
-// Decode looks a CDB up. b may be longer than the command's CDB (iSCSI pads to
-// 16 bytes); what follows is ignored.
+// Decode decodes a CDB using the command table. b may be longer than the command's CDB, because
+// iSCSI pads to 16 bytes. The extra bytes are ignored.
 func Decode(b []byte) (CDB, error) {
 	var c CDB
 	if len(b) == 0 {
@@ -56,7 +56,7 @@ func Decode(b []byte) (CDB, error) {
 	return c, nil
 }
 
-// Bytes is the CDB as it travels, Cmd.Len bytes.
+// Bytes returns the CDB in wire format, Cmd.Len bytes long.
 func (c *CDB) Bytes() []byte { return c.Raw[:c.Cmd.Len] }
 
 // Get returns the value of a field, 0 if the command has none.
@@ -68,14 +68,14 @@ func (c *CDB) Get(id FieldID) uint64 {
 	return c.Cmd.Fields[i-1].get(c.Raw[:])
 }
 
-// Is tells whether a one-bit field is set.
+// Is reports whether a one-bit field is set.
 func (c *CDB) Is(id FieldID) bool { return c.Get(id) != 0 }
 
-// LBA is the logical block address, 0 if the command has none.
+// LBA returns the logical block address, or 0 if the command has none.
 func (c *CDB) LBA() uint64 { return c.Get(FLBA) }
 
-// Blocks is the number of logical blocks that the command addresses. The 0 of
-// READ (6) and WRITE (6) means 256 (SBC-3 5.8).
+// Blocks returns the number of logical blocks that the command addresses. In READ (6) and WRITE
+// (6), a length of 0 means 256 (SBC-3 5.8).
 func (c *CDB) Blocks() uint64 {
 	n := c.Get(FCount)
 	if n == 0 && (c.Cmd.Op == OpRead6 || c.Cmd.Op == OpWrite6) {
@@ -84,9 +84,8 @@ func (c *CDB) Blocks() uint64 {
 	return n
 }
 
-// TransferLength is the number of bytes that the command wants to move in its
-// direction, for a logical block of bs bytes. For data-in by allocation length
-// it is the upper limit.
+// TransferLength returns the number of bytes that the command transfers, for a logical block size
+// of bs bytes. For data-in with an allocation length, the result is the upper limit.
 func (c *CDB) TransferLength(bs int) uint64 {
 	switch c.Cmd.Xfer {
 	case XferBlocks:
@@ -115,8 +114,8 @@ func (c *CDB) TransferLength(bs int) uint64 {
 	return 0
 }
 
-// Direction is the direction of the data phase of this CDB; it differs from the
-// table's where a field switches the data phase off.
+// Direction returns the direction of this CDB's data phase. It differs from the table if a field
+// disables the data phase.
 func (c *CDB) Direction() Direction {
 	if c.Cmd.Dir == DirOut {
 		switch c.Cmd.Xfer {
@@ -141,8 +140,8 @@ func (c *CDB) Direction() Direction {
 	return c.Cmd.Dir
 }
 
-// Conflict is the reservation class of this CDB, with the classes that depend
-// on a field (PREVENT ALLOW, START STOP UNIT) resolved.
+// Conflict returns the reservation class of this CDB, and resolves the classes that depend on a
+// field (PREVENT ALLOW, START STOP UNIT).
 func (c *CDB) Conflict() Conflict {
 	switch c.Cmd.Conflict {
 	case ConflictPrevent:
@@ -159,7 +158,7 @@ func (c *CDB) Conflict() Conflict {
 	return c.Cmd.Conflict
 }
 
-// Pointer is the place of a field in this CDB for sense data.
+// Pointer returns the position of a field in this CDB, for use in sense data.
 func (c *CDB) Pointer(id FieldID) FieldPointer {
 	if c.Cmd == nil {
 		return FieldPointer{InCDB: true, Bit: -1}
@@ -178,8 +177,7 @@ type Arg struct {
 	Value uint64
 }
 
-// Build makes a CDB from the table. It fails with ErrOpcode, ErrNoField or
-// ErrFieldRange.
+// Build builds a CDB from the table. It fails with ErrOpcode, ErrNoField or ErrFieldRange.
 func Build(op Opcode, sa int, args ...Arg) (CDB, error) {
 	cmd := Find(op, sa)
 	if cmd == nil {
@@ -237,12 +235,12 @@ func ReadCapacity16CDB(alloc uint32) CDB {
 	return must(Build(OpServiceActionIn16, SAReadCapacity16, Arg{FAlloc, uint64(alloc)}))
 }
 
-// Read builds READ (16), the one form that addresses every block.
+// Read builds READ (16), the only form that can address every block.
 func Read(lba uint64, blocks uint32) CDB {
 	return must(Build(OpRead16, NoSA, Arg{FLBA, lba}, Arg{FCount, uint64(blocks)}))
 }
 
-// Write builds WRITE (16); with fua the data are durable before status.
+// Write builds WRITE (16). With fua, the data is durable before the status is returned.
 func Write(lba uint64, blocks uint32, fua bool) CDB {
 	c := must(Build(OpWrite16, NoSA, Arg{FLBA, lba}, Arg{FCount, uint64(blocks)}))
 	if fua {
@@ -259,8 +257,8 @@ func SynchronizeCache(lba uint64, blocks uint32) CDB {
 // UnmapCDB builds UNMAP for a parameter list of n bytes.
 func UnmapCDB(n uint16) CDB { return must(Build(OpUnmap, NoSA, Arg{FParamLen, uint64(n)})) }
 
-// WriteSame builds WRITE SAME (16); unmap lets the target deallocate, ndob says
-// that there is no data-out and the block is zeroes.
+// WriteSame builds WRITE SAME (16). unmap allows the target to deallocate the blocks. ndob means
+// that there is no data-out buffer and the block is all zeroes.
 func WriteSame(lba uint64, blocks uint32, unmap, ndob bool) CDB {
 	c := must(Build(OpWriteSame16, NoSA, Arg{FLBA, lba}, Arg{FCount, uint64(blocks)}))
 	if unmap {
@@ -302,8 +300,7 @@ func PersistentReserveOut(sa int, typ PRType, paramLen uint32) (CDB, error) {
 	return Build(OpPersistentReserve, sa, Arg{FType, uint64(typ)}, Arg{FParamLen, uint64(paramLen)})
 }
 
-// ReportTPG builds REPORT TARGET PORT GROUPS; extended asks for the extended
-// header.
+// ReportTPG builds REPORT TARGET PORT GROUPS. extended requests the extended header.
 func ReportTPG(extended bool, alloc uint32) CDB {
 	f := uint64(0)
 	if extended {

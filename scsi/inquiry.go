@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// ErrParse tells that data of a device server or an application client do not
-// follow their layout.
+// ErrParse means that data from a device server or an application client does not match its defined
+// layout.
 var ErrParse = errors.New("malformed parameter data")
 
 func short(what string, have, want int) error {
@@ -29,8 +29,7 @@ const (
 const (
 	TypeDisk    = 0x00
 	TypeUnknown = 0x1F
-	// QualifierNone in Qualifier: this target port cannot reach a logical unit
-	// under this LUN.
+	// QualifierNone, as the Qualifier, means that this target port has no logical unit at this LUN.
 	QualifierNone = 0x3
 )
 
@@ -75,7 +74,7 @@ func set(b *byte, on bool, bit uint) {
 	}
 }
 
-// InquiryLen is the length of what Append makes.
+// InquiryLen is the length of the data that Inquiry.Bytes returns.
 const InquiryLen = 96
 
 // Bytes builds the 96 bytes of standard data.
@@ -143,8 +142,7 @@ func VPD(page uint8, body []byte) []byte {
 	return append(b, body...)
 }
 
-// ParseVPD checks the frame of a page and returns its body, cut to what b
-// holds.
+// ParseVPD checks the header of a page and returns its body, truncated to what b holds.
 func ParseVPD(page uint8, b []byte) ([]byte, error) {
 	if len(b) < 4 {
 		return nil, short(fmt.Sprintf("vpd page %02xh", page), len(b), 4)
@@ -156,7 +154,7 @@ func ParseVPD(page uint8, b []byte) ([]byte, error) {
 	return b[4:min(len(b), 4+n)], nil
 }
 
-// SupportedVPD is page 00h; pages are sorted, 00h itself is added.
+// SupportedVPD builds page 00h. It sorts the pages and adds 00h itself.
 func SupportedVPD(pages ...uint8) []byte {
 	p := append([]byte{VPDSupported}, pages...)
 	slices.Sort(p)
@@ -192,34 +190,36 @@ type Designator struct {
 	Value                []byte
 }
 
-// DesignatorNAAValue is the LU designator of an NAA identifier (8 or 16 bytes).
+// DesignatorNAAValue returns the LU designator for an NAA identifier (8 or 16 bytes).
 func DesignatorNAAValue(naa []byte) Designator {
 	return Designator{AssocLU, DesignatorNAA, CodeBinary, naa}
 }
 
-// DesignatorT10Value is vendor (8 bytes, padded) followed by a vendor specific id.
+// DesignatorT10Value returns a T10 designator: the vendor, padded to 8 bytes, followed by a
+// vendor-specific id.
 func DesignatorT10Value(vendor, id string) Designator {
 	v := make([]byte, 8, 8+len(id))
 	padded(v, vendor)
 	return Designator{AssocLU, DesignatorT10, CodeASCII, append(v, id...)}
 }
 
-// DesignatorUUIDValue is the locally assigned UUID designator (SPC-5 7.7.6.12).
+// DesignatorUUIDValue returns a locally assigned UUID designator (SPC-5 7.7.6.12).
 func DesignatorUUIDValue(uuid [16]byte) Designator {
 	return Designator{AssocLU, DesignatorUUID, CodeBinary, append([]byte{0x10, 0}, uuid[:]...)}
 }
 
-// DesignatorPortValue names the target port by its relative port identifier.
+// DesignatorPortValue returns the designator for a relative target port identifier.
 func DesignatorPortValue(rel uint16) Designator {
 	return Designator{AssocPort, DesignatorPort, CodeBinary, []byte{0, 0, byte(rel >> 8), byte(rel)}}
 }
 
-// DesignatorTPGValue names the target port group of the port.
+// DesignatorTPGValue returns the designator for a port's target port group.
 func DesignatorTPGValue(tpg uint16) Designator {
 	return Designator{AssocPort, DesignatorTPG, CodeBinary, []byte{0, 0, byte(tpg >> 8), byte(tpg)}}
 }
 
-// DesignatorName is a SCSI name string, NUL-terminated and padded to 4 bytes.
+// DesignatorName returns a SCSI name string designator, NUL-terminated and padded to a multiple of
+// 4 bytes.
 func DesignatorName(assoc uint8, name string) Designator {
 	v := append([]byte(name), 0)
 	for len(v)%4 != 0 {
@@ -240,7 +240,7 @@ func (d Designator) Append(b []byte) []byte {
 	return append(append(b, h[:]...), d.Value...)
 }
 
-// DeviceID is VPD page 83h.
+// DeviceID builds VPD page 83h.
 func DeviceID(ds ...Designator) []byte {
 	var b []byte
 	for _, d := range ds {
@@ -272,14 +272,14 @@ func ParseDesignators(b []byte) ([]Designator, error) {
 	return ds, nil
 }
 
-// NAA6 makes the 16-byte NAA-6 identifier of a UUID: NAA nibble 6, a company id
-// with the locally administered bit set (02424Bh), then the UUID's entropy: its
-// bytes folded to 100 bits. Two random UUIDs collide with the chance of 100-bit
-// numbers.
+// NAA6 derives a 16-byte NAA-6 identifier from a UUID. It consists of the NAA nibble 6, a company
+// ID with the locally administered bit set (02424Bh), and the UUID folded to 100 bits. Identifiers
+// from two random UUIDs are as likely to collide as two random 100-bit numbers.
 func NAA6(uuid [16]byte) [16]byte {
 	const company = 0x02424B
 	var n [16]byte
-	// 28 bits fold into the tail, so that also time-based UUIDs keep every bit's influence.
+	// Fold the 28 bits that are dropped into the tail, so that every bit counts even in a
+	// time-based UUID.
 	f := uuid
 	for i := range 4 {
 		f[12+i] ^= uuid[i]
@@ -415,8 +415,8 @@ type BlockDevice struct {
 	RotationRate uint16 // 1 = non-rotating, 0 = not reported
 	FormFactor   uint8
 	FUAB, VBULS  bool
-	// WABEREQ and WACEREQ tell how reads behave after SANITIZE BLOCK ERASE and
-	// CRYPTOGRAPHIC ERASE: 0 not told, 1 they succeed, 2 and 3 they fail.
+	// WABEREQ and WACEREQ describe reads after SANITIZE BLOCK ERASE and CRYPTOGRAPHIC ERASE: 0 is
+	// unspecified, 1 means that they succeed, and 2 and 3 that they fail.
 	WABEREQ, WACEREQ uint8
 }
 

@@ -10,7 +10,7 @@ const (
 	LogSupported    = 0x00
 	LogProvisioning = 0x0C
 	LogExceptions   = 0x2F
-	LogAllSubpages  = 0xFF // subpage: of LogSupported, the list of pages and subpages
+	LogAllSubpages  = 0xFF // as a subpage of LogSupported, lists pages and subpages
 )
 
 // LogParam is a parameter of a log page.
@@ -33,7 +33,7 @@ func LogPage(page, sub uint8, body []byte) []byte {
 	return append(b, body...)
 }
 
-// LogParams is the body of a page of parameters.
+// LogParams builds the body of a page of parameters.
 func LogParams(ps ...LogParam) (b []byte) {
 	for _, p := range ps {
 		b = binary.BigEndian.AppendUint16(b, p.Code)
@@ -43,8 +43,7 @@ func LogParams(ps ...LogParam) (b []byte) {
 	return b
 }
 
-// ParseLogPage checks the frame of a page and returns its body, cut to what b
-// holds.
+// ParseLogPage checks the header of a page and returns its body, truncated to what b holds.
 func ParseLogPage(page, sub uint8, b []byte) ([]byte, error) {
 	if len(b) < 4 {
 		return nil, short(fmt.Sprintf("log page %02xh", page), len(b), 4)
@@ -55,7 +54,7 @@ func ParseLogPage(page, sub uint8, b []byte) ([]byte, error) {
 	return b[4:min(len(b), 4+int(binary.BigEndian.Uint16(b[2:])))], nil
 }
 
-// ParseLogParams reads the parameters that b holds whole.
+// ParseLogParams returns the complete parameters in b.
 func ParseLogParams(b []byte) (ps []LogParam) {
 	for len(b) >= 4 && len(b) >= 4+int(b[3]) {
 		n := 4 + int(b[3])

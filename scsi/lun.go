@@ -17,8 +17,8 @@ const (
 	WellKnownReportLuns = 0xC101
 )
 
-// Wire encodes l: peripheral device addressing to 255 (what every initiator
-// reads), flat space addressing above.
+// Wire encodes l. It uses peripheral device addressing, which every initiator supports, up to 255,
+// and flat space addressing above that.
 func (l LUN) Wire() (b [8]byte) {
 	if l < 256 {
 		b[1] = byte(l)
@@ -28,8 +28,8 @@ func (l LUN) Wire() (b [8]byte) {
 	return b
 }
 
-// ParseLUN decodes a single level LUN: peripheral device addressing with bus 0
-// and flat space addressing. Anything else names no logical unit here.
+// ParseLUN decodes a single-level LUN that uses peripheral device addressing with bus 0 or flat
+// space addressing. Any other form is an error.
 func ParseLUN(b [8]byte) (LUN, error) {
 	for _, x := range b[2:] {
 		if x != 0 {
@@ -60,9 +60,9 @@ func ReportLuns(luns []LUN) []byte {
 	return b
 }
 
-// ParseReportLuns returns the LUNs of the parameter data and the length in
-// bytes that the whole list would have; the list may be cut by the allocation
-// length. LUNs of other addressing methods are left out.
+// ParseReportLuns returns the LUNs in the parameter data, and the length in bytes of the complete
+// list, which the allocation length may have truncated. LUNs with other addressing methods are
+// omitted.
 func ParseReportLuns(b []byte) (luns []LUN, total int, err error) {
 	if len(b) < 8 {
 		return nil, 0, short("report luns data", len(b), 8)

@@ -112,10 +112,9 @@ func (m *ModeData) Bytes10() []byte {
 	return b
 }
 
-// ModeError tells where a mode parameter list is wrong; the target makes the
-// sense data of it.
+// ModeError locates an error in a mode parameter list. The target converts it to sense data.
 type ModeError struct {
-	Short bool // cut inside a header, descriptor or page: 05/1A/00
+	Short bool // truncated in a header, descriptor or page: 05/1A/00
 	Byte  int  // else 05/26/00 with this pointer
 	Why   string
 }
@@ -127,9 +126,9 @@ func (e *ModeError) Error() string {
 // Unwrap makes errors.Is(err, ErrParse) true.
 func (e *ModeError) Unwrap() error { return ErrParse }
 
-// ParseMode reads a mode parameter list, long (10) or short (6). The header's
-// length is not looked at (it is reserved in MODE SELECT). The offset of each
-// page within b is returned beside it for field pointers.
+// ParseMode parses a mode parameter list in the long (10) or short (6) format. It ignores the
+// length in the header, which is reserved in MODE SELECT. It also returns the offset of each page
+// within b, for field pointers.
 func ParseMode(b []byte, long bool) (*ModeData, []int, error) {
 	h, bd := modeHeader6, 0
 	m := &ModeData{}

@@ -1,17 +1,15 @@
-// Package scsi is the codec of the SCSI primary and block commands: operation
-// codes, CDBs, sense data, INQUIRY and VPD pages, mode pages, capacities, LUN
-// addresses, reservations' parameter lists. It has no sockets, no state and no
-// goroutines; target and initiator share it.
+// Package scsi is the codec for the SCSI primary and block commands: operation codes, CDBs, sense
+// data, INQUIRY and VPD pages, mode pages, capacities, LUN addresses and reservation parameter
+// lists. It has no sockets, no state and no goroutines, and serves both the target and the
+// initiator.
 //
-// One table (Commands) says everything there is to know about a command: CDB
-// length, field layout, data direction, how the transfer length follows from
-// the CDB, which reservations it conflicts with and what it does to the medium.
-// CDB decoding and building, the usage bitmaps of REPORT SUPPORTED OPERATION
-// CODES, the reservation checks and the tests all derive from it, so that a
-// command cannot be fenced in one place and forgotten in another.
+// One table, Commands, fully describes each command: its CDB length, field layout and data
+// direction, how the transfer length is derived from the CDB, which reservations it conflicts with,
+// and its effect on the medium. CDB decoding and building, the usage bitmaps of REPORT SUPPORTED
+// OPERATION CODES, the reservation checks and the tests all derive from that table, so a command
+// cannot be fenced in one place and overlooked in another.
 //
-// Standards: SPC-4 (T10/1731-D), SBC-3 (T10/1799-D), SAM-5. Numbers are big
-// endian. Storage row: it imports nothing but the standard library.
+// The standards are SPC-4 (T10/1731-D), SBC-3 (T10/1799-D) and SAM-5. Numbers are big-endian.
 package scsi
 
 import "fmt"
@@ -117,7 +115,7 @@ const (
 // NoSA marks a command without service actions.
 const NoSA = -1
 
-// Direction is where the data of a command goes, seen from the initiator.
+// Direction is the direction of a command's data transfer, as seen from the initiator.
 type Direction uint8
 
 // Directions.
@@ -130,7 +128,7 @@ const (
 
 func (d Direction) String() string { return [...]string{"none", "in", "out", "bidi"}[d&3] }
 
-// Xfer is the rule by which the transfer length follows from the CDB.
+// Xfer is the rule for deriving the transfer length from the CDB.
 type Xfer uint8
 
 // Transfer-length rules.
@@ -146,14 +144,15 @@ const (
 	XferFormat         // parameter list when FMTDATA, length inside the list
 )
 
-// Conflict is a command's class towards reservations of other I_T nexuses
-// (SPC-4 5.13.1 table "commands allowed in the presence of various
-// reservations", SBC-3 4.16 likewise, SPC-2 for RESERVE/RELEASE).
+// Conflict classifies how a command is affected by reservations that other I_T nexuses hold. See
+// the table "commands allowed in the presence of various reservations" in SPC-4 5.13.1 and SBC-3
+// 4.16, and SPC-2 for RESERVE and RELEASE.
 type Conflict uint8
 
-// Conflict classes. Numbers are only ever appended: the cluster's FSM keeps them.
+// Conflict classes. New values may only be appended, because the cluster's state machine stores the
+// numbers.
 const (
-	ConflictNever   Conflict = iota // allowed under every reservation, also RESERVE(6)
+	ConflictNever   Conflict = iota // allowed under every reservation, including RESERVE(6)
 	ConflictLegacy                  // allowed under every persistent reservation, not under another's RESERVE(6)
 	ConflictRead                    // allowed under Write Exclusive types, not under Exclusive Access types
 	ConflictWrite                   // conflicts under every type
@@ -165,13 +164,13 @@ const (
 	ConflictStart                   // START STOP UNIT: as ConflictLegacy when START is 1 and POWER CONDITION 0, else as ConflictWrite
 )
 
-// Effect is what a command does to the logical unit; read-only checks, gates and
-// range locks derive from it.
+// Effect describes what a command does to the logical unit. Read-only checks, gates and range locks
+// are derived from it.
 type Effect uint8
 
-// Effects. Numbers are only ever appended.
+// Effects. New values may only be appended.
 const (
-	EffectNone    Effect = iota // answers from memory
+	EffectNone    Effect = iota // served from memory
 	EffectRead                  // returns or compares medium data
 	EffectWrite                 // changes the medium or its allocation
 	EffectFlush                 // makes earlier writes durable
@@ -191,17 +190,17 @@ type Command struct {
 	Conflict Conflict
 	Effect   Effect
 	Fields   []Field // without operation code, service action and control byte
-	// Timeout is the nominal and recommended command timeout in seconds that
-	// REPORT SUPPORTED OPERATION CODES prints with RCTD.
+	// Timeout is the nominal and recommended command timeout in seconds that REPORT SUPPORTED
+	// OPERATION CODES reports with RCTD.
 	Timeout uint32
 
 	index [numFields]int8 // 1 + position in Fields, 0 = the command has no such field
 }
 
-// String is the standard's name of the command.
+// String returns the command's name in the standard.
 func (c *Command) String() string { return c.Name }
 
-// Has tells whether the CDB has field id.
+// Has reports whether the CDB has the field id.
 func (c *Command) Has(id FieldID) bool { return c.index[id] != 0 }
 
 // FieldID names a field of a CDB. The same meaning has the same ID in every CDB.
@@ -297,8 +296,8 @@ func (f FieldID) String() string {
 	return fmt.Sprintf("field %d", uint8(f))
 }
 
-// Field places a field in a CDB: bytes [Byte, Byte+N) as one big-endian number,
-// shifted right by Shift, Width bits wide.
+// Field locates a field in a CDB. The bytes [Byte, Byte+N) are read as one big-endian number and
+// shifted right by Shift, and the low Width bits are the value.
 type Field struct {
 	ID             FieldID
 	Byte, N, Shift uint8
@@ -328,8 +327,8 @@ func (f Field) put(cdb []byte, v uint64) {
 	}
 }
 
-// Bit is the number (7 to 0) of the field's most significant bit in its first
-// byte, as the field pointer of sense data wants it.
+// Bit returns the position (7 to 0) of the field's most significant bit in its first byte, as
+// required for the field pointer in sense data.
 func (f Field) Bit() int8 { return int8((int(f.Shift) + int(f.Width) - 1) % 8) }
 
 func num(id FieldID, b, n uint8) Field { return Field{ID: id, Byte: b, N: n, Width: 8 * n} }
@@ -488,15 +487,14 @@ func prOut() []Field {
 	return []Field{bits(FScope, 2, 4, 4), bits(FType, 2, 0, 4), num(FParamLen, 5, 4)}
 }
 
-// opRow is what the first byte of a CDB leads to.
+// opRow holds the commands that share an operation code.
 type opRow struct {
 	one  *Command     // without service actions
 	bySA [32]*Command // by service action
 	some bool
 }
 
-// table is built before any package that uses it is initialised, and read-only
-// from then on.
+// table is built before any package that uses it is initialized, and is read-only afterward.
 var table = buildTable()
 
 func buildTable() *[256]opRow {
@@ -519,9 +517,8 @@ func buildTable() *[256]opRow {
 	return t
 }
 
-// Find returns the row of an operation code and service action; sa is ignored
-// for operation codes without one. It returns nil for what the table does not
-// hold.
+// Find returns the command with an operation code and service action, or nil if the table has none.
+// sa is ignored for operation codes without service actions.
 func Find(op Opcode, sa int) *Command {
 	r := &table[op]
 	if r.one != nil {
@@ -533,17 +530,15 @@ func Find(op Opcode, sa int) *Command {
 	return r.bySA[sa]
 }
 
-// HasServiceActions tells whether the operation code is qualified by a service
-// action.
+// HasServiceActions reports whether the operation code is qualified by a service action.
 func HasServiceActions(op Opcode) bool { return table[op].some && table[op].one == nil }
 
-// Known tells whether the table has any row with this operation code.
+// Known reports whether the table has any command with this operation code.
 func Known(op Opcode) bool { return table[op].some }
 
-// Usage is the CDB usage data of REPORT SUPPORTED OPERATION CODES (SPC-4
-// 6.35.3): the operation code, the service action in its place, and a 1 for
-// every bit that the command reads. The control byte is 0: neither NACA nor
-// LINK is supported.
+// Usage returns the CDB usage data for REPORT SUPPORTED OPERATION CODES (SPC-4 6.35.3): the
+// operation code, the service action, and a 1 for every bit that the command uses. The control byte
+// is 0, because neither NACA nor LINK is supported.
 func (c *Command) Usage() []byte {
 	u := make([]byte, c.Len)
 	u[0] = byte(c.Op)

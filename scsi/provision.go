@@ -26,9 +26,9 @@ func UnmapList(rs []UnmapRange) []byte {
 	return b
 }
 
-// ParseUnmap reads a parameter list. Errors are sense data: a list below 8 bytes
-// or shorter than its own lengths is 05/1A/00, a block descriptor length that is
-// no multiple of 16 is 05/26/00. An empty list is no error.
+// ParseUnmap parses an UNMAP parameter list and returns errors as sense data. A list that is
+// shorter than 8 bytes or than its own length fields is 05/1A/00. A block descriptor length that is
+// not a multiple of 16 is 05/26/00. An empty list is not an error.
 func ParseUnmap(b []byte) ([]UnmapRange, *Sense) {
 	if len(b) == 0 {
 		return nil, nil
@@ -76,7 +76,7 @@ func LBAStatusList(ds []LBAStatus) []byte {
 	return b
 }
 
-// ParseLBAStatus reads the descriptors that b holds whole.
+// ParseLBAStatus returns the complete descriptors in b.
 func ParseLBAStatus(b []byte) ([]LBAStatus, error) {
 	if len(b) < 8 {
 		return nil, short("lba status", len(b), 8)
@@ -89,7 +89,7 @@ func ParseLBAStatus(b []byte) ([]LBAStatus, error) {
 	return ds, nil
 }
 
-// Reporting of REPORT SUPPORTED OPERATION CODES (SPC-4 6.35).
+// Reporting options of REPORT SUPPORTED OPERATION CODES (SPC-4 6.35).
 const (
 	ReportAll      = 0
 	ReportOne      = 1 // by operation code, which must have no service actions
@@ -178,15 +178,15 @@ type PortGroup struct {
 	Preferred bool
 	State     AccessState
 	Group     uint16
-	Status    uint8    // 0 none, 1 by STPG, 2 by implicit behaviour
+	Status    uint8    // 0 none, 1 by STPG, 2 by implicit behavior
 	Ports     []uint16 // relative target port identifiers
 }
 
-// supportedStates: T_SUP, U_SUP, S_SUP, AN_SUP, AO_SUP.
+// supportedStates has the bits T_SUP, U_SUP, S_SUP, AN_SUP and AO_SUP.
 const supportedStates = 0x8F
 
-// PortGroups builds the parameter data of RTPG. With extended the header tells
-// the implicit transition time in seconds.
+// PortGroups builds the parameter data of RTPG. With extended, the header includes the implicit
+// transition time in seconds.
 func PortGroups(gs []PortGroup, extended bool, transition uint8) []byte {
 	b := make([]byte, 4)
 	if extended {
@@ -204,7 +204,7 @@ func PortGroups(gs []PortGroup, extended bool, transition uint8) []byte {
 	return b
 }
 
-// ParsePortGroups reads RTPG data; extended says which header was asked for.
+// ParsePortGroups parses RTPG data. extended must be true if the extended header was requested.
 func ParsePortGroups(b []byte, extended bool) (gs []PortGroup, transition uint8, err error) {
 	p := 4
 	if extended {

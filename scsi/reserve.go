@@ -19,10 +19,10 @@ const (
 	PRExclusiveAccessAR     PRType = 8
 )
 
-// PRTypes lists them all.
+// PRTypes lists all persistent reservation types.
 var PRTypes = []PRType{PRWriteExclusive, PRExclusiveAccess, PRWriteExclusiveRegOnly, PRExclusiveAccessRO, PRWriteExclusiveAllReg, PRExclusiveAccessAR}
 
-// Valid tells whether t is a defined type.
+// Valid reports whether t is a defined type.
 func (t PRType) Valid() bool {
 	switch t {
 	case 1, 3, 5, 6, 7, 8:
@@ -31,13 +31,13 @@ func (t PRType) Valid() bool {
 	return false
 }
 
-// WriteExclusive tells whether reading is open to everyone.
+// WriteExclusive reports whether every initiator may read.
 func (t PRType) WriteExclusive() bool { return t == 1 || t == 5 || t == 7 }
 
-// Registrants tells whether every registrant has access (RO and AR types).
+// Registrants reports whether every registrant has access (RO and AR types).
 func (t PRType) Registrants() bool { return t >= 5 }
 
-// AllRegistrants tells whether every registrant is a holder.
+// AllRegistrants reports whether every registrant is a holder.
 func (t PRType) AllRegistrants() bool { return t >= 7 }
 
 func (t PRType) String() string {
@@ -62,18 +62,18 @@ func (t PRType) String() string {
 // all six types.
 const PRTypeMask = 0xEA01
 
-// TransportID names an initiator port: the iSCSI name and the ISID of its
-// session (SPC-4 7.6.4.7, format code 01b). ISID zero with HasISID false is
-// format code 00b, the initiator device.
+// TransportID identifies an initiator port by its iSCSI name and the ISID of its session (SPC-4
+// 7.6.4.7, format code 01b). With a zero ISID and HasISID false, it identifies the initiator device
+// (format code 00b).
 //
-// Its JSON form stands in the cluster's log: the names of its fields are frozen.
+// Its JSON form is stored in the Raft log, so the field names must not change.
 type TransportID struct {
 	Name    string  `json:"name"`
 	ISID    [6]byte `json:"isid"`
 	HasISID bool    `json:"has_isid,omitempty"`
 }
 
-// String is the iSCSI initiator port name, "NAME,i,0x00023D000001".
+// String returns the iSCSI initiator port name, such as "NAME,i,0x00023D000001".
 func (t TransportID) String() string {
 	if !t.HasISID {
 		return t.Name
@@ -101,7 +101,7 @@ func (t TransportID) Append(b []byte) []byte {
 	return b
 }
 
-// ParseTransportID reads one TransportID and tells its length.
+// ParseTransportID parses one TransportID and also returns its length.
 func ParseTransportID(b []byte) (t TransportID, n int, err error) {
 	if len(b) < 4 {
 		return t, 0, short("transport id", len(b), 4)
@@ -159,7 +159,7 @@ func PRReadKeys(generation uint32, keys []uint64) []byte {
 	return b
 }
 
-// ParseReadKeys reads it.
+// ParseReadKeys parses the data of READ KEYS.
 func ParseReadKeys(b []byte) (generation uint32, keys []uint64, err error) {
 	if len(b) < 8 {
 		return 0, nil, short("read keys data", len(b), 8)
@@ -184,7 +184,7 @@ func PRReadReservation(generation uint32, key uint64, typ PRType) []byte {
 	return append(b, 0, 0, 0, 0, 0, byte(typ)&0xF, 0, 0)
 }
 
-// ParseReadReservation reads it; typ 0 means none is held.
+// ParseReadReservation parses the data of READ RESERVATION. typ is 0 if no reservation is held.
 func ParseReadReservation(b []byte) (generation uint32, key uint64, typ PRType, err error) {
 	if len(b) < 8 {
 		return 0, 0, 0, short("read reservation data", len(b), 8)
@@ -223,7 +223,7 @@ func (c *PRCapabilities) Bytes() []byte {
 	return b
 }
 
-// ParsePRCapabilities reads it.
+// ParsePRCapabilities parses the data of REPORT CAPABILITIES.
 func ParsePRCapabilities(b []byte) (*PRCapabilities, error) {
 	if len(b) < 8 {
 		return nil, short("report capabilities data", len(b), 8)
@@ -241,7 +241,7 @@ type PRFullStatus struct {
 	ID       TransportID
 }
 
-// PRReadFullStatus builds the data.
+// PRReadFullStatus builds the data of READ FULL STATUS.
 func PRReadFullStatus(generation uint32, ds []PRFullStatus) []byte {
 	b := make([]byte, 8)
 	binary.BigEndian.PutUint32(b, generation)
@@ -262,7 +262,7 @@ func PRReadFullStatus(generation uint32, ds []PRFullStatus) []byte {
 	return b
 }
 
-// ParseReadFullStatus reads the descriptors that b holds whole.
+// ParseReadFullStatus returns the generation and the complete descriptors in b.
 func ParseReadFullStatus(b []byte) (generation uint32, ds []PRFullStatus, err error) {
 	if len(b) < 8 {
 		return 0, nil, short("read full status data", len(b), 8)
@@ -287,15 +287,15 @@ func ParseReadFullStatus(b []byte) (generation uint32, ds []PRFullStatus, err er
 	return generation, ds, nil
 }
 
-// PROut is the parameter list of PERSISTENT RESERVE OUT. Its JSON form stands in
-// the cluster's log: the names of its fields are frozen.
+// PROut is the parameter list of PERSISTENT RESERVE OUT. Its JSON form is stored in the Raft log,
+// so the field names must not change.
 type PROut struct {
 	Key     uint64        `json:"key"`     // RESERVATION KEY
 	NewKey  uint64        `json:"new_key"` // SERVICE ACTION RESERVATION KEY
 	SpecIPT bool          `json:"spec_i_pt,omitempty"`
 	AllTGPT bool          `json:"all_tg_pt,omitempty"`
 	APTPL   bool          `json:"aptpl,omitempty"`
-	IDs     []TransportID `json:"ids,omitempty"` // with SPEC_I_PT, or the one of REGISTER AND MOVE
+	IDs     []TransportID `json:"ids,omitempty"` // for SPEC_I_PT, or the single ID of REGISTER AND MOVE
 	// REGISTER AND MOVE only.
 	Unregister bool   `json:"unregister,omitempty"`
 	Port       uint16 `json:"port,omitempty"`
@@ -331,8 +331,8 @@ func (p *PROut) Bytes(sa int) []byte {
 	return b
 }
 
-// ParsePROut reads a parameter list; errors are sense data. Without SPEC_I_PT
-// the list is exactly 24 bytes (SPC-4 6.16.3), else 05/1A/00.
+// ParsePROut parses a parameter list and returns errors as sense data. Without SPEC_I_PT the list
+// must be exactly 24 bytes (SPC-4 6.16.3), or the result is 05/1A/00.
 func ParsePROut(sa int, b []byte) (*PROut, *Sense) {
 	if len(b) < 24 {
 		return nil, Check(IllegalRequest, ASCParamListLength)

@@ -225,7 +225,7 @@ func (a ASC) String() string {
 type FieldPointer struct {
 	InCDB bool   // C/D: in the CDB, else in the parameter data
 	Byte  uint16 // offset of the field's first byte
-	Bit   int8   // most significant bit of the field in that byte, -1 = not told
+	Bit   int8   // most significant bit of the field in that byte; -1 if unspecified
 }
 
 // Sense is decoded sense data. It is also the error that a device server
@@ -245,17 +245,17 @@ type Sense struct {
 	Progress    uint16 // numerator of /65536, with NO SENSE and NOT READY
 }
 
-// Check is a Sense without further fields.
+// Check returns a Sense with only a key and a code.
 func Check(k Key, code ASC) *Sense { return &Sense{Key: k, Code: code} }
 
-// InvalidField is 05/24/00 with a pointer to field id of c.
+// InvalidField returns 05/24/00 with a pointer to the field id of c.
 func InvalidField(c *CDB, id FieldID) *Sense {
 	p := c.Pointer(id)
 	return &Sense{Key: IllegalRequest, Code: ASCInvalidFieldCDB, Pointer: &p}
 }
 
-// InvalidParam is 05/26/00 with a pointer to a byte and bit (-1 = none) of the
-// parameter list.
+// InvalidParam returns 05/26/00 with a pointer to a byte and bit (-1 for none) of the parameter
+// list.
 func InvalidParam(byteOff int, bit int8) *Sense {
 	return &Sense{Key: IllegalRequest, Code: ASCInvalidFieldParam, Pointer: &FieldPointer{Byte: uint16(byteOff), Bit: bit}}
 }
@@ -318,8 +318,8 @@ func (s *Sense) setSKS(b []byte) {
 // FixedLen is the length of fixed format sense data as Fixed builds it.
 const FixedLen = 18
 
-// Fixed is fixed format sense data, response codes 70h and 71h (SPC-4 4.5.3).
-// An INFORMATION that does not fit 32 bits is left out with VALID = 0.
+// Fixed returns fixed format sense data, with response code 70h or 71h (SPC-4 4.5.3). An
+// INFORMATION value that does not fit 32 bits is omitted, with VALID = 0.
 func (s *Sense) Fixed() []byte {
 	b := make([]byte, FixedLen)
 	b[0] = 0x70
@@ -342,8 +342,7 @@ func (s *Sense) Fixed() []byte {
 	return b
 }
 
-// Descriptor is descriptor format sense data, response codes 72h and 73h (SPC-4
-// 4.5.2).
+// Descriptor returns descriptor format sense data, with response code 72h or 73h (SPC-4 4.5.2).
 func (s *Sense) Descriptor() []byte {
 	b := make([]byte, 8, 40)
 	b[0] = 0x72
@@ -367,8 +366,7 @@ func (s *Sense) Descriptor() []byte {
 	return b
 }
 
-// Bytes is the sense data in the format that the D_SENSE bit of the control
-// mode page asks for.
+// Bytes returns the sense data in the format that the D_SENSE bit of the control mode page selects.
 func (s *Sense) Bytes(descriptor bool) []byte {
 	if descriptor {
 		return s.Descriptor()
@@ -376,12 +374,12 @@ func (s *Sense) Bytes(descriptor bool) []byte {
 	return s.Fixed()
 }
 
-// ErrSense tells that sense data could not be read.
+// ErrSense means that sense data could not be parsed.
 var ErrSense = errors.New("malformed sense data")
 
-// ParseSense reads fixed and descriptor format sense data. Trailing bytes are
-// ignored; truncated fixed data (as a short allocation length leaves it) is
-// read as far as it goes, at least to the sense key.
+// ParseSense parses fixed and descriptor format sense data. Trailing bytes are ignored. Fixed
+// format data that a short allocation length has truncated is parsed as far as possible, but must
+// include the sense key.
 func ParseSense(b []byte) (*Sense, error) {
 	if len(b) < 1 {
 		return nil, fmt.Errorf("parse sense: %w: empty", ErrSense)

@@ -34,7 +34,7 @@ type CSCD struct {
 //	    10  blocks   12  source LBA   20  destination LBA
 type CopySegment struct {
 	Type            uint8
-	DestCount       bool // DC: Blocks are of the destination
+	DestCount       bool // DC: Blocks counts destination blocks
 	Source, Dest    uint16
 	Blocks          uint16
 	SrcLBA, DestLBA uint64
@@ -51,7 +51,7 @@ type CopyList struct {
 	Segments []CopySegment
 }
 
-// CopyLimits are what a copy manager takes; they stand in RECEIVE COPY OPERATING
+// CopyLimits holds the limits of a copy manager. They are reported in RECEIVE COPY OPERATING
 // PARAMETERS and in VPD page 8Fh.
 type CopyLimits struct {
 	CSCDs, Segments uint16
@@ -92,9 +92,9 @@ func (l *CopyList) Bytes() []byte {
 	return b
 }
 
-// ParseCopyList reads a parameter list against limits; errors are sense data
-// (SPC-4 6.4.3.4): a truncated list 05/1A/00, too many descriptors 05/26/06 and
-// /08, unsupported ones 05/26/07 and /09. An empty list is no error.
+// ParseCopyList parses a parameter list, checks it against lim and returns errors as sense data
+// (SPC-4 6.4.3.4). A truncated list is 05/1A/00, too many descriptors are 05/26/06 or 05/26/08, and
+// unsupported descriptors are 05/26/07 or 05/26/09. An empty list is not an error.
 func ParseCopyList(b []byte, lim CopyLimits) (*CopyList, *Sense) {
 	if len(b) == 0 {
 		return &CopyList{}, nil
@@ -178,7 +178,7 @@ func (c *CopyStatus) Bytes12() []byte {
 	return b
 }
 
-// ParseCopyStatus reads it.
+// ParseCopyStatus parses the data of RECEIVE COPY STATUS (LID1).
 func ParseCopyStatus(b []byte) (*CopyStatus, error) {
 	if len(b) < 12 {
 		return nil, short("copy status", len(b), 12)
@@ -186,7 +186,7 @@ func ParseCopyStatus(b []byte) (*CopyStatus, error) {
 	return &CopyStatus{b[4] & 0x7F, binary.BigEndian.Uint16(b[5:]), binary.BigEndian.Uint32(b[8:])}, nil
 }
 
-// OperatingParameters is the data of RECEIVE COPY OPERATING PARAMETERS.
+// OperatingParameters returns the data of RECEIVE COPY OPERATING PARAMETERS.
 func (l CopyLimits) OperatingParameters() []byte {
 	b := make([]byte, 44)
 	binary.BigEndian.PutUint16(b[8:], l.CSCDs)
@@ -201,8 +201,8 @@ func (l CopyLimits) OperatingParameters() []byte {
 	return b
 }
 
-// ThirdPartyPage is VPD page 8Fh (SPC-4 7.8.17) with the descriptors supported
-// commands, parameter data and supported descriptors.
+// ThirdPartyPage returns VPD page 8Fh (SPC-4 7.8.17) with three descriptors: Supported Commands,
+// Parameter Data and Supported Descriptors.
 func (l CopyLimits) ThirdPartyPage() []byte {
 	var b []byte
 	add := func(typ uint16, body []byte) {
