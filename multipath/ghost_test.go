@@ -87,7 +87,7 @@ func staleWriteLands(t *testing.T, fences bool) bool {
 		return bytes.Equal(got, same(v))
 	}
 
-	r := newRelay(t, n.at[0]) // it never tells the target that the initiator has closed
+	r := newRelay(t, n.at[0]) // the relay hides the initiator's close from the target
 	dialer := &partitionDialer{portal: r.addr(), admit: make(chan struct{})}
 	o := options(r.addr())
 	o.Session.Dial = dialer.dial

@@ -33,7 +33,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const iqn = "iqn.2026-01.org.example:disks"
 
-// node is a target with two portals, as one of several that have the volume.
+// node is a target with two portals. Several nodes share one volume.
 type node struct {
 	srv  *target.Server
 	conf target.Config
@@ -41,7 +41,7 @@ type node struct {
 	gate *gate
 }
 
-// gate lets commands in by the port's state.
+// gate admits commands according to the port's access state.
 type gate struct{ state *atomic.Uint32 }
 
 func (g gate) Incarnation() target.Incarnation { return 1 }
@@ -85,7 +85,7 @@ func newArray(tb rapid.TB, dev block.Device, states ...scsi.AccessState) *array 
 		n := &node{gate: &gate{a.states[i]}}
 		var ports []netip.AddrPort
 		for k := range 2 {
-			// Port 0 is another one each time; the address tells the two apart.
+			// Both portals use port 0 (any free port), so they need different addresses.
 			ports = append(ports, netip.MustParseAddrPort(fmt.Sprintf("127.0.0.%d:0", k+1)))
 		}
 		n.conf = target.Config{Targets: []target.Target{{IQN: iqn, TPGT: uint16(i + 1), RelPort: uint16(i + 1), Portals: ports, ACL: target.ACL{Open: true},
@@ -117,7 +117,8 @@ func (a *array) groups() (gs []scsi.PortGroup) {
 	return gs
 }
 
-// move gives the nodes' ports these states, in order, and tells all of them.
+// move sets the access states of the nodes' ports, in order, and applies the new states to all
+// nodes.
 func (a *array) move(states ...scsi.AccessState) {
 	for i, s := range states {
 		a.states[i].Store(uint32(s))
@@ -210,7 +211,7 @@ func (o owned) Close() error {
 	return errors.Join(err, o.a.close())
 }
 
-// Two portals of a target are one block.Device like any other.
+// TestConformance runs the block.Device conformance suite over two portals of one target.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
@@ -223,8 +224,8 @@ func TestConformance(t *testing.T) {
 	}})
 }
 
-// relay is a network that keeps what it was given: bytes to the target are held while
-// it is shut, and arrive later, whatever became of who sent them.
+// relay simulates a network that buffers data. While it is blocked, it holds the bytes sent to the
+// target. It delivers them later even if the sender has closed its connection.
 type relay struct {
 	l  net.Listener
 	to string
@@ -341,8 +342,8 @@ func (r *relay) addr() string { return r.l.Addr().String() }
 
 func same(b byte) []byte { return bytes.Repeat([]byte{b}, 4096) }
 
-// Paths are broken again and again under load: no call fails, and every block holds what
-// was acknowledged last.
+// TestPathLoss breaks paths repeatedly under load. No call may fail, and every block must hold its
+// last acknowledged write.
 func TestPathLoss(t *testing.T) {
 	t.Parallel()
 	dev := disk(t, 4<<20)
@@ -387,7 +388,7 @@ func TestPathLoss(t *testing.T) {
 	t.Logf("%d writes", done.Load())
 }
 
-// The logical unit moves from node to node and back; no caller sees it.
+// TestHandover moves the logical unit from node to node and back without any caller noticing.
 func TestHandover(t *testing.T) {
 	t.Parallel()
 	a := newArray(t, disk(t, 1<<20), scsi.AccessOptimized, scsi.AccessStandby)
@@ -429,7 +430,7 @@ func TestHandover(t *testing.T) {
 	t.Logf("20 ms of transition cost %v at most", worst)
 }
 
-// TestAdd: a volume that moves to a node of which the device did not know is followed there.
+// TestAdd checks that the device follows a volume to a node whose path was added after Open.
 func TestAdd(t *testing.T) {
 	t.Parallel()
 	a := newArray(t, disk(t, 1<<20), scsi.AccessOptimized, scsi.AccessStandby)
@@ -460,7 +461,8 @@ func TestAdd(t *testing.T) {
 	}
 }
 
-// TestGrownElsewhere: a volume that grew while no path was there is used to its new end over the next one.
+// TestGrownElsewhere checks that a volume that grew while no path was up is fully usable over the
+// next path.
 func TestGrownElsewhere(t *testing.T) {
 	t.Parallel()
 	m := disk(t, 1<<20)
@@ -484,7 +486,8 @@ func TestGrownElsewhere(t *testing.T) {
 	}
 }
 
-// TestGrownHere: a node that has not heard yet that the volume grew does not speak for the one that serves it.
+// TestGrownHere checks that the stale size from a standby node does not override the new size from
+// the node that serves the volume.
 func TestGrownHere(t *testing.T) {
 	t.Parallel()
 	m := disk(t, 1<<20)
@@ -505,7 +508,8 @@ func TestGrownHere(t *testing.T) {
 	}
 }
 
-// TestGrownIdle: a disk that nobody reads has its new size, since who opens it looks at that first.
+// TestGrownIdle checks that an idle device picks up a new size, because an application that opens
+// the disk reads the size first.
 func TestGrownIdle(t *testing.T) {
 	t.Parallel()
 	m := disk(t, 1<<20)
@@ -516,11 +520,12 @@ func TestGrownIdle(t *testing.T) {
 	if err := m.(block.Resizer).Resize(2 << 20); err != nil {
 		t.Fatal(err)
 	}
-	a.move(scsi.AccessOptimized) // tells its hosts
+	a.move(scsi.AccessOptimized) // notifies the initiators
 	eventually(t, "the new size is known", func() bool { return d.Info().Size == 2<<20 })
 }
 
-// TestCloseFlushes: what was written while a flush passed it by is durable after Close.
+// TestCloseFlushes checks that a write that a concurrent flush did not cover is durable after
+// Close.
 func TestCloseFlushes(t *testing.T) {
 	t.Parallel()
 	m := disk(t, 1<<20)
@@ -543,7 +548,8 @@ func TestCloseFlushes(t *testing.T) {
 	}
 }
 
-// TestCloseInDoubt: Close ends, though nobody can tell what becomes of a write on a path that never comes back.
+// TestCloseInDoubt checks that Close returns even if a write is in doubt on a path that never
+// recovers.
 func TestCloseInDoubt(t *testing.T) {
 	t.Parallel()
 	held := make(chan struct{})
@@ -577,8 +583,8 @@ func TestCloseInDoubt(t *testing.T) {
 	}
 }
 
-// A node that is silent and was deposed: its successor's word settles what is in doubt,
-// long before anything times out.
+// TestDeposed fails over from an unresponsive node. The port states that its successor reports must
+// settle the write in doubt long before any timeout.
 func TestDeposed(t *testing.T) {
 	t.Parallel()
 	a := newArray(t, disk(t, 1<<20), scsi.AccessOptimized, scsi.AccessStandby)
@@ -602,8 +608,8 @@ func TestDeposed(t *testing.T) {
 	t.Logf("served again after 300 ms, written after %v", time.Since(began))
 }
 
-// What the logical unit says itself goes up at once; without a path the caller hears of
-// it after NoPathTimeout, and Close ends who waits.
+// TestErrors checks that errors from the logical unit are returned immediately, that a call without
+// a path fails after NoPathTimeout, and that Close fails the waiting calls.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	bad := fault.New(disk(t, 1<<20), fault.Rule{Ops: fault.Read, Off: 8192, Len: 4096, Err: block.ErrMedium})
@@ -656,7 +662,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// Only paths to the same logical unit are taken, and only a device with a path opens.
+// TestWrongLUN checks that only paths to the same logical unit are used, and that Open fails
+// without a usable path.
 func TestWrongLUN(t *testing.T) {
 	t.Parallel()
 	a := newArray(t, disk(t, 1<<20), scsi.AccessOptimized)

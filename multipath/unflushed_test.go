@@ -165,7 +165,8 @@ func (f flushCounter) Flush(ctx context.Context) error {
 	return f.volatile.Flush(ctx)
 }
 
-// A host uses a LUN without a write cache. The administrator shows the volume in a second target too.
+// A host uses a LUN without a write cache. The administrator also exports the volume through a
+// second target.
 func TestSecondTargetKeepsTheCacheOff(t *testing.T) {
 	dev := flushCounter{volatile{fault.New(disk(t, 1<<20))}, make(chan struct{}, 100)}
 	portal := ownAddress()
