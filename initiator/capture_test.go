@@ -24,15 +24,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// recorder writes what goes through a proxy to a pcap file, as TCP connections to port
-// 3260: capturing it for real takes privileges that a test has not.
+// recorder writes the traffic through a proxy to a pcap file, as TCP connections to port 3260. A
+// real capture would need privileges that the test does not have.
 type recorder struct {
 	t     testing.TB
 	mu    sync.Mutex
 	f     *os.File
 	w     *pcapgo.Writer
 	at    time.Time
-	conns map[int]*[2]uint32 // next sequence numbers: of the initiator, of the target
+	conns map[int]*[2]uint32 // next TCP sequence numbers of the initiator and the target
 	pdus  map[iscsi.Opcode]int
 }
 
@@ -112,16 +112,17 @@ func (r *recorder) tshark(args ...string) string {
 	return string(out)
 }
 
-// marked is what tshark finds to be malformed, or worth a warning.
+// marked returns the packets that tshark reports as malformed or flags with a warning.
 func (r *recorder) marked() string {
 	const warning = 0x600000
 	return r.tshark("-Y", fmt.Sprintf("_ws.malformed || _ws.expert.severity >= %d", warning), "-T", "fields",
 		"-e", "frame.number", "-e", "iscsi.opcode", "-e", "_ws.expert.message")
 }
 
-// tshark decodes what our initiator and our target say to each other, over several
-// connections with both digests, without a malformed or warning mark: login with
-// CHAP, all data phases, task management, asynchronous messages, Rejects, SNACKs.
+// TestCapture checks that tshark decodes the traffic between our initiator and our target without
+// reporting a malformed packet or a warning. The session has several connections and both digests.
+// It covers login with CHAP, all data phases, task management, asynchronous messages, Rejects and
+// SNACKs.
 func TestCapture(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tshark")
@@ -166,7 +167,7 @@ func TestCapture(t *testing.T) {
 	if err := s.LUReset(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-	// A LUN more: an asynchronous event.
+	// Adding a LUN triggers an asynchronous event.
 	more := conf.Targets[0].LUNs[0]
 	more.Number = 5
 	conf.Targets[0].LUNs = append(conf.Targets[0].LUNs, more)
@@ -177,8 +178,8 @@ func TestCapture(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	load(t, d, 1, 1, 0)
-	// SNACKs for nothing. One for data of a command that is gone may come of an abort; one
-	// for a status that was acknowledged costs the connection.
+	// Send SNACKs that match nothing. A SNACK for the data of a finished command can result from an
+	// abort. A SNACK for an acknowledged status makes the target close the connection.
 	l := s.first()
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag}})
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, ITT: 0x7fff, TTT: iscsi.ReservedTag, RunLength: 1}})
@@ -188,8 +189,8 @@ func TestCapture(t *testing.T) {
 	if err := s.AddConnection(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
-	// tshark guesses whether there are data digests, from the first data segment of a
-	// connection, and guesses right when that fits into one packet.
+	// tshark guesses from a connection's first data segment whether data digests are in use. It
+	// guesses correctly if that segment fits in one packet.
 	for range 6 {
 		c := scsi.Read(0, 1)
 		if r, err := s.Exec(t.Context(), 0, c.Bytes(), scsi.DirIn, nil, make([]byte, 512)); err != nil || r.Err() != nil && r.Status != scsi.StatusCheckCondition {
@@ -215,7 +216,7 @@ func TestCapture(t *testing.T) {
 	for _, op := range []iscsi.Opcode{iscsi.OpLoginReq, iscsi.OpLoginResp, iscsi.OpScsiCommand, iscsi.OpScsiResponse, iscsi.OpDataOut, iscsi.OpDataIn, iscsi.OpR2T,
 		iscsi.OpNopOut, iscsi.OpNopIn, iscsi.OpTextReq, iscsi.OpTextResp, iscsi.OpTaskMgmtReq, iscsi.OpTaskMgmtResp, iscsi.OpLogoutReq, iscsi.OpLogoutResp,
 		iscsi.OpSNACK, iscsi.OpReject, iscsi.OpAsync} {
-		// A Reject shows the header that it is about, too.
+		// tshark may count more, because a Reject also contains the rejected header.
 		if want := rec.pdus[op]; want == 0 || seen[op] < want {
 			t.Errorf("%s: %d sent, tshark sees %d", op, want, seen[op])
 		}

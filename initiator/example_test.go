@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 )
 
-// What a URL says. OpenURL logs in with it and gives the disk.
+// This example parses a URL. OpenURL logs in with such a URL and returns the disk.
 func ExampleParseURL() {
 	u, err := initiator.ParseURL("iscsi://alice%correct-horse@192.0.2.1/iqn.2026-01.org.example:disks/1")
 	if err != nil {

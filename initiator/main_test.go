@@ -22,8 +22,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const testIQN = "iqn.2026-01.org.example:initiator"
 
-// tgtd is Debian's iSCSI target as a peer: on a port of 127.0.0.1 and with a control
-// socket of its own.
+// tgtd runs Debian's iSCSI target for interoperability tests, on a port of 127.0.0.1 and with its
+// own control socket.
 type tgtd struct {
 	t      *testing.T
 	dir    string
@@ -35,15 +35,15 @@ type tgtd struct {
 func startTgtd(t *testing.T) *tgtd {
 	t.Helper()
 	testproc.Need(t, "tgtd", "tgtadm")
-	// Unix socket paths are short; t.TempDir's may not be.
+	// Unix socket paths must be short, and t.TempDir may be too long.
 	dir, err := os.MkdirTemp("", "tgtd")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	var last string
-	// Between the choice of a port and its use another process can take it; tgtd then
-	// falls back to 0.0.0.0:3260 without a word, so its portals are looked at.
+	// Another process can take the port before tgtd binds it. tgtd then silently falls back to
+	// 0.0.0.0:3260, so check its portals.
 	for range 5 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -77,7 +77,7 @@ func startTgtd(t *testing.T) *tgtd {
 	return nil
 }
 
-// kill ends tgtd the hard way: it ignores SIGTERM while a target exists.
+// kill stops tgtd with SIGKILL, because it ignores SIGTERM while a target exists.
 func (g *tgtd) kill() {
 	_ = g.cmd.Process.Kill()
 	_ = g.cmd.Wait()
@@ -97,7 +97,7 @@ func (g *tgtd) adm(args ...string) {
 	}
 }
 
-// target makes target tid with one thin LUN of size bytes, open to all.
+// target creates target tid with one thin LUN of size bytes, open to all initiators.
 func (g *tgtd) target(tid int, size int64, params ...string) string {
 	g.t.Helper()
 	iqn := fmt.Sprintf("iqn.2026-01.org.example:t%d", tid)

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// served is our own target with a memory store of size bytes as LUN 0.
+// served starts our own target with a memory backing store of size bytes as LUN 0.
 func served(t testing.TB, size int64) (*target.Server, string) {
 	t.Helper()
 	dev, err := mem.New(size, 512)
@@ -58,8 +58,8 @@ func multiConfig(conns, level int) Config {
 		LoginTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Minute, NopTimeout: time.Minute}
 }
 
-// load writes and reads back over workers; each repeats what went down with its
-// connection, at most retries times.
+// load writes and reads back data from several goroutines. Each retries a command that was lost
+// with its connection, at most retries times.
 func load(t *testing.T, d block.Device, workers, rounds, retries int) {
 	t.Helper()
 	var wg sync.WaitGroup
@@ -113,8 +113,8 @@ func openMulti(t *testing.T, portal string, cfg Config) (*Session, block.Device)
 	return s, d
 }
 
-// Commands go round robin over the connections of one session, and each keeps to its
-// own.
+// TestConnections checks that commands are distributed round robin over the connections of a
+// session, and that each command stays on its connection.
 func TestConnections(t *testing.T) {
 	t.Parallel()
 	srv, at := served(t, 1<<20)
@@ -143,7 +143,7 @@ func TestConnections(t *testing.T) {
 		t.Error(err)
 	}
 	load(t, d, 2, 1, 0)
-	// More than the target allows: as many as it does.
+	// Requesting more connections than the target allows yields the target's maximum.
 	many, _ := openMulti(t, at, func() Config { c := multiConfig(20, 0); c.Path = 1; return c }())
 	if n := len(many.Connections()); n != 8 {
 		t.Errorf("%d connections", n)
@@ -153,8 +153,8 @@ func TestConnections(t *testing.T) {
 	}
 }
 
-// A connection that is lost takes its commands along and nothing else: no gap stays in
-// CmdSN, and it can be added again.
+// TestConnectionLoss checks that a lost connection fails only its own commands, leaves no gap in
+// CmdSN, and can be added again.
 func TestConnectionLoss(t *testing.T) {
 	t.Parallel()
 	srv, at := served(t, 1<<20)
@@ -164,7 +164,7 @@ func TestConnectionLoss(t *testing.T) {
 			if k := pdus.Add(1); k%60 == 0 {
 				return cutOff
 			} else if k%130 == 0 {
-				return badHead // which ends it as well
+				return badHead // this also closes the connection
 			}
 		}
 		return pass
@@ -180,7 +180,7 @@ func TestConnectionLoss(t *testing.T) {
 	if err := s.AddConnection(t.Context(), cid); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.AddConnection(t.Context(), cid); err != nil { // in its own place
+	if err := s.AddConnection(t.Context(), cid); err != nil { // reinstates the connection
 		t.Fatal(err)
 	}
 	load(t, d, 4, 2, 8)
@@ -201,15 +201,15 @@ func waitUntil(t *testing.T, f func() bool) {
 	t.Fatal("it does not come to pass")
 }
 
-// Data that are hurt on their way: at level 0 the session ends and no wrong byte gets
-// through; at level 1 nobody notices.
+// TestDataDigests corrupts data in transit. At error recovery level 0 the session ends and no
+// corrupt data is accepted. At level 1 the caller sees no error.
 func TestDataDigests(t *testing.T) {
 	t.Parallel()
 	for _, conns := range []int{1, 3} {
 		t.Run(fmt.Sprintf("level 1, %d connections", conns), func(t *testing.T) {
 			t.Parallel()
 			srv, at := served(t, 1<<20)
-			var seen, hurt [64]atomic.Int64 // of each kind
+			var seen, hurt [64]atomic.Int64 // by opcode
 			p := newProxy(t, at, func(n int, toTarget bool, h *iscsi.BHS) harm {
 				if h.DataLen() > 0 && h.Opcode() != iscsi.OpReject && seen[h.Opcode()].Add(1)%7 == 2 {
 					hurt[h.Opcode()].Add(1)
@@ -220,7 +220,7 @@ func TestDataDigests(t *testing.T) {
 			defer p.close()
 			s, d := openMulti(t, p.addr(), multiConfig(conns, 1))
 			load(t, d, 6, 4, 0)
-			// A status with sense data, a ping and a text.
+			// Also cover a status with sense data, a ping and a text exchange.
 			for range 10 {
 				c := scsi.Read(1<<30, 1)
 				r, err := s.Exec(t.Context(), 0, c.Bytes(), scsi.DirIn, nil, make([]byte, 512))
@@ -265,7 +265,7 @@ func TestDataDigests(t *testing.T) {
 			}
 			armed.Store(true)
 			var err error
-			for range 3 { // each takes a connection along
+			for range 3 { // each failure closes one connection
 				if toTarget {
 					err = d.WriteAt(t.Context(), b, 0, 0)
 				} else {
@@ -281,8 +281,8 @@ func TestDataDigests(t *testing.T) {
 	})
 }
 
-// Aborts, at any time, of commands whose data are being recovered, and on connections
-// that go.
+// TestAbortsOverConnections aborts commands at arbitrary times, including while their data is being
+// recovered and on connections that fail.
 func TestAbortsOverConnections(t *testing.T) {
 	t.Parallel()
 	srv, at := served(t, 1<<20)
@@ -316,8 +316,8 @@ func TestAbortsOverConnections(t *testing.T) {
 	waitUntil(t, func() bool { return srv.Sessions()[0].Tasks == 0 })
 }
 
-// A target that logs a session out closes its connections in any order; the answer
-// is on one of them, and the others may be gone before it is read.
+// During a session logout, a target closes the connections in any order. The response is on one of
+// them, and the others may close before it is read.
 func TestLogoutWithTheOthersGone(t *testing.T) {
 	t.Parallel()
 	_, at := served(t, 1<<20)
@@ -325,7 +325,7 @@ func TestLogoutWithTheOthersGone(t *testing.T) {
 	p := newProxy(t, at, func(n int, toTarget bool, h *iscsi.BHS) harm {
 		if !toTarget && h.Opcode() == iscsi.OpLogoutResp {
 			self.Load().cutOthers(n)
-			time.Sleep(50 * time.Millisecond) // the initiator sees them go first
+			time.Sleep(50 * time.Millisecond) // the initiator sees them close first
 		}
 		return pass
 	})

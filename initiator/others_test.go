@@ -13,15 +13,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// other is the login of a target that is in no package of Debian's, played with the keys and in the order of its source. Its
-// account is joe with in-secret-12.
+// other simulates the login of a target that Debian does not package, with the keys and the order
+// found in that target's source code. Its account is joe with the secret in-secret-12.
 type other struct {
-	takes   string // algorithms that it knows, the first offered one counts
+	takes   string // supported algorithms; the first one offered is chosen
 	sha1    string // its number for SHA-1
 	free    bool   // it has no account
-	eager   bool   // it takes CHAP up all the same, as LIO does
-	silent  bool   // it hangs up where CHAP is wanted and not offered
-	answers string // in the operational stage
+	eager   bool   // it selects CHAP even without an account, as LIO does
+	silent  bool   // it disconnects if CHAP is required but not offered
+	answers string // its response in the operational stage
 }
 
 var (
@@ -31,7 +31,7 @@ var (
 		"MaxOutstandingR2T=1 DataPDUInOrder=Yes DataSequenceInOrder=Yes DefaultTime2Wait=2 DefaultTime2Retain=20 ErrorRecoveryLevel=0"
 )
 
-// TestOthersLogins: our login at SCST, IET and LIO, with an account and without one.
+// TestOthersLogins logs in to simulations of SCST, IET and LIO, with and without an account.
 func TestOthersLogins(t *testing.T) {
 	t.Parallel()
 	right := &iscsi.CHAPCredentials{User: "joe", Secret: []byte("in-secret-12")}
@@ -40,7 +40,7 @@ func TestOthersLogins(t *testing.T) {
 		name string
 		o    other
 		chap *iscsi.CHAPCredentials
-		want string // in the error
+		want string // expected in the error
 	}{
 		{"SCST", other{takes: "5678", sha1: "6", answers: scstAnswers}, right, ""},
 		{"SCST, open", other{free: true, answers: scstAnswers}, nil, ""},
@@ -92,10 +92,10 @@ func (o other) listen(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// serve answers login requests until the initiator hangs up.
+// serve responds to login requests until the initiator disconnects.
 func (o other) serve(c net.Conn) error {
 	r, w := iscsi.NewReader(iscsi.NewBuffer(c), iscsi.DefaultMaxRecv), iscsi.NewWriter(c, iscsi.DefaultMaxRecv)
-	challenge := []byte("0123456789") // SCST's may be as short
+	challenge := []byte("0123456789") // SCST's challenge can be this short
 	var alg string
 	for stat := iscsi.Serial(0); ; stat++ {
 		h, err := r.Next()
@@ -153,7 +153,8 @@ func (o other) serve(c net.Conn) error {
 	}
 }
 
-// judge compares the answer to the challenge with what the target means by the algorithm.
+// judge verifies the CHAP response with the hash that the target associates with the algorithm
+// number.
 func (o other) judge(alg, answer string, challenge []byte) iscsi.LoginStatus {
 	got, err := iscsi.ParseBinary(answer)
 	if err != nil {

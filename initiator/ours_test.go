@@ -24,7 +24,7 @@ import (
 
 const ourIQN = "iqn.2026-01.org.example:ours"
 
-// memory is a disk for ours.
+// memory returns an in-memory disk for the function ours.
 func memory(tb rapid.TB, size int64, bs int) block.Device {
 	tb.Helper()
 	dev, err := mem.New(size, bs)
@@ -34,7 +34,7 @@ func memory(tb rapid.TB, size int64, bs int) block.Device {
 	return dev
 }
 
-// ours starts our own target with dev as its LUN 0. close ends both.
+// ours starts our own target with dev as its LUN 0. close closes both.
 func ours(tb rapid.TB, dev block.Device) (portal string, close func() error) {
 	tb.Helper()
 	s, err := target.New(target.Options{NopInterval: time.Minute})
@@ -54,7 +54,7 @@ func ours(tb rapid.TB, dev block.Device) (portal string, close func() error) {
 	return at.String(), func() error { return errors.Join(s.Close(), dev.Close()) }
 }
 
-// owned is a device that takes its target with it.
+// owned is a device whose Close also stops its target.
 type owned struct {
 	block.Device
 	target func() error
@@ -72,7 +72,8 @@ func config() initiator.Config {
 	return initiator.Config{InitiatorName: "iqn.2026-01.org.example:initiator", LoginTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Minute}
 }
 
-// A LUN of our target, through our initiator, is a block.Device like any other.
+// TestOursConformance runs the block.Device conformance suite through our initiator against our
+// target.
 func TestOursConformance(t *testing.T) {
 	t.Parallel()
 	for _, bs := range []int{512, 4096} {
@@ -89,8 +90,8 @@ func TestOursConformance(t *testing.T) {
 	}
 }
 
-// Discovery, digests, odd burst sizes, many in flight and contexts that end at any
-// time, our initiator against our target.
+// TestOursUnderLoad runs our initiator against our target with discovery, digests, odd burst sizes,
+// many commands in flight and contexts that are canceled at arbitrary times.
 func TestOursUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, digest := range []string{"None", "CRC32C"} {
@@ -129,7 +130,8 @@ func TestOursUnderLoad(t *testing.T) {
 							want[i] = byte(i>>9*7 + k*31 + round)
 						}
 						off := int64(k) << 20
-						// An aborted write may have happened in part; the whole one after it counts.
+						// An aborted write may be partially applied. The complete write after it
+						// must win.
 						ctx, cancel := context.WithTimeout(t.Context(), time.Duration(k*round)*300*time.Microsecond)
 						_ = d.WriteAt(ctx, want[:512<<10], off, 0)
 						cancel()
@@ -152,7 +154,8 @@ func TestOursUnderLoad(t *testing.T) {
 	}
 }
 
-// TestCacheSwitchedOn: what is flushed is durable also where there was no cache when the logical unit was opened.
+// TestCacheSwitchedOn checks that a flush makes data durable even if the logical unit had no cache
+// when it was opened.
 func TestCacheSwitchedOn(t *testing.T) {
 	t.Parallel()
 	disk, err := mem.New(1<<20, 512)
@@ -176,7 +179,7 @@ func TestCacheSwitchedOn(t *testing.T) {
 		return s
 	}
 	other := login(":other")
-	if _, err := other.OpenLUN(t.Context(), 0); err != nil { // which meets the unit attentions
+	if _, err := other.OpenLUN(t.Context(), 0); err != nil { // consumes the unit attentions
 		t.Fatal(err)
 	}
 	cache := func(on bool) {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// peer is the target's end of one connection, played by a script.
+// peer is the scripted target end of one connection.
 type peer struct {
 	t    *testing.T
 	conn net.Conn
@@ -24,7 +24,7 @@ type peer struct {
 	stat iscsi.Serial // next StatSN
 	exp  iscsi.Serial // ExpCmdSN
 	max  iscsi.Serial // MaxCmdSN that is announced
-	open uint32       // max moves with exp, this far ahead; 0: the script moves it
+	open uint32       // window size that max keeps above exp; if 0, the script moves max
 	h    iscsi.BHS
 	data []byte
 }
@@ -35,8 +35,8 @@ type peerOptions struct {
 	window uint32
 }
 
-// servePeer listens on 127.0.0.1 and plays script on each connection that logs in. It
-// returns the portal; the test waits for all scripts.
+// servePeer listens on 127.0.0.1 and runs script on each connection that logs in. It returns the
+// portal. The test waits for all scripts to finish.
 func servePeer(t *testing.T, o peerOptions, script func(*peer)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -58,10 +58,10 @@ func servePeer(t *testing.T, o peerOptions, script func(*peer)) string {
 	return l.Addr().String()
 }
 
-// playPeer plays script on c after the login, and closes c.
+// playPeer runs script on c after the login, and closes c.
 func playPeer(t *testing.T, c net.Conn, o peerOptions, script func(*peer)) {
 	p := &peer{t: t, conn: c, r: iscsi.NewReader(bufio.NewReader(c), iscsi.DefaultMaxRecv), w: iscsi.NewWriter(c, iscsi.DefaultMaxRecv)}
-	// A script that waits for what never comes fails instead of hanging.
+	// Set a deadline, so that a stuck script fails instead of hanging.
 	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
 	if p.login(o) {
 		script(p)
@@ -111,8 +111,8 @@ func (p *peer) login(o peerOptions) bool {
 	}
 }
 
-// next reads a PDU with its data; false when the connection is gone. Numbers of
-// commands are checked: no gap, none beyond the window.
+// next reads a PDU with its data, and returns false if the connection is closed. It checks that
+// CmdSN has no gap and stays within the window.
 func (p *peer) next() bool {
 	h, err := p.r.Next()
 	if err != nil {
@@ -126,7 +126,7 @@ func (p *peer) next() bool {
 	}
 	p.h = *h
 	if p.data, err = p.r.AppendData(p.data[:0]); errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
-		return false // the initiator gave the connection up while it was sending
+		return false // the initiator dropped the connection while it was sending
 	} else if err != nil {
 		p.t.Errorf("peer: %v", err)
 		return false
@@ -158,7 +158,7 @@ func (p *peer) command() (iscsi.ScsiCommand, bool) {
 	return c, true
 }
 
-// send sends a PDU with the numbers filled in; StatSN moves for those that use one.
+// send sends a PDU with its sequence numbers filled in. It advances StatSN if the PDU consumes one.
 func (p *peer) send(q iscsi.PDU, data ...[]byte) {
 	switch q := q.(type) {
 	case *iscsi.ScsiResponse:
@@ -210,15 +210,15 @@ func (p *peer) raw(q iscsi.PDU, data ...[]byte) {
 	}
 }
 
-// rest plays on until the connection is gone: commands end with GOOD, pings,
-// aborts and logouts are answered.
+// rest serves the connection until it closes. It completes commands with GOOD and responds to
+// pings, aborts and logouts.
 func (p *peer) rest() {
 	for p.next() {
 		p.answer()
 	}
 }
 
-// answer plays the obvious answer to the PDU that was read.
+// answer sends the normal response to the PDU that was just read.
 func (p *peer) answer() {
 	switch p.h.Opcode() {
 	case iscsi.OpScsiCommand:
@@ -238,7 +238,8 @@ func (p *peer) answer() {
 	}
 }
 
-// good ends c with GOOD: a read with bytes 5Ah, a write that was sent whole.
+// good completes c with GOOD. A read returns bytes of 5Ah. A write must already have been sent in
+// full.
 func (p *peer) good(c iscsi.ScsiCommand) {
 	if c.Read {
 		d := make([]byte, c.EDTL)

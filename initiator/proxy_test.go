@@ -11,16 +11,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// proxy stands between initiator and target, follows their PDUs and hurts them. Both
-// digests have to be negotiated.
+// proxy sits between initiator and target, parses their PDUs and corrupts them. Both digests must
+// be negotiated.
 type proxy struct {
 	t      testing.TB
 	l      net.Listener
 	target string
-	// hurt says what becomes of a PDU of full feature phase, on its way to the target
-	// or from it.
+	// hurt decides what happens to each PDU in full feature phase, in either direction.
 	hurt func(conn int, toTarget bool, h *iscsi.BHS) harm
-	// tap sees every byte, nil = nobody.
+	// tap, if not nil, receives every byte.
 	tap func(conn int, toTarget bool, b []byte)
 
 	wg sync.WaitGroup
@@ -35,9 +34,9 @@ type harm int
 
 const (
 	pass    harm = iota
-	badData      // a byte of the data segment is another; without one nothing happens
-	badHead      // a byte of the header
-	cutOff       // the connection ends in the middle of the PDU
+	badData      // corrupt a byte of the data segment, if there is one
+	badHead      // corrupt a byte of the header
+	cutOff       // close the connection in the middle of the PDU
 )
 
 func newProxy(t testing.TB, target string, hurt func(int, bool, *iscsi.BHS) harm, tap ...func(int, bool, []byte)) *proxy {
@@ -66,7 +65,7 @@ func (p *proxy) close() {
 	p.wg.Wait()
 }
 
-// cutOthers ends every connection but one.
+// cutOthers closes every connection except connection n.
 func (p *proxy) cutOthers(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +98,7 @@ func (p *proxy) accept() {
 	}
 }
 
-// pump carries PDUs one way.
+// pump forwards PDUs in one direction.
 func (p *proxy) pump(n int, toTarget bool, dst io.Writer, src io.Reader) {
 	r := bufio.NewReaderSize(src, 64<<10)
 	digests := false

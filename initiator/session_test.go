@@ -40,8 +40,8 @@ func mustLogin(t *testing.T, portal string, cfg Config) *Session {
 	return s
 }
 
-// One misdeed of a target per row: the command in flight, the session and a later
-// command all get the reason, and no byte of it is taken for data.
+// TestTargetMisdeeds has one misbehavior of a target per row. The command in flight, the session
+// and a later command must all report the cause, and no invalid bytes may be accepted as data.
 func TestTargetMisdeeds(t *testing.T) {
 	t.Parallel()
 	crc := iscsi.DefaultWant()
@@ -192,8 +192,8 @@ func TestTargetMisdeeds(t *testing.T) {
 	}
 }
 
-// The data phases of a write, for any parameters that login can agree on: the bytes
-// arrive once, in order, in PDUs and bursts within the limits (§4.2.4, §11.7, §13).
+// TestWritePhases checks the data phases of a write for any negotiable parameters. The bytes must
+// arrive once and in order, in PDUs and bursts within the limits (§4.2.4, §11.7, §13).
 func TestWritePhases(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -278,7 +278,7 @@ func receiveWrite(p *peer, want []byte) error {
 			return fmt.Errorf("unsolicited: %w", err)
 		}
 	}
-	// As many R2Ts at once as are agreed on, answered in order.
+	// Send as many R2Ts at once as were negotiated. They must be served in order.
 	sn := uint32(0)
 	for at := len(got); at < n; {
 		type r2t struct {
@@ -306,8 +306,8 @@ func receiveWrite(p *peer, want []byte) error {
 	return nil
 }
 
-// Commands wait for the window and are sent in order when it opens (§4.2.2.1); those
-// whose context ends meanwhile are never sent.
+// TestCommandWindow checks that commands wait for the window and are sent in order when it opens
+// (§4.2.2.1). A command that is canceled while it waits is never sent.
 func TestCommandWindow(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
@@ -324,7 +324,7 @@ func TestCommandWindow(t *testing.T) {
 		for _, c := range held {
 			p.good(c)
 		}
-		p.max = p.exp // one more, and so on: next() fails the test on CmdSN > MaxCmdSN
+		p.max = p.exp // open the window by one; next fails the test if CmdSN > MaxCmdSN
 		p.send(&iscsi.NopIn{ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag})
 		for p.next() {
 			p.max = p.exp
@@ -373,8 +373,8 @@ func TestCommandWindow(t *testing.T) {
 	wg.Wait()
 }
 
-// A context that ends aborts the task at the target and waits for the confirmation;
-// Data-In that comes later is not written anywhere (§11.5, §11.6).
+// TestAbort checks that canceling a context aborts the task at the target and waits for the
+// confirmation. Data-In that arrives later is not written anywhere (§11.5, §11.6).
 func TestAbort(t *testing.T) {
 	t.Parallel()
 	late := make(chan struct{})
@@ -416,7 +416,8 @@ func TestAbort(t *testing.T) {
 	}
 }
 
-// Task management that is refused or not answered, and abort that is not confirmed.
+// TestTaskManagement covers task management functions that are refused or get no response, and an
+// abort that is not confirmed.
 func TestTaskManagement(t *testing.T) {
 	t.Parallel()
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
@@ -429,7 +430,7 @@ func TestTaskManagement(t *testing.T) {
 		}
 		p.send(&iscsi.TaskMgmtResponse{ITT: p.h.ITT(), Response: iscsi.TaskFunctionNotSupported})
 		_, _ = p.command()
-		for p.next() { // ABORT TASK: silence
+		for p.next() { // ABORT TASK gets no response
 		}
 	})
 	s := mustLogin(t, portal, testConfig())
@@ -461,7 +462,7 @@ func TestTaskManagement(t *testing.T) {
 	wantErr(t, "session", s.Err(), ErrNoAnswer)
 }
 
-// A command that the target rejects ends, the session lives.
+// TestReject checks that a rejected command fails and the session stays up.
 func TestReject(t *testing.T) {
 	t.Parallel()
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
@@ -478,7 +479,7 @@ func TestReject(t *testing.T) {
 	}
 }
 
-// Pings both ways (§11.18, §11.19), and a target that falls silent.
+// TestNop covers pings in both directions (§11.18, §11.19) and a target that stops responding.
 func TestNop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, testNop) // with the real clock, a slow peer would count as silent
@@ -503,7 +504,7 @@ func testNop(t *testing.T) {
 					answered = true
 					continue
 				}
-				if pings.Add(1) == 3 { // and then silence
+				if pings.Add(1) == 3 { // stop responding
 					if !answered {
 						t.Error("our NOP-In was not answered")
 					}
@@ -529,7 +530,8 @@ func testNop(t *testing.T) {
 	}
 }
 
-// The target asks for logout (§11.9): what is in flight ends, nothing new begins.
+// TestAsyncLogout has the target request a logout (§11.9). Commands in flight complete, and no new
+// command starts.
 func TestAsyncLogout(t *testing.T) {
 	t.Parallel()
 	asked := make(chan iscsi.Async, 1)
@@ -573,8 +575,9 @@ func TestAsyncLogout(t *testing.T) {
 	wantErr(t, "session", s.Err(), ErrClosed)
 }
 
-// Messages that change something while the session goes on: SendTargets of one's own
-// target in parts, a SCSI event, and a request to negotiate (§11.9, §13.3, §13.12).
+// TestTextInFullFeaturePhase covers exchanges within a running session: SendTargets for the
+// session's own target in several parts, a SCSI event, and a request to renegotiate (§11.9, §13.3,
+// §13.12).
 func TestTextInFullFeaturePhase(t *testing.T) {
 	t.Parallel()
 	list := "TargetName=" + peerIQN + "\x00TargetAddress=10.0.0.1:3260,1\x00TargetAddress=[fe80::1]:3260,2\x00"
@@ -649,7 +652,7 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 	}
 }
 
-// A changed capacity is seen with the unit attention that tells of it.
+// TestCapacityChanged checks that the device picks up a new capacity from the unit attention.
 func TestCapacityChanged(t *testing.T) {
 	t.Parallel()
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
@@ -685,7 +688,8 @@ func TestCapacityChanged(t *testing.T) {
 	}
 }
 
-// A logical unit that grew is used to its new end, also where the target tells nobody.
+// TestCapacityChangedSilently checks that a grown logical unit is fully usable even if the target
+// does not report the change.
 func TestCapacityChangedSilently(t *testing.T) {
 	t.Parallel()
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
@@ -712,7 +716,8 @@ func TestCapacityChangedSilently(t *testing.T) {
 	}
 }
 
-// Whatever bytes a target sends after login: no panic, no hang, and the session ends.
+// FuzzSession sends arbitrary bytes after login. The initiator must not panic or hang, and the
+// session must end.
 func FuzzSession(f *testing.F) {
 	var b iscsi.BHS
 	for _, p := range []iscsi.PDU{&iscsi.DataIn{Final: true, HasStatus: true, ITT: 1 << 16, TTT: iscsi.ReservedTag, StatSN: 0xfffffff2}, &iscsi.R2T{ITT: 1 << 16, TTT: 1, Length: 512},
@@ -742,7 +747,7 @@ func FuzzSession(f *testing.F) {
 	})
 }
 
-// Logout waits for what is in flight.
+// TestLogoutDrains checks that Logout waits for the commands in flight.
 func TestLogoutDrains(t *testing.T) {
 	t.Parallel()
 	received := make(chan struct{})
@@ -771,8 +776,8 @@ func TestLogoutDrains(t *testing.T) {
 	}
 }
 
-// Redirection in login, 1/1 and 1/2, also where CHAP is asked for only at the end,
-// and a circle of it (§11.13.5).
+// TestRedirect covers login redirection with status 1/1 and 1/2, including a final target that
+// requires CHAP, and a redirection loop (§11.13.5).
 func TestRedirect(t *testing.T) {
 	t.Parallel()
 	for _, st := range []iscsi.LoginStatus{iscsi.StatusMovedTemporarily, iscsi.StatusMovedPermanently} {
@@ -806,7 +811,8 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
-// A portal that accepts and says nothing, and one that is not there.
+// TestLoginTimeout covers a portal that accepts the connection but never responds, and one that is
+// not listening.
 func TestLoginTimeout(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", testproc.FreeAddr(t))
@@ -839,7 +845,8 @@ func TestLoginTimeout(t *testing.T) {
 	}
 }
 
-// SendTargets in parts: names and pairs cut anywhere, several text responses.
+// TestDiscoverInParts splits a SendTargets response over several text responses, at arbitrary
+// points within names and pairs.
 func TestDiscoverInParts(t *testing.T) {
 	t.Parallel()
 	var text []byte
@@ -877,7 +884,7 @@ func TestDiscoverInParts(t *testing.T) {
 			if n == len(text) {
 				r.TTT, r.Continue, r.Final = iscsi.ReservedTag, false, true
 			}
-			p.send(&iscsi.NopIn{ITT: iscsi.ReservedTag, TTT: 0x1234}) // in the way
+			p.send(&iscsi.NopIn{ITT: iscsi.ReservedTag, TTT: 0x1234}) // interrupts the exchange
 			if !p.next() || p.h.Opcode() != iscsi.OpNopOut {
 				t.Error("NOP-In during discovery was not answered")
 			}
@@ -900,7 +907,8 @@ func TestDiscoverInParts(t *testing.T) {
 	}
 }
 
-// What a device does with statuses: some are repeated, some become block's errors.
+// TestDeviceStatus checks which statuses a device retries and which it maps to the errors of
+// package block.
 func TestDeviceStatus(t *testing.T) {
 	t.Parallel()
 	sense := func(k scsi.Key, a scsi.ASC) []byte { return scsi.Check(k, a).Fixed() }
@@ -908,7 +916,7 @@ func TestDeviceStatus(t *testing.T) {
 		name   string
 		status scsi.Status
 		sense  []byte
-		times  int // how often it is answered before GOOD
+		times  int // how often the status is returned before GOOD
 		tries  int // commands that the target sees
 		want   error
 	}{
@@ -963,7 +971,8 @@ func TestDeviceStatus(t *testing.T) {
 	}
 }
 
-// A flush that failed fails for ever, though the target's second answer is GOOD.
+// TestStickyFlush checks that every flush after a failed one fails too, even if the target then
+// returns GOOD.
 func TestStickyFlush(t *testing.T) {
 	t.Parallel()
 	portal := servePeer(t, peerOptions{}, func(p *peer) {
@@ -1027,8 +1036,8 @@ func TestISID(t *testing.T) {
 	}
 }
 
-// In steady state a command costs no allocation: the task, its tags, the queues and
-// the codec's memory are used again.
+// TestExecAllocs checks that a command allocates nothing in steady state, because the task, its
+// tags, the queues and the codec's memory are reused.
 func TestExecAllocs(t *testing.T) {
 	portal := servePeer(t, peerOptions{}, (*peer).rest)
 	s := mustLogin(t, portal, testConfig())
@@ -1039,14 +1048,14 @@ func TestExecAllocs(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	// The scripted peer runs in this process and makes a data slice and a PDU for each
-	// command; the initiator makes nothing.
+	// The scripted peer runs in this process and allocates a data slice and a PDU for each command.
+	// The initiator allocates nothing.
 	if n > 2 {
 		t.Errorf("%v allocations a command, 2 of them the peer's", n)
 	}
 }
 
-// queuedLocked is the number of commands that wait for the window.
+// queuedLocked returns the number of commands that are waiting for the window.
 func (s *Session) queuedLocked() (n int) {
 	for _, l := range s.mu.links {
 		n += l.mu.cmds.len()

@@ -40,8 +40,8 @@ func open(t *testing.T, portal, iqn string, lun scsi.LUN, cfg Config) (*Session,
 	return s, d
 }
 
-// Discovery, login and every call of block.Device against tgtd; the backing file is
-// the judge.
+// TestTgtdDevice runs discovery, login and every method of block.Device against tgtd, and verifies
+// the results in the backing file.
 func TestTgtdDevice(t *testing.T) {
 	t.Parallel()
 	g := startTgtd(t)
@@ -140,7 +140,7 @@ func TestTgtdDevice(t *testing.T) {
 	buf := make([]byte, 1024)
 	wantErr(t, "read past the end", d.ReadAt(ctx, buf, size-512), block.ErrOutOfRange)
 	wantErr(t, "misaligned write", d.WriteAt(ctx, buf, 100, 0), block.ErrMisaligned)
-	// Past our own check, by a bare command: the target's word.
+	// Bypass our own range check with a raw command, to get the target's error.
 	c := scsi.Read(size/512, 1)
 	r, err := s.Exec(ctx, 1, c.Bytes(), scsi.DirIn, nil, buf[:512])
 	if err != nil || r.Status != scsi.StatusCheckCondition || r.N != 0 {
@@ -150,7 +150,8 @@ func TestTgtdDevice(t *testing.T) {
 	if !errors.As(r.Err(), &se) || se.Key != scsi.IllegalRequest || se.Code != scsi.ASCLBAOutOfRange {
 		t.Errorf("read past the end: %v", r.Err())
 	}
-	// Residuals: the command wants one block, the buffer has room for two, and for none.
+	// Check residuals by reading one block into a buffer that is too large, and into one that is
+	// too small.
 	c = scsi.Read(0, 1)
 	if r, err = s.Exec(ctx, 1, c.Bytes(), scsi.DirIn, nil, buf); err != nil || r.N != 512 || r.Residual != 512 || !bytes.Equal(buf[:512], model[:512]) {
 		t.Errorf("underflow: %+v, %v", r, err)
@@ -161,7 +162,7 @@ func TestTgtdDevice(t *testing.T) {
 	if err := s.LUReset(ctx, 1); err != nil {
 		t.Error(err)
 	}
-	// The reset left a unit attention, which the device takes in its stride.
+	// The reset left a unit attention, which the device handles transparently.
 	if err := d.ReadAt(ctx, buf, 0); err != nil || !bytes.Equal(buf, model[:1024]) {
 		t.Errorf("read after reset: %v", err)
 	}
@@ -178,7 +179,7 @@ func TestTgtdDevice(t *testing.T) {
 	wantErr(t, "command after logout", err, ErrClosed)
 }
 
-// A LUN of tgtd is a block.Device like any other.
+// TestTgtdConformance runs the block.Device conformance suite against a LUN of tgtd.
 func TestTgtdConformance(t *testing.T) {
 	t.Parallel()
 	g := startTgtd(t)
@@ -195,7 +196,8 @@ func TestTgtdConformance(t *testing.T) {
 	}})
 }
 
-// Many callers at once, each on its own stretch, with digests and queue depths.
+// TestTgtdManyInFlight runs many concurrent callers, each on its own range, with various digests
+// and queue depths.
 func TestTgtdManyInFlight(t *testing.T) {
 	t.Parallel()
 	g := startTgtd(t)
@@ -320,8 +322,8 @@ func TestTgtdCHAP(t *testing.T) {
 	}
 }
 
-// tgtd dies under load: every call in flight ends with the session's error, nothing
-// is repeated, nobody is left behind.
+// TestTgtdDies kills tgtd under load. Every call in flight must fail with the session's error,
+// without a retry, and none may be left waiting.
 func TestTgtdDies(t *testing.T) {
 	t.Parallel()
 	g := startTgtd(t)
@@ -361,8 +363,8 @@ func TestTgtdDies(t *testing.T) {
 	}
 }
 
-// Contexts that end at any time abort what they cover and nothing else: the session
-// lives, and the data of other callers are right.
+// TestTgtdAbort cancels contexts at arbitrary times. Only their own commands are aborted, so the
+// session stays up and other callers' data is correct.
 func TestTgtdAbort(t *testing.T) {
 	t.Parallel()
 	g := startTgtd(t)
@@ -390,7 +392,7 @@ func TestTgtdAbort(t *testing.T) {
 					wantErr(t, "aborted call", err, context.DeadlineExceeded)
 				}
 				cancel()
-				clear(buf) // the session must not touch it any more; the race detector looks
+				clear(buf) // the race detector checks that the session no longer uses buf
 			}
 		})
 	}
