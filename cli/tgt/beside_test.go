@@ -18,8 +18,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// A targets.conf that is made by chance, in every way of writing one, gives the commands that the
-// real tgt-admin prints for it. What we say differently is in sameCommands.
+// TestBesideTgtAdmin generates random targets.conf files in all syntax variants and compares our
+// commands with those that the original tgt-admin prints. sameCommands handles the intended
+// differences.
 func TestBesideTgtAdmin(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgt-admin", "perl")
@@ -33,7 +34,8 @@ func TestBesideTgtAdmin(t *testing.T) {
 		api.PathAccounts: api.List[api.Account]{},
 	})
 
-	// The programs that it starts: there is no daemon to ask, and no disk is in use.
+	// Stub out the commands that tgt-admin runs, so that it needs no daemon and finds no disk in
+	// use.
 	bin := t.TempDir()
 	for name, code := range map[string]string{"tgtadm": "0", "lsof": "1", "sg_inq": "0", "sg_readcap": "0"} {
 		if err := os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\nexit "+code+"\n"), 0o700); err != nil {
@@ -74,12 +76,12 @@ var (
 	lunRE      = regexp.MustCompile(`--op update --mode logicalunit --tid (\d+) --lun=(\d+)`)
 )
 
-// sameCommands gives the commands of an output, without what is meant to differ: secrets are not
-// shown, a LUN's identity is its volume's, and names let nobody else in. Perl gives the parameters of
-// a LUN in no order.
+// sameCommands returns the commands in an output, with the intended differences removed. We hide
+// secrets, take a LUN's identity from its volume, and do not add ALL next to name rules. Perl emits
+// the parameters of a LUN in random order.
 func sameCommands(out string, real bool) []string {
 	var l []string
-	named := map[string]bool{} // targets that have names, and no address
+	named := map[string]bool{} // targets with name rules but no address rule
 	for line := range strings.Lines(out) {
 		line = strings.Join(strings.Fields(line), " ")
 		if !strings.HasPrefix(line, "tgtadm ") {
@@ -125,7 +127,7 @@ func (g *confWriter) one(of ...string) string { return of[g.r.IntN(len(of))] }
 
 func (g *confWriter) some(n int) bool { return g.r.IntN(n) == 0 }
 
-// store makes a disk and gives its path, which may have a blank.
+// store creates a disk and returns its path, which may contain a space.
 func (g *confWriter) store(t *testing.T, n int) string {
 	path := filepath.Join(g.dir, fmt.Sprintf("%s%d", g.one("disk", "a disk-", "Z"), n))
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
@@ -134,7 +136,7 @@ func (g *confWriter) store(t *testing.T, n int) string {
 	return path
 }
 
-// line writes a directive in one of the ways in which it can stand.
+// line formats a directive in a random one of its valid forms.
 func (g *confWriter) line(key, value string) string {
 	between := g.one(" ", " ", "\t", "  \t ", " = ", "=")
 	if g.some(6) {
@@ -154,7 +156,7 @@ func (g *confWriter) user() string {
 
 const cachePageBytes = ":0:0xff:0xff:0:0:0xff:0xff:0xff:0xff:0x80:0x14:0:0:0:0:0:0"
 
-// lunDirectives writes some of those that a LUN may have.
+// lunDirectives returns a random selection of LUN directives.
 func (g *confWriter) lunDirectives(number int) string {
 	out := ""
 	add := func(key, value string) {
@@ -188,7 +190,7 @@ func (g *confWriter) lunDirectives(number int) string {
 	return out
 }
 
-// target writes one, in one or several blocks.
+// target returns the text of a target, in one or several blocks.
 func (g *confWriter) target(t *testing.T, n int, tid bool) string {
 	var parts []string
 	disks := g.r.IntN(4)
@@ -246,7 +248,7 @@ func (g *confWriter) target(t *testing.T, n int, tid bool) string {
 	if tid {
 		parts = append(parts, g.line("controller_tid", fmt.Sprint(n*3+2)))
 	}
-	// Addresses stay in order, and so do users: the commands are.
+	// Keep the order of addresses and users, because it determines the order of the commands.
 	if g.some(2) {
 		slices.Reverse(parts[:disks])
 	}
@@ -264,7 +266,8 @@ func (g *confWriter) target(t *testing.T, n int, tid bool) string {
 	return out
 }
 
-// write makes the files: the targets stand in the first, in a folder, or in files that a pattern finds.
+// write creates the files. The targets are in the main file, in an included directory, or in files
+// that a pattern matches.
 func (g *confWriter) write(t *testing.T) {
 	main := g.one("", "\ufeff", "# disks of the backup host\n")
 	if g.some(2) {
@@ -289,7 +292,7 @@ func (g *confWriter) write(t *testing.T) {
 		name := fmt.Sprintf("conf.d/%c%d.conf", 'a'+g.r.IntN(3), n)
 		g.files[name] = text
 	}
-	// Some of these name files that others have named.
+	// Some of these includes name files that have already been included.
 	switch g.r.IntN(5) {
 	case 0:
 		main += "include " + g.dir + "/conf.d/*.conf\n"
@@ -317,7 +320,7 @@ func (g *confWriter) write(t *testing.T) {
 	}
 }
 
-// checkSecrets compares what no output of ours shows.
+// checkSecrets compares the secrets, which our output never shows.
 func (g *confWriter) checkSecrets(t *testing.T, seed uint64, conf, real string) {
 	es, _, err := readConf(disk, conf)
 	if err != nil {

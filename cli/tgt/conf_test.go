@@ -19,7 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
 )
 
-// A disk that is another target's already is told by any of its names, before anything is made.
+// A disk that another target already uses is detected under any of its names, before anything is
+// created.
 func TestDiskUnderAnotherName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -52,7 +53,7 @@ func TestDiskUnderAnotherName(t *testing.T) {
 	}
 }
 
-// The disk of a host is not taken for one of the same name on the node that leads the cluster.
+// A disk on this node is not confused with a disk of the same name on the leader.
 func TestDiskOfThisHost(t *testing.T) {
 	t.Parallel()
 	img := filepath.Join(t.TempDir(), "disk")
@@ -78,7 +79,7 @@ func TestDiskOfThisHost(t *testing.T) {
 	}
 }
 
-// mem is a file system in memory. A folder is there if a file lies in it.
+// mem returns an in-memory filesystem. A directory exists if it contains a file.
 func mem(m map[string]string) files {
 	stat := func(p string) (fs.FileInfo, error) {
 		if _, ok := m[p]; ok {
@@ -207,7 +208,7 @@ func TestConf(t *testing.T) {
 	if !c.ignoreErrors || c.controlPort != "3" || fmt.Sprint(c.incoming, *c.outgoing) != "[[a b]] [c d]" || len(c.targets) != 3 {
 		t.Fatalf("%+v", c)
 	}
-	// By name, as tgt-admin takes them.
+	// Targets are sorted by name, as in tgt-admin.
 	if c.targets[1].iqn != "iqn.2013-05.x:a" || c.targets[2].luns[0].params[0] != [2]string{"readonly", "1"} {
 		t.Fatalf("included: %+v %+v", c.targets[1], c.targets[2].luns[0])
 	}
@@ -236,7 +237,7 @@ func TestConf(t *testing.T) {
 	if fmt.Sprint(set, b.more) != "[removable online mode_page readonly] [removable=1]" {
 		t.Fatalf("%v %v", set, b.more)
 	}
-	// What says nothing here is told once, with its line.
+	// Each ignored directive is reported once, with its line number.
 	notes := strings.Join(c.notes, "\n")
 	for _, k := range []string{"scsi_id", "scsi_sn", "vendor_id", "product_id", "product_rev", "sense_format", "path", "lbppbe", "la_lba",
 		"optimal_xfer_gran", "optimal_xfer_len", "thin_provisioning", "bsopts"} {
@@ -249,7 +250,7 @@ func TestConf(t *testing.T) {
 	}
 }
 
-// As people write them, and as the real tool reads them.
+// TestConfForms checks that files as people write them are parsed as the original tool parses them.
 func TestConfForms(t *testing.T) {
 	t.Parallel()
 	const a, b = "iqn.2013-05.x:a", "iqn.2013-05.x:b"
@@ -257,7 +258,7 @@ func TestConfForms(t *testing.T) {
 	for _, x := range []struct {
 		name, text string
 		more       map[string]string
-		want       string // targets with their LUNs, and what else the case is about
+		want       string // targets with their LUNs, and other details under test
 		note       string
 	}{
 		{name: "two blocks are one", text: in("backing-store /a\nincominguser joe 123456789012") + in("backing-store /b\nbacking-store /a\nMaxBurstLength 4096"),
@@ -314,7 +315,7 @@ func TestConfForms(t *testing.T) {
 	}
 }
 
-// Where targets are registered is told in an order that tgtadm takes.
+// The iSNS settings are applied in an order that tgtadm accepts.
 func TestRegistrationOfTheFile(t *testing.T) {
 	t.Parallel()
 	c, err := load(map[string]string{"/etc/tgt/targets.conf": "iSNS On\niSNSServerPort 3206\niSNSServerIP 192.0.2.1\niSNSAccessControl Off\n"})
@@ -326,7 +327,7 @@ func TestRegistrationOfTheFile(t *testing.T) {
 	}
 }
 
-// shortly is a configuration in one line.
+// shortly summarizes a configuration in one line.
 func (c *conf) shortly() string {
 	var out []string
 	for _, t := range c.targets {
@@ -412,8 +413,8 @@ func TestConfErrors(t *testing.T) {
 	}
 }
 
-// FuzzTargetsConf: no text makes the parser fail in another way than by an error
-// that names a line, and what it takes gives a plan.
+// FuzzTargetsConf checks that the parser fails only with an error that names a line, and that every
+// accepted configuration yields a plan.
 func FuzzTargetsConf(f *testing.F) {
 	f.Add(everyDirective, "<target iqn.2013-05.x:b>\nbacking-store /b\n</target>\n")
 	f.Add("include /etc/tgt/x/*.conf\n<target iqn.a:b>\\\n</target>", "include /etc/tgt/targets.conf")

@@ -16,10 +16,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
 )
 
-// fake answers from documents, by path.
+// fake starts an API server that returns a fixed response for each path, and returns its socket.
 func fake(t *testing.T, answers map[string]any) (socket string) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tg") // the path of a socket is short
+	dir, err := os.MkdirTemp("", "tg") // a socket path must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,8 +48,7 @@ func fake(t *testing.T, answers map[string]any) (socket string) {
 	return socket
 }
 
-// Initiators name themselves, and targets have aliases: what the tools print of them stays
-// text.
+// Initiator names and aliases come from outside, so the tools must print them as harmless text.
 func TestForeignNamesStayText(t *testing.T) {
 	t.Parallel()
 	const iqn = "iqn.2026-01.org.x:a"

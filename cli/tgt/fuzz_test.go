@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FuzzCommandLine: whatever stands on a command line, the tools refuse it in one of
-// their own ways or understand it within the limits that the API has.
+// FuzzCommandLine checks that the tools either reject a command line with one of their own errors
+// or parse it into values within the API's limits.
 func FuzzCommandLine(f *testing.F) {
 	for _, s := range []string{
 		"--lld iscsi --op new --mode target --tid 1 -T iqn.2013-05.com.magedu:tsan.disk1", "-L iscsi -onew -mlu -t1 -l0x2 -b/dev/sda5 -y 4096", "-lld iscsi --op=show --mode=tgt --tid=",

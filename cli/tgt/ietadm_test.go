@@ -53,7 +53,7 @@ func TestReadIET(t *testing.T) {
 		}
 	}
 
-	// As people write them, and as ietd reads them.
+	// Files as people write them must be parsed as ietd parses them.
 	for _, c := range []struct{ text, want, note string }{
 		{a + "\tLun 0 Path=/dev/sdc,Type=fileio,ScsiId=xyz,ScsiSN=xyz\t# the first\n\tMaxConnections\t\t1\t\t# of a session\n\t\t\t\t# only one\nInitialR2T Yes # Wait",
 			"0=/dev/sdc MaxConnections=1 InitialR2T=Yes", "ScsiId: what initiators know"},
@@ -87,7 +87,8 @@ func TestReadIET(t *testing.T) {
 	}
 }
 
-// Who may log in stands in files of their own. Nobody gets in whom ietd kept out.
+// ietd keeps its access rules in separate files. The import must not admit an initiator that ietd
+// denied.
 func TestIETAccess(t *testing.T) {
 	t.Parallel()
 	const a, everybody = "iqn.2001-04.x:a", "-I ALL"

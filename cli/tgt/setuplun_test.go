@@ -26,7 +26,7 @@ func TestSetupLUNCommandLine(t *testing.T) {
 	}
 }
 
-// Perl's rules, which are not getopt's.
+// TestPerlOptions covers the rules of Perl's Getopt::Long, which differ from getopt's.
 func TestPerlOptions(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// What the real tgtadm 1.0.85 says of command lines that it does not send
-// (captured beside it).
+// TestCommandLine checks the messages for command lines that tgtadm rejects without contacting its
+// daemon. They were captured from the original tgtadm 1.0.85.
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	const try = "\nTry `tgtadm --help' for more information.\n"
