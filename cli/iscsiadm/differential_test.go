@@ -34,7 +34,7 @@ func TestAgainstOpenISCSI(t *testing.T) {
 	g := &generator{}
 	c.configure("")
 	g.nodeNames = c.checkEverySetting("-m node -T " + drawnTargets[0] + " -p 127.0.0.1:3260,1")
-	// With a password_in, the test's target would have to prove itself in each discovery.
+	// With a password_in, the test's target would have to authenticate in each discovery.
 	g.discoveryNames = slices.DeleteFunc(c.checkEverySetting("-m discoverydb -t st -p 127.0.0.1"), func(n string) bool { return strings.HasSuffix(n, "password_in") })
 
 	first := testproc.Number(t, "SIM_FROM", 1)

@@ -72,7 +72,8 @@ func (g *generator) setting(names []string, tab table) assignment {
 	return assignment{name, value}
 }
 
-// baseConfig sets what has another default here than in open-iscsi, and a timeout for a busy machine.
+// baseConfig sets the settings whose defaults differ from open-iscsi's, and a timeout for a busy
+// machine.
 const baseConfig = `node.session.auth.chap_algs = MD5
 node.session.iscsi.MaxOutstandingR2T = 1
 node.conn[0].timeo.login_timeout = 30

@@ -24,7 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// TestMain is also the process that holds disks.
+// TestMain also acts as the holder process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 3 && os.Args[1] == "compat" {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -39,14 +39,14 @@ const (
 	hostName = "iqn.2026-01.x:host"
 )
 
-// host runs the tool, with records of its own.
+// host runs iscsiadm with its own record directory.
 type host struct {
 	*testing.T
 	dir string
 }
 
 func newHost(t *testing.T) *host {
-	// Not t.TempDir: its path may be longer than a socket's name may be.
+	// t.TempDir is not used, because its path may be too long for a socket.
 	dir, err := os.MkdirTemp("", "ia")
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func newHost(t *testing.T) *host {
 	h.write("iscsid.conf", "") // The machine's own file must not apply.
 	t.Cleanup(func() {
 		h.run("-m session -u")
-		pids, _ := filepath.Glob(filepath.Join(dir, "disks", "*", "pid")) // of what could not be ended in order
+		pids, _ := filepath.Glob(filepath.Join(dir, "disks", "*", "pid")) // holders that did not stop cleanly
 		for _, f := range pids {
 			b, _ := os.ReadFile(f)
 			if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil {
@@ -71,7 +71,7 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-// run gives everything that the tool writes, and its exit code if that is not 0.
+// run returns all output of the tool, followed by its exit code if that is not 0.
 func (h *host) run(line string) string {
 	var out bytes.Buffer
 	if code := Main(context.WithoutCancel(h.Context()), strings.Fields(line), IO{Out: &out, Err: &out, Dir: h.dir}); code != 0 {
@@ -109,7 +109,7 @@ func (h *host) expect(line string, code int, texts ...string) string {
 	return out
 }
 
-// does wants an output.
+// does runs a command line and checks its exact output.
 func (h *host) does(line, want string) {
 	h.Helper()
 	if got := h.run(line); got != want {
@@ -117,7 +117,7 @@ func (h *host) does(line, want string) {
 	}
 }
 
-// What is said about records is what open-iscsi says.
+// TestRecords checks that the output about records matches open-iscsi's.
 func TestRecords(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
@@ -162,7 +162,7 @@ func TestRecords(t *testing.T) {
 	}
 }
 
-// serveDisk offers a disk of 1 MiB as LUN 1 to the host, by CHAP if secret is given.
+// serveDisk serves a 1 MiB disk to the host as LUN 1. It requires CHAP if secret is not empty.
 func serveDisk(t *testing.T, secret string) (portal string, read func(off int64, n int) []byte) {
 	return serveGated(t, secret, target.Open{})
 }
@@ -200,7 +200,7 @@ func serveGated(t *testing.T, secret string, g target.Gate) (portal string, read
 	}
 }
 
-// Discovery, login, a disk that programs use, logout: the whole way without a kernel's initiator.
+// TestSession covers discovery, login, use of the disk and logout, all without a kernel initiator.
 func TestSession(t *testing.T) {
 	t.Parallel()
 	portal, read := serveDisk(t, "")
@@ -220,7 +220,7 @@ func TestSession(t *testing.T) {
 		t.Fatalf("-P 3:\n%s", tree)
 	}
 
-	if !strings.HasSuffix(m[1], ".sock") { // there is FUSE
+	if !strings.HasSuffix(m[1], ".sock") { // FUSE is available
 		f, err := os.OpenFile(m[1], os.O_RDWR, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -242,7 +242,7 @@ func TestSession(t *testing.T) {
 	}
 	h.does("-m session", "iscsiadm: No active sessions.\n(exit status 21)\n")
 
-	// A process that was killed leaves no session behind, and the next login has another number.
+	// A killed holder leaves no session behind, and the next login gets a new session ID.
 	h.does("-m node -L manual", "Logging in to "+on+"\nLogin to "+on+" successful.\n")
 	b, err := os.ReadFile(filepath.Join(h.dir, "disks", "2", "pid"))
 	if err != nil {
@@ -268,7 +268,7 @@ func TestSession(t *testing.T) {
 	_ = os.RemoveAll(filepath.Join(h.dir, "disks", "2"))
 }
 
-// standby is a port that does not serve, until it does.
+// standby is a port that is in standby until serves is set.
 type standby struct {
 	target.Open
 	serves atomic.Bool
@@ -281,8 +281,8 @@ func (g *standby) Enter(target.Incarnation, target.Op, target.Boot) error {
 	return target.ErrStandby
 }
 
-// A login at a node that does not serve the disk succeeds, as the kernel's does, and says what is the
-// matter. The disk is there once it is served.
+// A login to a node that does not serve the disk succeeds, as with the kernel's initiator, and
+// reports why the disk is missing. The disk is attached once it is served.
 func TestDisksOfAnotherNode(t *testing.T) {
 	t.Parallel()
 	g := &standby{}
@@ -313,7 +313,7 @@ func TestRefusals(t *testing.T) {
 	if out := h.run("-m discovery -t st -p 127.0.0.1:1"); !strings.Contains(out, "connection refused") || !strings.HasSuffix(out, "encountered connection failure\n(exit status 4)\n") {
 		t.Errorf("nobody listens: %s", out)
 	}
-	h.does("-m discovery", "(exit status 21)\n") // and no record of it
+	h.does("-m discovery", "(exit status 21)\n") // no record was stored
 
 	if out := h.run("-m discovery -t st -l -p " + portal); !strings.Contains(out, "initiator reported error (24 - iSCSI login failed due to authorization failure)\n") || !strings.HasSuffix(out, "(exit status 24)\n") {
 		t.Errorf("without a secret: %s", out)
