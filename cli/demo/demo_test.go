@@ -24,9 +24,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestMain lets this very binary play other programs: under the name clusterd it
-// is a daemon that does nothing but live, with a worker in its own session that
-// outlives it, as the real one does. The real one is tested in test/e2e/demo.
+// TestMain lets the test binary act as other programs. Under the name clusterd it is an idle daemon
+// with a worker that runs in its own session and outlives it, as the real worker does. The real
+// clusterd is tested in test/e2e/demo.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "clusterd" || os.Getenv("DEMO_PLAY") == "stranger" {
 		os.Exit(play())
@@ -48,11 +48,11 @@ func play() int {
 		}
 		fmt.Fprintln(os.Stderr, "started worker", c.Process.Pid)
 	}
-	time.Sleep(10 * time.Minute) // no test needs so long, and none is left for ever
+	time.Sleep(10 * time.Minute) // longer than any test, but a leaked process still exits
 	return 0
 }
 
-// program makes a copy of this test program under another name.
+// program returns a copy of the test binary under another name.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	self, err := os.Executable()
@@ -68,7 +68,7 @@ func program(t *testing.T, name string) string {
 		t.Fatal(err)
 	}
 	defer in.Close()
-	syscall.ForkLock.RLock() // a child that inherits the open file makes it busy
+	syscall.ForkLock.RLock() // a child that inherits the open file would cause ETXTBSY
 	defer syscall.ForkLock.RUnlock()
 	out, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
 	if err != nil {
@@ -103,7 +103,7 @@ func newDemo(t *testing.T) (*Demo, *bytes.Buffer) {
 	return d, &out
 }
 
-// running starts the three daemons as up does and waits for their workers.
+// running starts the three daemons as Up does and waits for their workers.
 func running(t *testing.T, d *Demo) {
 	t.Helper()
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
@@ -184,8 +184,8 @@ func TestKillTakesTheNodeAndNothingElse(t *testing.T) {
 	}
 }
 
-// A worker whose control is dead, and whose arguments do not name the node, is
-// found by its environment.
+// A worker whose control process is dead, and whose arguments do not name the node, is found by its
+// environment.
 func TestOrphanedWorkerIsFound(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
@@ -203,9 +203,8 @@ func TestOrphanedWorkerIsFound(t *testing.T) {
 	}
 }
 
-// Strangers that look like the node's processes in one respect are left alone:
-// an editor of its configuration, another clusterd, and a process that now has
-// the pid of a pid file.
+// Unrelated processes that resemble the node's in one respect are not killed: an editor of its
+// configuration file, another clusterd, and a process that has reused the pid in a pid file.
 func TestStrangersAreLeftAlone(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
@@ -233,7 +232,7 @@ func TestStrangersAreLeftAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write("storage.pid", other.Process.Pid, st-1) // the pid was given anew
+	write("storage.pid", other.Process.Pid, st-1) // the pid was reused
 	write("locks.pid", os.Getpid(), 0)
 	if err := d.Kill(t.Context(), "n1"); err != nil {
 		t.Fatal(err)
@@ -243,7 +242,7 @@ func TestStrangersAreLeftAlone(t *testing.T) {
 			t.Errorf("%q was killed", c.Args)
 		}
 	}
-	// With the right start time it is the node's.
+	// With the matching start time, the process belongs to the node.
 	write("storage.pid", other.Process.Pid, st)
 	if err := d.Kill(t.Context(), "n1"); err != nil {
 		t.Fatal(err)
@@ -253,7 +252,7 @@ func TestStrangersAreLeftAlone(t *testing.T) {
 	}
 }
 
-// A pid that was given to another process between looking and killing is spared.
+// A process that reused the pid between the scan and the kill is not killed.
 func TestKillComparesTheStartTime(t *testing.T) {
 	t.Parallel()
 	c := exec.Command("sleep", "60")
@@ -274,7 +273,7 @@ func TestKillComparesTheStartTime(t *testing.T) {
 	}
 }
 
-// A volume with one copy by the user's choice keeps "demo up" waiting for nothing.
+// A volume that the user created with a single replica must not keep "demo up" waiting.
 func TestWhole(t *testing.T) {
 	t.Parallel()
 	s := api.Status{Nodes: []api.Node{{State: api.NodeOnline}, {State: api.NodeOnline}, {State: api.NodeOnline}}}
@@ -337,7 +336,7 @@ func TestDownWhateverIsLeft(t *testing.T) {
 	}
 }
 
-// Files that the demo did not make are never removed.
+// Files that the demo did not create are never removed.
 func TestDownKeepsForeignFiles(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
@@ -352,7 +351,7 @@ func TestDownKeepsForeignFiles(t *testing.T) {
 	if _, err := os.Stat(mine); err != nil {
 		t.Error(err)
 	}
-	// The folder is nobody's demo now: neither command touches it.
+	// The directory no longer holds a demo, so neither command touches it.
 	if err := d.Down(t.Context()); code(err) != api.CodeConflict {
 		t.Errorf("down of a foreign folder: %v", err)
 	}
@@ -361,7 +360,7 @@ func TestDownKeepsForeignFiles(t *testing.T) {
 	}
 }
 
-// If up fails, nothing stays, and the end of the log says why.
+// If Up fails, it leaves nothing behind and prints the end of the log, which shows why.
 func TestUpUndoesItself(t *testing.T) {
 	t.Setenv("DEMO_PLAY", "fail")
 	d, out := newDemo(t)
@@ -374,7 +373,7 @@ func TestUpUndoesItself(t *testing.T) {
 	}
 }
 
-// ^C in the middle of up undoes it too. The daemons here never answer.
+// Interrupting Up also rolls it back. The fake daemons never respond.
 func TestUpInterrupted(t *testing.T) {
 	t.Parallel()
 	d, out := newDemo(t)
@@ -437,7 +436,7 @@ func TestNobodyAnswers(t *testing.T) {
 	}
 }
 
-// Two commands at once take turns.
+// Concurrent commands are serialized.
 func TestLock(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
@@ -457,8 +456,8 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// Another place is chosen when somebody listens on the documented one.
-// The test is not parallel: a child that another test forks would keep a closed port in use until its exec.
+// Other addresses are chosen if the documented ones are in use. The test is not parallel, because a
+// child that another test forks would keep a closed port in use until its exec.
 func TestChoose(t *testing.T) {
 	used := place{Prefix: "127.0.77", Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
 	if err := used.free(); err != nil {
@@ -502,7 +501,8 @@ func TestDefaultDir(t *testing.T) {
 	for want, m := range map[string]map[string]string{
 		"/x/blockhouse-demo":              {"XDG_DATA_HOME": "/x", "HOME": "/h"},
 		"/h/.local/share/blockhouse-demo": {"HOME": "/h"},
-		"/i/.local/share/blockhouse-demo": {"HOME": "/i", "XDG_DATA_HOME": "relative"}, // to be ignored, says the XDG specification
+		// the XDG specification requires ignoring a relative path
+		"/i/.local/share/blockhouse-demo": {"HOME": "/i", "XDG_DATA_HOME": "relative"},
 	} {
 		if got, err := DefaultDir(env(m)); err != nil || got != want {
 			t.Errorf("%v: %q, %v", m, got, err)
