@@ -36,8 +36,8 @@ func drawWant(t *rapid.T, who string) Want {
 	return w
 }
 
-// Both sides end with the same values, whatever they want, and each value is what
-// §13 says of the two wants.
+// For any preferences, both sides end up with the same values, and each value follows from the two
+// preferences as §13 specifies.
 func TestNegotiationAgrees(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		iw, tw := drawWant(t, "i"), drawWant(t, "t")
@@ -211,7 +211,7 @@ func initiatorCfg() InitiatorLoginConfig {
 		Want: DefaultWant(), Rand: rand.Reader}
 }
 
-// run plays both machines against each other over encoded PDUs.
+// run runs both state machines against each other, with encoded PDUs.
 func run(t failer, ic InitiatorLoginConfig, tc TargetLoginConfig) (*InitiatorLogin, *TargetLogin, error) {
 	il, tl := NewInitiatorLogin(ic), NewTargetLogin(tc)
 	req, data := il.Start()
@@ -359,8 +359,8 @@ func TestLoginMachines(t *testing.T) {
 	}
 }
 
-// Raw requests of an adversary or of an odd initiator: the
-// answer of the last of them.
+// TestTargetLoginRaw sends raw requests from a hostile or unusual initiator and checks the response
+// to the last one.
 func TestTargetLoginRaw(t *testing.T) {
 	names := "InitiatorName=" + testIni + "\x00TargetName=" + testTgt + "\x00"
 	sec := LoginRequest{Transit: true, CSG: StageSecurity, NSG: StageOperational, ITT: 1, CID: 1}
@@ -466,8 +466,8 @@ func TestTargetLoginRaw(t *testing.T) {
 	t.Error("C bit for ever")
 }
 
-// A reflected challenge proves nothing (§9.2.1): neither our own nor one outstanding
-// on another connection is answered.
+// The target must not respond to a reflected challenge (§9.2.1), whether it is from this login or
+// outstanding on another connection.
 func TestReflection(t *testing.T) {
 	secret := []byte("secret")
 	stay := LoginRequest{CSG: StageSecurity, ITT: 1}
@@ -541,7 +541,7 @@ func FuzzLogin(f *testing.F) {
 				t.Fatalf("%+v", st)
 			}
 			if !idead {
-				// The same bytes as responses to an initiator.
+				// Feed the same bytes to an initiator as responses.
 				_, _, done, err := il.Step(&LoginResponse{Transit: rq.Transit, Continue: rq.Continue, CSG: rq.CSG, NSG: rq.NSG, ISID: initiatorCfg().ISID, ITT: 9,
 					StatSN: Serial(i), TSIH: 1}, m.d)
 				if done {
@@ -568,8 +568,8 @@ func TestSecretsAreNotPrinted(t *testing.T) {
 	}
 }
 
-// An account that does not exist is verified against something, to take the same
-// time; knowing what must not let anyone in.
+// An unknown account is verified against a substitute secret, so that it takes the same time.
+// Knowing that substitute must not allow a login.
 func TestUnknownAccountWithGuess(t *testing.T) {
 	tc := targetCfg()
 	tc.Admit = func(*LoginIdentity) Admission {

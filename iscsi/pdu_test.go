@@ -42,9 +42,8 @@ func TestOpcodeTable(t *testing.T) {
 	}
 }
 
-// A header whose every bit is set or drawn at random survives decode, encode and
-// decode: nothing that a struct holds is lost, and Encode is a function of the
-// struct alone.
+// A header with all bits set, or with random bits, survives decoding, encoding and decoding again.
+// No field of the struct is lost, and the output of Encode depends only on the struct.
 func TestRoundTrip(t *testing.T) {
 	for _, o := range allOpcodes {
 		t.Run(o.String(), func(t *testing.T) {
@@ -249,8 +248,8 @@ func TestSerial(t *testing.T) {
 	}
 }
 
-// What a Writer writes a Reader reads, for any digests, sizes and cuts of the
-// stream, whatever part of a data segment the consumer skips.
+// A Reader reads what a Writer wrote, for any digests, sizes and fragmentation of the stream, and
+// whichever part of a data segment the consumer skips.
 func TestStream(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var wire bytes.Buffer
@@ -357,7 +356,8 @@ func TestDigestErrors(t *testing.T) {
 	}
 }
 
-// The length is judged before a byte of it is read or room made for it (§7.7).
+// The length of a data segment is validated before any of it is read or memory is allocated for it
+// (§7.7).
 func TestReaderBounds(t *testing.T) {
 	var b BHS
 	(&NopOut{ITT: 1}).Encode(&b)

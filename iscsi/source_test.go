@@ -10,7 +10,7 @@ import (
 	"testing/iotest"
 )
 
-// chunky gives at most n bytes at a time and remembers the reads that it saw.
+// chunky returns at most n bytes per read and records the requested sizes.
 type chunky struct {
 	r     io.Reader
 	n     int
@@ -22,7 +22,7 @@ func (c *chunky) Read(p []byte) (int, error) {
 	return c.r.Read(p[:min(len(p), c.n)])
 }
 
-// polled has a part of the stream there, or nothing, when it is asked without waiting.
+// polled is a Poller that returns a random amount of the stream, possibly nothing.
 type polled struct {
 	*chunky
 	there *rand.Rand
@@ -32,7 +32,8 @@ func (p polled) Poll(b []byte) (int, error) {
 	return p.r.Read(b[:min(len(b), p.there.IntN(8)*p.there.IntN(8<<10))])
 }
 
-// Whatever is read, looked for and dropped in whatever pieces, the stream is the source's.
+// The buffer delivers the source's stream intact for any mix of reads, polls and discards of any
+// size.
 func TestBufferStream(t *testing.T) {
 	t.Parallel()
 	want := make([]byte, 2<<20)
@@ -77,8 +78,8 @@ func TestBufferStream(t *testing.T) {
 	}
 }
 
-// Long data are read into the caller's slice; then little is read ahead, and after
-// short PDUs much again.
+// Long data is read directly into the caller's slice. The read-ahead is small after that, and large
+// again after short PDUs.
 func TestBufferReadsPastItself(t *testing.T) {
 	t.Parallel()
 	src := &chunky{r: bytes.NewReader(make([]byte, 1<<20)), n: 1 << 20}
@@ -107,7 +108,7 @@ func TestBufferReadsPastItself(t *testing.T) {
 	}
 }
 
-// Whoever fills the buffer with short PDUs gets a longer one, up to a limit.
+// The buffer grows, up to a limit, if the peer keeps filling it with short PDUs.
 func TestBufferGrows(t *testing.T) {
 	t.Parallel()
 	src := &chunky{r: bytes.NewReader(make([]byte, 4<<20)), n: 4 << 20}
@@ -123,7 +124,7 @@ func TestBufferGrows(t *testing.T) {
 	}
 }
 
-// A PDU is whole when its last byte is there: padding and digests belong to it.
+// A PDU is complete only when its last byte has arrived, including padding and digests.
 func TestBufferWhole(t *testing.T) {
 	for _, digests := range []bool{false, true} {
 		for _, n := range []int{0, 1, 4, 4096} {

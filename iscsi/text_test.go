@@ -51,8 +51,8 @@ func TestParseText(t *testing.T) {
 	}
 }
 
-// A text cut at any place and length comes out whole, through TextQueue and
-// TextBuffer (§6.2, the C bit).
+// A text that TextQueue splits at any position and length is reassembled by TextBuffer (§6.2, the C
+// bit).
 func TestContinuation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var in []Pair
@@ -268,7 +268,7 @@ func FuzzText(f *testing.F) {
 	})
 }
 
-// checkParams: whatever the peer says, the result is within the legal ranges.
+// checkParams checks that the negotiated values are within their legal ranges.
 func checkParams(t failer, p Params) {
 	for i := range keys {
 		if k := &keys[i]; k.num != nil {
