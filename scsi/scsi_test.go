@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestTable checks what every row must satisfy, whatever it says.
+// TestTable checks the invariants of every row in the command table.
 func TestTable(t *testing.T) {
 	seen := map[[2]int]bool{}
 	last := -1
@@ -52,8 +52,8 @@ func TestTable(t *testing.T) {
 		if c.Dir == DirOut && c.Effect == EffectNone {
 			t.Errorf("%s: takes data and does nothing", c.Name)
 		}
-		// A command that changes the medium is fenced under every reservation
-		// (the gap in tgtd).
+		// A command that changes the medium must conflict with every reservation type. tgtd has a
+		// gap here.
 		if (c.Effect == EffectWrite || c.Effect == EffectFlush) && c.Conflict != ConflictWrite {
 			t.Errorf("%s: changes the medium, conflict class %d", c.Name, c.Conflict)
 		}
@@ -68,7 +68,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestBuildDecode: what Build makes Decode reads, for every row and random values.
+// TestBuildDecode checks that Decode reads what Build creates, for every row and random values.
 func TestBuildDecode(t *testing.T) {
 	t.Parallel()
 	for _, cmd := range Commands {
@@ -290,7 +290,7 @@ func TestVPDRoundTrip(t *testing.T) {
 	if naa[0]>>4 != 6 || naa[0]&0xF != 0 || naa[1] != 0x24 || naa[2] != 0x24 || naa[3]>>4 != 0xB {
 		t.Errorf("% x", naa)
 	}
-	for i := range 16 { // every byte of the UUID counts
+	for i := range 16 { // every byte of the UUID affects the result
 		u := uuid
 		u[i] ^= 0xFF
 		if NAA6(u) == naa {
