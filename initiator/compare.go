@@ -13,7 +13,8 @@ var ErrMiscompare = errors.New("the blocks hold something else")
 
 // CompareAndWrite atomically replaces the data at off with now if that data equals old (SBC-4 5.5).
 // Both buffers must be whole blocks and must not exceed the target's limit. ErrMiscompare means
-// that nothing was written. After any other error the write may or may not have happened.
+// that the data differs from old. An aborted command is retried, so the data may be the caller's
+// own: read it to find out. After any other error the write may or may not have happened.
 func (d *Device) CompareAndWrite(ctx context.Context, off int64, old, now []byte) error {
 	if len(old) != len(now) {
 		return fmt.Errorf("compare and write %s lun %d: %d bytes against %d", d.s.target, d.lun, len(old), len(now))

@@ -152,7 +152,7 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 			busy = true
 		case se.Status == scsi.StatusTaskAborted:
 			// Another nexus cleared the task set, so the command did not execute or did not finish.
-			// A retry is correct for every command that Device sends.
+			// A retry is harmless for every command that Device sends; see CompareAndWrite.
 			if aborted++; aborted > maxAborted {
 				return 0, fmt.Errorf("%s: %w", c.Cmd.Name, err)
 			}

@@ -165,7 +165,7 @@ func (p *path) session() initiator.Config {
 			return nil, err
 		}
 		p.dials = 0
-		if t, ok := conn.(*net.TCPConn); ok {
+		if t, ok := conn.(interface{ SetLinger(seconds int) error }); ok {
 			// Discard unsent data on close, so that it is not delivered after the path has been
 			// abandoned.
 			_ = t.SetLinger(0)

@@ -372,6 +372,14 @@ type counted struct {
 	h *holding
 }
 
+// SetLinger lets multipath discard the unsent writes of a path that it abandons.
+func (c *counted) SetLinger(seconds int) error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.SetLinger(seconds)
+	}
+	return errors.ErrUnsupported
+}
+
 func (c *counted) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.h.received.Add(int64(n))
