@@ -1,9 +1,7 @@
-// Package detect decides whose node lease has ended. It is the leader's view,
-// pure: time comes in as an argument, decisions go out as values. Leases alone
-// accuse; gossip, a closed connection or a dead disk are hints that may start a
-// probe but evict nobody.
-//
-// Cluster row; it imports internal/env and internal/fault only.
+// Package detect determines which node leases have expired, from the leader's point of view. The
+// package is pure: it takes the time as an argument and returns decisions as values. Only an
+// expired lease marks a node as lost. Gossip, a closed connection or a dead disk are hints that may
+// trigger a probe, but never an eviction.
 package detect
 
 import (
@@ -16,42 +14,42 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Config holds the times of a profile.
+// Config holds the timing parameters of a profile.
 type Config struct {
-	TTL time.Duration // of a node lease
-	// Margin is waited on top of TTL before a node is called lost: its clock may
-	// run slower than ours (5 % of rate, SAFETY §2.4) and its last request was sent
-	// before we saw it.
+	TTL time.Duration // duration of a node lease
+	// Margin is the time to wait in addition to TTL before a node is declared lost. The node's
+	// clock may run slower than the leader's (by 5%, SAFETY §2.4), and its last request was sent
+	// before the leader received it.
 	Margin time.Duration
-	// MaxDrift: when our own loop was late by more than this, we were not
-	// listening. Everybody has at least Quiet from then on to be heard again. It is
-	// given once: a leader that stands still again and again still finds the dead.
+	// MaxDrift is how late the leader's own loop may be before the leader counts as stalled. After
+	// a stall, every member has at least Quiet to renew. This grace period is given only once per
+	// silence, so a leader that stalls repeatedly still detects dead nodes.
 	MaxDrift time.Duration
 	Quiet    time.Duration
 	Tick     time.Duration // how often Tick is called
-	// Settle is how long everybody has at least to find a new leader and renew with
-	// it, also when the old leader's leases are over sooner; half of it where all but
-	// one have done so: then it is not the leader who is hard to find.
+	// Settle is the minimum time that members have to find a new leader and renew with it, even if
+	// the old leader's leases expire sooner. The time is halved once all members but one have
+	// renewed, because that shows that the leader is reachable.
 	Settle time.Duration
 }
 
-// Default fills a Config from the lease alone.
+// Default returns a Config that is derived from the lease duration.
 func Default(ttl time.Duration) Config {
 	return Config{TTL: ttl, Margin: ttl/20 + 100*time.Millisecond, MaxDrift: 250 * time.Millisecond,
 		Quiet: 2 * time.Second, Tick: 50 * time.Millisecond, Settle: ttl / 2}
 }
 
-// Member is one who must hold a lease.
+// Member is a node that must hold a lease.
 type Member struct {
 	Node        string
 	Incarnation uint64
 	BootID      string
-	// Lease is how long its leases may run where that is more than Config.TTL: its
-	// control process is being replaced.
+	// Lease is the maximum duration of the member's leases if that exceeds Config.TTL. It is set
+	// while the member's control process is being replaced.
 	Lease time.Duration
 }
 
-// Patience is how long m may be silent before its lease is surely over.
+// Patience returns how long m must be silent before its lease has certainly expired.
 func (c *Config) Patience(m Member) time.Duration {
 	if fault.Off(fault.LeaseHasMargin) {
 		return max(c.TTL, m.Lease)
@@ -62,45 +60,46 @@ func (c *Config) Patience(m Member) time.Duration {
 	return m.Lease + m.Lease/20 + c.Margin
 }
 
-// Lost is a member whose lease is over.
+// Lost is a member whose lease has expired.
 type Lost struct {
 	Member
-	For    time.Duration // since the last renewal, or since we lead
+	For    time.Duration // time since the last renewal, or since this leader's election
 	Reason string
 }
 
-// Table is the leader's memory of renewals. It means something only while its
-// owner leads; Lead starts it anew.
+// Table is the leader's record of renewals. It is meaningful only while its owner leads. Lead
+// resets it.
 type Table struct {
 	cfg   Config
-	lead  env.Boot // when we began to lead
-	since seen     // no lease can have been given later by somebody else
+	lead  env.Boot // when this node became the leader
+	since seen     // latest time at which another leader may have granted a lease
 	tick  env.Boot // last Tick
-	found env.Boot // everybody had time to find us
+	found env.Boot // when all members have had time to find this leader
 	heard map[string]seen
-	// first is when we first saw an incarnation as a member: one that was admitted
-	// just now has had no time to renew. Nil before the first look at the members.
+	// first records when this leader first saw each incarnation as a member, because a node that
+	// was just admitted has had no time to renew. It is nil until the first call of Lost.
 	first map[string]seen
-	// free is when each voter last obeyed an older leader.
+	// free records when each voter last followed an older leader.
 	free map[string]env.Boot
-	// waits is since when we wait for something else that a member shall do.
+	// waits records since when the leader has been waiting for other actions of members (see
+	// Waited).
 	waits map[string]seen
 }
 
-// seen is a sign of life at a time, and the silence that follows it.
+// seen records a sign of life and measures the silence after it.
 type seen struct {
 	inc uint64
 	at  env.Boot
-	// silent is since when we have listened in vain, on a clock that stands still while we
-	// do not listen.
+	// silent is the start of the silence. It is moved forward to exclude the time during which the
+	// leader was stalled.
 	silent  env.Boot
-	excused bool // there was such a time
+	excused bool // the leader has stalled during this silence
 }
 
 func seenAt(inc uint64, at env.Boot) seen { return seen{inc: inc, at: at, silent: at} }
 
-// stall takes a time in which we did not listen out of the silence. The first one may
-// have swallowed a sign of life, so that the silence begins anew behind it.
+// stall excludes a stall of the leader from the silence. The first stall may have hidden a sign of
+// life, so it restarts the silence. Later stalls only subtract their duration.
 func (s seen) stall(now env.Boot, late time.Duration) seen {
 	if s.excused {
 		s.silent = s.silent.Add(late)
@@ -110,15 +109,15 @@ func (s seen) stall(now env.Boot, late time.Duration) seen {
 	return s
 }
 
-// New makes an empty table.
+// New returns an empty table.
 func New(cfg Config) *Table {
 	return &Table{cfg: cfg, heard: map[string]seen{}, free: map[string]env.Boot{}, waits: map[string]seen{}}
 }
 
-// Lead begins a leadership at now: everybody may hold a lease that the former
-// leader gave up to now, so nobody's can be over before now + TTL. Free may show
-// that it ended sooner. What we granted ourselves stays known: between an election
-// and this call a leader answers renewals already.
+// Lead starts a period of leadership at now. The previous leader may have granted leases until now,
+// so no lease counts as expired before now + TTL, unless Free shows that the previous leader
+// stopped earlier. Leases that this node has granted are kept, because a leader already responds to
+// renewals between its election and this call.
 func (t *Table) Lead(now env.Boot) {
 	t.lead, t.since, t.tick, t.found = now, seenAt(0, now), now, now.Add(t.cfg.Settle)
 	if fault.Off(fault.LeaderWaitsForOldLeases) {
@@ -129,11 +128,10 @@ func (t *Table) Lead(now env.Boot) {
 	clear(t.waits)
 }
 
-// Free notes that a voter, which is in our term, obeyed an older leader last at the
-// given time or before (raftlog.Node.Contact). A leader grants a lease only behind a
-// majority's obedience after the request was sent; every majority shares a voter
-// with the one that reported here; so no request of a lease that another leader
-// granted was sent after the latest of these times.
+// Free records that a voter in this leader's term last followed an older leader at or before the
+// given time (raftlog.Node.Contact). A leader grants a lease only if a majority has acknowledged it
+// after the request was sent. Every majority shares a voter with the majority that has reported
+// here. So every lease that another leader granted was requested before the latest of these times.
 func (t *Table) Free(voter string, at env.Boot, voters []string) {
 	t.free[voter] = at
 	var all []env.Boot
@@ -144,15 +142,15 @@ func (t *Table) Free(voter string, at env.Boot, voters []string) {
 	}
 	need := len(voters)/2 + 1
 	if t.since.excused || len(all) < need {
-		return // our own stall moved it; or not enough of them yet
+		return // a stall of this leader has moved since, or too few voters have reported
 	}
 	slices.Sort(all)
 	t.since = seenAt(0, min(t.since.at, all[need-1]))
 }
 
-// Tick measures our own punctuality. It returns how late we were when that was
-// too much: then the renewals of that time may still lie unread in our sockets,
-// and the silence is ours.
+// Tick detects stalls of the leader. It returns how late the call is if that exceeds MaxDrift, and
+// 0 otherwise. After a stall, renewals may still be unread in the leader's sockets, so the silence
+// is not attributed to the members.
 func (t *Table) Tick(now env.Boot) (late time.Duration) {
 	late = now.Sub(t.tick) - t.cfg.Tick
 	stalled := t.Stalled(now)
@@ -170,19 +168,19 @@ func (t *Table) Tick(now env.Boot) (late time.Duration) {
 	return late
 }
 
-// Stalled tells whether the next Tick is overdue: then the silence may be ours, and
-// nothing is to be concluded from it before that Tick.
+// Stalled reports whether the next Tick is overdue. If so, the leader itself may be the cause of
+// any silence, and no conclusion may be drawn before that Tick.
 func (t *Table) Stalled(now env.Boot) bool {
 	return now.Sub(t.tick)-t.cfg.Tick > t.cfg.MaxDrift && !fault.Off(fault.LeaderDoubtsItself)
 }
 
-// Heard notes a renewal that was granted.
+// Heard records a renewal that was granted.
 func (t *Table) Heard(node string, incarnation uint64, now env.Boot) {
 	t.heard[node] = seenAt(incarnation, now)
 }
 
-// Waited is for how long, as far as we listened, each of the things has been waited for
-// that are waited for now. What is not among them is forgotten.
+// Waited returns how long the leader has been waiting for each key in things, excluding its own
+// stalls. Keys that are not in things are forgotten.
 func (t *Table) Waited(things []string, now env.Boot) map[string]time.Duration {
 	out := make(map[string]time.Duration, len(things))
 	for _, k := range things {
@@ -197,7 +195,7 @@ func (t *Table) Waited(things []string, now env.Boot) map[string]time.Duration {
 	return out
 }
 
-// last is the newest renewal of m's lease, as far as we may know.
+// last returns the latest point at which m may have renewed its lease.
 func (t *Table) last(m Member) seen {
 	last := t.since
 	for _, all := range []map[string]seen{t.first, t.heard} {
@@ -208,24 +206,25 @@ func (t *Table) last(m Member) seen {
 	return last
 }
 
-// Left is how long the lease of m still runs; negative: over for so long.
+// Left returns the remaining time of m's lease. A negative result is the time since it expired.
 func (t *Table) Left(m Member, now env.Boot) time.Duration {
 	return t.last(m).silent.Add(t.cfg.TTL).Sub(now)
 }
 
-// Renewed tells whether m has renewed with us since we lead, or shortly before.
+// Renewed reports whether m has renewed with this node since it became the leader, or shortly
+// before.
 func (t *Table) Renewed(m Member) bool {
 	s, ok := t.heard[m.Node]
 	return ok && s.inc == m.Incarnation && s.at.Add(t.cfg.TTL) > t.lead
 }
 
-// Lost lists the members whose lease is over, sorted by name.
+// Lost returns the members whose lease has expired, sorted by name.
 func (t *Table) Lost(members []Member, now env.Boot) []Lost {
 	fresh := now
 	if t.first == nil {
 		t.first = map[string]seen{}
 		if now < t.lead.Add(t.cfg.Settle) {
-			fresh = 0 // they were members before we led
+			fresh = 0 // they were already members before this leader's election
 		}
 	}
 	for _, m := range members {
@@ -250,7 +249,7 @@ func (t *Table) Lost(members []Member, now env.Boot) []Lost {
 		}
 		out = append(out, Lost{m, silent, why})
 	}
-	// One who is here beside ourselves shows that we can be found.
+	// A renewal from at least one other node shows that this leader is reachable.
 	if now < t.found && (now < t.found.Add(-t.cfg.Settle/2) || here < max(2, len(members)-1)) {
 		return nil
 	}

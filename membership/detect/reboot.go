@@ -5,11 +5,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Gone tells whether the kernel that was admitted as m has ended, when another one asks
-// in the name of its node: a machine runs one kernel, so the newcomer proves the end of
-// the old one, but only if it runs on the same machine. A copy of the machine's disk
-// runs beside it, and then the admitted kernel goes on renewing its lease. So its lease
-// must be over first, and spoke, when it last asked for one (0: never), as long ago.
+// Gone reports whether the kernel that was admitted as m has stopped, given that another kernel has
+// appeared under the same node name. A machine runs only one kernel, so the new kernel proves that
+// the old one has stopped, but only if it runs on the same machine. A clone of the machine's disk
+// can run concurrently, and then the admitted kernel keeps renewing its lease. So the lease must
+// have expired, and spoke must be at least as long ago. spoke is when the admitted kernel last
+// requested a lease, or 0 if it never did.
 func (t *Table) Gone(m Member, spoke, now env.Boot) bool {
 	if fault.Off(fault.RebootProvesLate) {
 		return true
@@ -17,7 +18,7 @@ func (t *Table) Gone(m Member, spoke, now env.Boot) bool {
 	last, patience := t.last(m), t.cfg.Patience(m)
 	silent := now.Sub(last.silent)
 	if t.Stalled(now) || last.excused && silent < t.cfg.Quiet {
-		return false // what it said may lie unread here
+		return false // its renewals may still be unread
 	}
 	return silent >= patience && (spoke == 0 || now.Sub(spoke) >= patience)
 }

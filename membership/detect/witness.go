@@ -8,36 +8,36 @@ import (
 	"time"
 )
 
-// Reach is what a node finds when it dials another's cluster port.
+// Reach is the result of probing another node's cluster port.
 type Reach string
 
-// The findings.
+// The probe results.
 const (
-	Answers Reach = "answers" // its control process did
-	Refused Reach = "refused" // its machine did, and nothing listens there
-	Silent  Reach = "silent"  // nothing did
+	Answers Reach = "answers" // the control process answered
+	Refused Reach = "refused" // the machine answered, but nothing listens on the port
+	Silent  Reach = "silent"  // nothing answered
 )
 
-// WitnessFrom is the number of members from which on a second one must have lost a
-// node too before it is evicted: with fewer there may be nobody to ask who is not
-// needed for the majority itself.
+// WitnessFrom is the cluster size from which a second member must confirm the loss of a node before
+// the node is evicted. A smaller cluster may have no witness that is not itself needed for the
+// majority.
 const WitnessFrom = 5
 
-// Verdict is what a leader does with a node whose lease is over.
+// Verdict is the leader's decision about a node whose lease has expired.
 type Verdict struct {
 	Evict bool
-	// Yield, if not empty, is who should lead instead: others reach the node and this
-	// leader does not hear it, so the fault is near this leader.
+	// Yield, if not empty, is the node that should take over leadership. Other nodes can reach the
+	// lost node but this leader receives no renewals from it, so the fault is close to this leader.
 	Yield string
 }
 
-// Judge decides about a lost node. A node's lease is over in any case, and it has
-// stopped by itself; the question is only whether it can be spared a recovery.
+// Judge decides what to do about a lost node. The node's lease has expired in any case, and the
+// node has stopped serving. The only question is whether a recovery can be avoided.
 //
-// members is how many must hold leases, words what the others found, voters who may
-// lead, led how long this node has led. A leader that has not led for long does not
-// hand on what may have been handed to it: then the node answers everybody and
-// renews with nobody, which is no fault of the network.
+// members is the number of nodes that must hold a lease, words holds the probe results of the other
+// nodes, voters lists the nodes that may lead, and led is how long this node has led. A recent
+// leader does not transfer leadership, because it may have received leadership for the same reason.
+// The lost node then answers every probe but renews with no leader, which is not a network fault.
 func (c Config) Judge(l Lost, leader string, members int, words map[string]Reach, voters []string, led time.Duration) Verdict {
 	if members < WitnessFrom {
 		return Verdict{Evict: true}
@@ -66,13 +66,14 @@ func (c Config) Judge(l Lost, leader string, members int, words map[string]Reach
 	return Verdict{Yield: reach[i]}
 }
 
-// MayHandOn tells whether a leader that hears badly gives leadership away, having led
-// for so long: four leases. Sooner it may just have been handed to it.
+// MayHandOn reports whether a leader that is missing renewals has led long enough to transfer
+// leadership. The minimum is four lease periods, because a more recent leader may itself have just
+// received leadership through a transfer.
 func (c Config) MayHandOn(led time.Duration) bool { return led >= 4*c.TTL }
 
-// Deaf tells that the fault is the leader's own: without the lost ones it hears no
-// majority of the voters, and yet it leads. So they live, and their renewals do not
-// get here in time.
+// Deaf reports whether the fault lies with the leader. That is the case if the voters that are not
+// lost form no majority, although this node still leads. The lost voters must then be alive, and
+// their renewals are not arriving in time.
 func Deaf(lost []Lost, voters []string) bool {
 	heard := 0
 	for _, v := range voters {
@@ -83,9 +84,9 @@ func Deaf(lost []Lost, voters []string) bool {
 	return heard <= len(voters)/2
 }
 
-// Witnesses are whom a leader asks about a suspect: the next three members behind it,
-// without the leader and the other suspects. Everybody would be many in a large
-// cluster.
+// Witnesses returns the nodes that should probe a suspect: the next three members after it in the
+// list, excluding the leader and the other suspects. The limit keeps the number of probes low in a
+// large cluster.
 func Witnesses(suspect, leader string, members []Member, suspects []string) (out []string) {
 	i := slices.IndexFunc(members, func(m Member) bool { return m.Node == suspect })
 	for k := 1; k < len(members) && len(out) < 3; k++ {
@@ -96,7 +97,7 @@ func Witnesses(suspect, leader string, members []Member, suspects []string) (out
 	return out
 }
 
-// Words says for people what the others found.
+// Words formats the probe results as human-readable text.
 func Words(words map[string]Reach) string {
 	var out []string
 	for _, x := range []struct {
