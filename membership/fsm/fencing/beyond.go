@@ -5,22 +5,25 @@ import (
 	"strings"
 )
 
-// Targets cut a node off from the disks that they serve, and from no others. So a node says, before it
-// writes to what it shares with other hosts on disks of somebody else, that their cut is no fence of it. That stands
-// in the log as a setting, for one life of the node.
+// Target-level fencing blocks a node only from the disks that the cluster's targets serve. So
+// before a node writes to shared data on foreign disks, it declares that target-level fencing is
+// not sufficient for it. The declaration is a setting in the cluster state, and is valid for one
+// incarnation of the node.
 
-// FormatWithBeyond is the cluster format from which every leader heeds it.
+// FormatWithBeyond is the first cluster format in which every leader honors that declaration.
 const FormatWithBeyond = 2
 
-// BeyondKey is the setting's key.
+// BeyondKey returns the key of the node's setting.
 func BeyondKey(node string) string { return "node.beyond-targets." + node }
 
-// BeyondValue is its value: what the node shares there, as "volume group vg0", and in which life.
+// BeyondValue returns the value of the setting. It holds the node's incarnation and a description
+// of what the node shares on foreign disks, such as "volume group vg0".
 func BeyondValue(incarnation uint64, what string) string {
 	return fmt.Sprintf("%d %s", incarnation, what)
 }
 
-// Beyond reads it: what the node shares there, "" if that was in another life.
+// Beyond parses a BeyondValue and returns the description. It returns "" if the value belongs to
+// another incarnation.
 func Beyond(value string, incarnation uint64) string {
 	what, ok := strings.CutPrefix(value, fmt.Sprintf("%d ", incarnation))
 	if !ok {

@@ -11,29 +11,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Builtin are the agents that clusterd has in itself: persistent reservations, and
-// the poison pill of sbd.
+// Builtin lists the fence agents that are built into clusterd: SCSI persistent reservations and the
+// sbd poison pill.
 var Builtin = []string{"scsi", "sbd"}
 
-// Device is a fence device as an administrator set it up.
+// Device is a fence device as configured by an administrator.
 type Device struct {
 	Name   string            `json:"name"`
-	Agent  string            `json:"agent"` // fence_ipmilan, or one of Builtin
+	Agent  string            `json:"agent"` // for example fence_ipmilan, or one of Builtin
 	Params map[string]string `json:"params,omitempty"`
-	// Sealed holds the secret options, a JSON object, sealed for SealOwner(Name)
-	// with the cluster's key Key. Nobody sees them in a dump of the log.
+	// Sealed holds the secret options as a JSON object, sealed for SealOwner(Name) with the cluster
+	// key whose ID is Key. So a dump of the Raft log does not reveal them.
 	Sealed []byte `json:"sealed,omitempty"`
 	Key    string `json:"key,omitempty"`
-	// Actions are what the agent advertised when the device was set up.
+	// Actions lists the actions that the agent advertised when the device was configured.
 	Actions []string `json:"actions"`
-	// Unfence: its agent has each node run "on" for itself before it uses storage.
+	// Unfence reports that the agent requires each node to run "on" for itself before it uses
+	// storage.
 	Unfence   bool          `json:"unfence,omitempty"`
-	Executors []string      `json:"executors,omitempty"` // the only nodes that reach it; none: all
+	Executors []string      `json:"executors,omitempty"` // nodes that can reach the device; empty means all
 	Timeout   time.Duration `json:"timeout_ns,omitempty"`
 	Changed   uint64        `json:"changed"` // log index of the last change; the version for compare-and-set
 }
 
-// SealOwner is what the secrets of a device are sealed for.
+// SealOwner returns the owner string for which the secrets of a device are sealed.
 func SealOwner(device string) string { return "fence-device/" + device }
 
 func (d *Device) clone() Device {
@@ -43,27 +44,27 @@ func (d *Device) clone() Device {
 	return c
 }
 
-// Use is a device in a method of a node.
+// Use is the use of one device in a node's fence method.
 type Use struct {
 	Device string            `json:"device"`
-	Plug   string            `json:"plug,omitempty"` // how the device calls the node; empty: by its name
+	Plug   string            `json:"plug,omitempty"` // the node's name on the device; defaults to the node name
 	Params map[string]string `json:"params,omitempty"`
-	Action string            `json:"action,omitempty"` // as it stands; empty: what the agent does best
+	Action string            `json:"action,omitempty"` // used verbatim; empty selects the agent's best action
 	Delay  time.Duration     `json:"delay_ns,omitempty"`
 }
 
-// Way is a configured method of a node: all its uses must succeed.
+// Way is a configured fence method of a node. It succeeds only if all of its uses succeed.
 type Way struct {
 	Name string `json:"name"`
 	Uses []Use  `json:"uses"`
 }
 
-// Ways are the configured methods of a node, tried in order after the cut at the
-// targets, which needs no configuration.
+// Ways holds the configured fence methods of a node. They are tried in order after target-level
+// fencing, which needs no configuration.
 type Ways struct {
 	Node    string `json:"node"`
 	Ways    []Way  `json:"ways"`
-	Off     bool   `json:"off,omitempty"` // leave it off; else it is brought back
+	Off     bool   `json:"off,omitempty"` // leave the node off instead of restarting it
 	Changed uint64 `json:"changed"`
 }
 
@@ -79,8 +80,8 @@ func (w *Ways) clone() Ways {
 	return c
 }
 
-// DeviceSet makes a device (Version 0) or replaces the one whose Changed is
-// Version. Value: Device.
+// DeviceSet creates a device if Version is 0, or replaces the device whose Changed equals Version.
+// Value: Device.
 type DeviceSet struct {
 	Device  Device `json:"device"`
 	Version uint64 `json:"version"`
@@ -91,25 +92,25 @@ type DeviceDelete struct {
 	Name string `json:"name"`
 }
 
-// WaysSet replaces the configured methods of a node; none removes them. Version
-// is Changed of what it replaces, 0 for nothing. Value: Ways.
+// WaysSet replaces the fence methods of a node. An empty list removes them. Version is the Changed
+// of the methods being replaced, or 0 if there are none. Value: Ways.
 type WaysSet struct {
 	Ways    Ways   `json:"ways"`
 	Version uint64 `json:"version"`
 }
 
-// CutAck is a target's word that the victim of an open fence is cut off from the
-// volumes: its sessions are gone, nothing of it is in the backend, and no login of
-// it will be taken (SAFETY §3). The target made that
-// promise durable before. Where the fence is closed already it ends what was left
-// pending. A node speaks for itself only then: its host's I/O to its own target is
-// over, and it is back. Value: nil.
+// CutAck is a target's acknowledgment that it has revoked the access of an open fence's victim to
+// the volumes. The victim's sessions are closed, none of its I/O is in the backend, and its logins
+// will be rejected (SAFETY §3). The target has made that promise durable before it sends the
+// command. If the fence is already closed, the command clears the pending cuts. Only in that case
+// may a node acknowledge for itself: its host's I/O to its own target has finished, and it has
+// rejoined. Value: nil.
 type CutAck struct {
 	Victim      string   `json:"victim"`
-	Epoch       uint64   `json:"epoch"` // of the eviction
+	Epoch       uint64   `json:"epoch"` // epoch of the eviction
 	By          string   `json:"by"`    // the target's node
 	Incarnation uint64   `json:"incarnation"`
-	Volumes     []string `json:"volumes"` // uuids
+	Volumes     []string `json:"volumes"` // UUIDs
 }
 
 // FSMKind implements fsm.Command.
@@ -180,7 +181,7 @@ func (c *CutAck) Validate() error {
 	return nil
 }
 
-// Devices lists the fence devices by name; call it inside fsm.FSM.View.
+// Devices returns the fence devices, sorted by name. Call it inside fsm.FSM.View.
 func (m *Machine) Devices() []Device {
 	out := make([]Device, 0, len(m.s.Devices))
 	for _, k := range slices.Sorted(maps.Keys(m.s.Devices)) {
@@ -189,7 +190,7 @@ func (m *Machine) Devices() []Device {
 	return out
 }
 
-// Ways are the configured methods of a node, the zero value without any; call it
+// Ways returns the configured fence methods of a node. The list is empty if there are none. Call it
 // inside fsm.FSM.View.
 func (m *Machine) Ways(node string) Ways {
 	if w := m.s.Ways[node]; w != nil {
@@ -198,7 +199,7 @@ func (m *Machine) Ways(node string) Ways {
 	return Ways{Node: node}
 }
 
-// AllWays lists the configured methods of all nodes; call it inside fsm.FSM.View.
+// AllWays returns the configured fence methods of all nodes. Call it inside fsm.FSM.View.
 func (m *Machine) AllWays() []Ways {
 	out := make([]Ways, 0, len(m.s.Ways))
 	for _, k := range slices.Sorted(maps.Keys(m.s.Ways)) {
@@ -274,8 +275,9 @@ func (m *Machine) waysSet(index uint64, c *WaysSet) (any, error) {
 	return w.clone(), nil
 }
 
-// cutAck notes it at the open fence, and closes what older fences of the victim left
-// open: a cut at an epoch is one at all epochs before. Volumes are a set: acks repeat.
+// cutAck records the acknowledgment in the open fence. It also clears the cuts that older fences of
+// the victim left pending, because a cut in one epoch covers all earlier epochs. The volumes are
+// stored as a set, because acknowledgments may be repeated.
 func (m *Machine) cutAck(c *CutAck) (any, error) {
 	o := m.s.Open[c.Victim]
 	if o != nil && c.Victim == c.By {

@@ -1,30 +1,30 @@
 package fencing
 
-// Members is a machine that notes which nodes are fenced.
+// Members is a state machine that records which nodes are fenced.
 //
-// Deprecated: such a machine is Nodes.
+// Deprecated: use Nodes.
 type Members interface {
 	MarkFenced(index uint64, node string, incarnation uint64)
 }
 
-// Workers is a machine that hears which nodes are dead.
+// Workers is a state machine that is notified of dead nodes.
 //
-// Deprecated: such a machine is a fsm.NodeWatcher.
+// Deprecated: use fsm.NodeWatcher.
 type Workers interface {
 	NodeDead(node string, incarnation uint64)
 }
 
-// Lockspaces is a machine that waits for fences.
+// Lockspaces is a state machine that waits for fences.
 //
-// Deprecated: such a machine is a fsm.NodeWatcher.
+// Deprecated: use fsm.NodeWatcher.
 type Lockspaces interface{ FenceClosed(index uint64) }
 
-// Bind gives the machine neighbours that have the methods named here, and no others.
+// Bind connects m to neighboring state machines that implement only the deprecated interfaces.
 //
 // Deprecated: use Connect.
 func (m *Machine) Bind(n Members, w Workers, l Lockspaces) { m.Connect(named{n, w, l}) }
 
-// named are the neighbours of Bind as Nodes.
+// named adapts the arguments of Bind to the Nodes interface.
 type named struct {
 	members Members
 	workers Workers

@@ -1,8 +1,9 @@
-// Package fencing is sub-machine 2: which evicted incarnations are not proved
-// harmless yet, which attempts run, and the history of all of it. A fence is
-// opened by members.Evict, in the same log entry, and closed by Fenced with
-// evidence; nothing is recovered before.
-// It is pure; package fence and node/ act on it.
+// Package fencing is sub-machine 2 of the cluster state. It tracks the evicted node incarnations
+// that are not yet fenced, the running fence attempts, and the fence history. members.Evict opens a
+// fence in the same log entry, and Fenced closes it with evidence. Nothing is recovered until the
+// fence is closed.
+//
+// The package is pure. Package fence and the packages under node/ act on its state.
 package fencing
 
 import (
@@ -17,30 +18,33 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Method of a fence or of its proof.
+// Method is the way in which a node is fenced or its fence is confirmed.
 type Method string
 
-// The methods. Agent names are "agent:NAME" with the configured device.
+// The fence methods. An agent is named "agent:NAME", where NAME is the configured device.
 const (
-	Manual Method = "manual" // an operator typed the word
-	Target Method = "target" // every target cut the node off
+	Manual Method = "manual" // an operator confirmed the fence
+	Target Method = "target" // every target revoked the node's access
 	Agent  Method = "agent"  // a fence agent returned success
-	Rejoin Method = "rejoin" // the node is back with another kernel boot id
-	Clean  Method = "clean"  // the node is back with the same kernel, and proved that nothing of its storage is left there (SAFETY §3)
+	Rejoin Method = "rejoin" // the node returned with another kernel boot ID
+	// Clean means that the node returned with the same kernel and proved that the kernel no longer
+	// uses any cluster storage (SAFETY §3).
+	Clean Method = "clean"
 )
 
-// Open is an open fence: one evicted incarnation without Fenced.
+// Open is an open fence: an evicted node incarnation for which Fenced has not been committed.
 type Open struct {
 	Node        string    `json:"node"`
 	Incarnation uint64    `json:"incarnation"`
 	BootID      string    `json:"boot_id"`
-	Epoch       uint64    `json:"epoch"` // of the eviction
+	Epoch       uint64    `json:"epoch"` // epoch of the eviction
 	Since       time.Time `json:"since"`
 	Reason      string    `json:"reason"`
 	By          string    `json:"by,omitempty"`
-	Attempts    int       `json:"attempts"` // begun so far
+	Attempts    int       `json:"attempts"` // number of attempts started so far
 	Index       uint64    `json:"index"`    // log index of the eviction
-	// Cuts are the acks of targets so far: volume uuid to the node that acked.
+	// Cuts holds the targets' acknowledgments so far. It maps a volume UUID to the acknowledging
+	// node.
 	Cuts map[string]string `json:"cuts,omitempty"`
 }
 
@@ -50,7 +54,7 @@ func (o *Open) clone() Open {
 	return c
 }
 
-// Attempt is one run of one method that has not ended.
+// Attempt is an unfinished run of one fence method.
 type Attempt struct {
 	ID          uint64    `json:"id"`
 	Node        string    `json:"node"`
@@ -62,7 +66,9 @@ type Attempt struct {
 	Started     time.Time `json:"started"`
 	Deadline    time.Time `json:"deadline"`
 	Request     string    `json:"request"`
-	Power       bool      `json:"power,omitempty"` // its success means that the machine was off (one of its devices can reboot it)
+	// Power reports that success proves that the node lost power, because one of the method's
+	// devices can reboot it.
+	Power bool `json:"power,omitempty"`
 }
 
 // Event is the kind of a history record.
@@ -79,7 +85,7 @@ const (
 	EventLetIn   Event = "let-in"
 )
 
-// Outcome of an attempt.
+// Outcome is the result of an attempt.
 type Outcome string
 
 // The outcomes. A timeout is a failure, never a success.
@@ -87,23 +93,25 @@ const (
 	OK        Outcome = "ok"
 	Failed    Outcome = "failed"
 	TimedOut  Outcome = "timeout"
-	Abandoned Outcome = "abandoned" // the executor is gone and the deadline is over
+	Abandoned Outcome = "abandoned" // the executor is gone and the deadline has passed
 )
 
-// Evidence is why a node counts as harmless.
+// Evidence is the reason why a node counts as fenced.
 type Evidence struct {
 	Method   Method   `json:"method"`
-	Operator string   `json:"operator,omitempty"` // manual: who
-	Reason   string   `json:"reason,omitempty"`   // manual: how they made sure
-	Attempt  uint64   `json:"attempt,omitempty"`  // agent: which
-	BootID   string   `json:"boot_id,omitempty"`  // rejoin: the new kernel's
-	Acks     []string `json:"acks,omitempty"`     // target: nodes that acked Cut(epoch)
-	Silent   []string `json:"silent,omitempty"`   // target: volumes whose target had to stop by then, on a machine that is not paused (SAFETY §3)
-	Pending  []string `json:"pending,omitempty"`  // volumes still "cut pending" (SAFETY §3)
-	Output   string   `json:"output,omitempty"`   // tail
+	Operator string   `json:"operator,omitempty"` // manual: the confirming operator
+	Reason   string   `json:"reason,omitempty"`   // manual: how the operator made sure
+	Attempt  uint64   `json:"attempt,omitempty"`  // agent: ID of the successful attempt
+	BootID   string   `json:"boot_id,omitempty"`  // rejoin: boot ID of the new kernel
+	Acks     []string `json:"acks,omitempty"`     // target: nodes that acknowledged Cut(epoch)
+	// Silent lists, for the target method, the volumes whose target did not acknowledge but must
+	// have stopped by then. This requires a machine that cannot be paused (SAFETY §3).
+	Silent  []string `json:"silent,omitempty"`
+	Pending []string `json:"pending,omitempty"` // volumes still "cut pending" (SAFETY §3)
+	Output  string   `json:"output,omitempty"`  // end of the output
 }
 
-// Record is one line of the history, which only grows.
+// Record is one entry of the fence history, which is append-only.
 type Record struct {
 	Seq         uint64    `json:"seq"` // from 1, without gaps
 	Index       uint64    `json:"index"`
@@ -117,39 +125,41 @@ type Record struct {
 	Executor    string    `json:"executor,omitempty"`
 	Outcome     Outcome   `json:"outcome,omitempty"`
 	ExitCode    int       `json:"exit_code,omitempty"`
-	Text        string    `json:"text,omitempty"` // reason or output tail
+	Text        string    `json:"text,omitempty"` // reason, or end of the output
 	Evidence    *Evidence `json:"evidence,omitempty"`
-	Power       bool      `json:"power,omitempty"` // of an end: as its attempt's
+	Power       bool      `json:"power,omitempty"` // for EventEnd: the attempt's Power
 }
 
-// State is all of machine 2.
+// State is the complete state of sub-machine 2.
 type State struct {
-	Open     map[string]*Open    `json:"open"`     // by node; an incarnation is admitted only after its predecessor's fence closed
-	Attempts map[uint64]*Attempt `json:"attempts"` // running, by id; may outlive their fence
+	// Open holds the open fences by node. One per node is enough, because an incarnation is
+	// admitted only after the fence of its predecessor is closed.
+	Open     map[string]*Open    `json:"open"`
+	Attempts map[uint64]*Attempt `json:"attempts"` // running attempts by ID; they may outlive their fence
 	LastID   uint64              `json:"last_id"`
 	History  []Record            `json:"history"`
 	Devices  map[string]*Device  `json:"devices,omitempty"` // by name
 	Ways     map[string]*Ways    `json:"ways,omitempty"`    // by node
-	// Pending are the cuts that closed fences left open, oldest first: what a dead
-	// node had in flight on the volume may still land, so nobody recovers on it before
-	// its primary acks (SAFETY §3).
+	// Pending lists the cuts that were still outstanding when their fence was closed, oldest first.
+	// In-flight writes of the dead node may still reach such a volume, so no node may run recovery
+	// on it until its primary acknowledges the cut (SAFETY §3).
 	Pending []PendingCut     `json:"pending,omitempty"`
 	Held    map[string]*Held `json:"held,omitempty"` // by node
 }
 
-// PendingCut is a volume on which an evicted node is not cut off yet, although its
-// fence is closed.
+// PendingCut is a volume to which an evicted node's access has not been revoked yet, although the
+// node's fence is closed.
 type PendingCut struct {
 	Node   string `json:"node"`
 	Epoch  uint64 `json:"epoch"`
-	Volume string `json:"volume"` // uuid
+	Volume string `json:"volume"` // UUID
 }
 
 func newState() *State {
 	return &State{Open: map[string]*Open{}, Attempts: map[uint64]*Attempt{}, Devices: map[string]*Device{}, Ways: map[string]*Ways{}}
 }
 
-// Kind numbers of machine 2. Append only.
+// Command kind numbers of sub-machine 2. Only append to this list.
 const (
 	kindStart uint16 = iota + 1
 	kindEnd
@@ -161,9 +171,9 @@ const (
 	kindHold
 )
 
-// FenceStart records that an executor is about to act, before it acts (I8).
-// Without an open fence of that node and epoch: fsm.ErrNoOpenFence. Repeating
-// it with the same Request gives the same attempt. Value: Attempt.
+// FenceStart records an attempt before its executor acts (SAFETY §3.13). It fails with
+// fsm.ErrNoOpenFence if the node has no open fence, and with a conflict if the fence has another
+// epoch. Repeating it with the same Request returns the same attempt. Value: Attempt.
 type FenceStart struct {
 	Request  string    `json:"request"`
 	Now      time.Time `json:"now"`
@@ -175,23 +185,23 @@ type FenceStart struct {
 	Deadline time.Time `json:"deadline"`
 }
 
-// FenceEnd ends an attempt. Outcome Abandoned is the leader's, for an executor
-// that is gone, and only past the deadline. An attempt that has ended already
-// is no change. Value: nil.
+// FenceEnd records the result of an attempt. Only the leader uses the outcome Abandoned, for an
+// executor that is gone, and only after the deadline. The command is a no-op if the attempt has
+// already finished. Value: nil.
 type FenceEnd struct {
 	Now      time.Time `json:"now"`
 	Attempt  uint64    `json:"attempt"`
 	Outcome  Outcome   `json:"outcome"`
 	ExitCode int       `json:"exit_code"`
-	Output   string    `json:"output"` // tail, at most MaxOutput bytes
+	Output   string    `json:"output"` // end of the output, at most MaxOutput bytes
 }
 
-// MaxOutput bounds the output tail that goes into the log.
+// MaxOutput is the maximum number of bytes of output that are stored in the Raft log.
 const MaxOutput = 4096
 
-// Fenced closes the open fence of that node and epoch with evidence; the member
-// becomes fenced. Without an open fence: fsm.ErrNoOpenFence, but repeating a
-// Fenced of the same node and epoch is no change. Value: Record.
+// Fenced closes the open fence of the given node and epoch with evidence, and the member's status
+// becomes fenced. It fails with fsm.ErrNoOpenFence if no fence is open, but repeating it for the
+// same node and epoch is a no-op. Value: Record.
 type Fenced struct {
 	Now      time.Time `json:"now"`
 	Node     string    `json:"node"`
@@ -269,32 +279,32 @@ func (c *Fenced) Validate() error {
 	return nil
 }
 
-// Nodes is what this machine needs of machine 1, inside the same Apply.
+// Nodes is the part of sub-machine 1 that this machine calls within the same Apply.
 type Nodes interface {
-	// NodeFenced notes that a fence is closed, and has the other machines hear of it. dead: no
-	// process of that incarnation lives.
+	// NodeFenced records that a fence is closed, and notifies the other state machines. dead
+	// reports that no process of that incarnation is still running.
 	NodeFenced(index uint64, node string, incarnation uint64, dead bool)
 }
 
-// Machine is sub-machine 2. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 2. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s     *State
 	nodes Nodes
 }
 
-// New makes the machine with empty state; Connect comes before the first Apply.
+// New returns a machine with empty state. Call Connect before the first Apply.
 func New() *Machine { return &Machine{s: newState()} }
 
-// Connect gives the machine its neighbour: they know each other.
+// Connect links m to sub-machine 1. It is separate from New because the two refer to each other.
 func (m *Machine) Connect(n Nodes) { m.nodes = n }
 
-// Removed forgets who keeps a node out that is no member any more.
+// Removed deletes the hold on a node that was removed from the cluster.
 func (m *Machine) Removed(node string) { delete(m.s.Held, node) }
 
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Fence }
 
-// Version implements fsm.Machine. Version 2 brought devices, methods and acks of cuts.
+// Version implements fsm.Machine. Version 2 added devices, methods and cut acknowledgments.
 func (*Machine) Version() uint32 { return 2 }
 
 // Kinds implements fsm.Machine.
@@ -339,7 +349,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 	return func() { m.s = n }, nil
 }
 
-// OpenFences is the open fences by node name; call it inside fsm.FSM.View.
+// OpenFences returns the open fences, sorted by node name. Call it inside fsm.FSM.View.
 func (m *Machine) OpenFences() []Open {
 	out := make([]Open, 0, len(m.s.Open))
 	for _, k := range slices.Sorted(maps.Keys(m.s.Open)) {
@@ -348,14 +358,13 @@ func (m *Machine) OpenFences() []Open {
 	return out
 }
 
-// AnyOpen tells whether an eviction lacks Fenced.
+// AnyOpen reports whether any fence is open.
 func (m *Machine) AnyOpen() bool { return len(m.s.Open) > 0 }
 
-// PendingCuts lists what closed fences left open; call it inside fsm.FSM.View.
+// PendingCuts returns the cuts that closed fences left outstanding. Call it inside fsm.FSM.View.
 func (m *Machine) PendingCuts() []PendingCut { return slices.Clone(m.s.Pending) }
 
-// Running is the attempts that have not ended, by id; call it inside
-// fsm.FSM.View.
+// Running returns the unfinished attempts, sorted by ID. Call it inside fsm.FSM.View.
 func (m *Machine) Running() []Attempt {
 	out := make([]Attempt, 0, len(m.s.Attempts))
 	for _, k := range slices.Sorted(maps.Keys(m.s.Attempts)) {
@@ -364,8 +373,8 @@ func (m *Machine) Running() []Attempt {
 	return out
 }
 
-// History is up to n records with Seq > after, oldest first, all of them for
-// n ≤ 0, and whether more follow. Call it inside fsm.FSM.View.
+// History returns up to n records with Seq > after, oldest first, and reports whether more follow.
+// If n ≤ 0, it returns all of them. Call it inside fsm.FSM.View.
 func (m *Machine) History(after uint64, n int) (page []Record, more bool) {
 	total := uint64(len(m.s.History))
 	if after >= total {
@@ -390,7 +399,8 @@ func (r Record) clone() Record {
 	return r
 }
 
-// Pending tells members.Machine what keeps node out.
+// Pending returns whether node has an open fence and how many attempts against it are running.
+// members.Machine uses it to decide whether the node may be admitted.
 func (m *Machine) Pending(node string) (open bool, attempts int) {
 	for _, a := range m.s.Attempts {
 		if a.Node == node {
@@ -400,7 +410,7 @@ func (m *Machine) Pending(node string) (open bool, attempts int) {
 	return m.s.Open[node] != nil, attempts
 }
 
-// Open opens a fence; members.Machine calls it while it applies Evict.
+// Open opens a fence. members.Machine calls it while applying Evict.
 func (m *Machine) Open(index uint64, v members.Victim) {
 	m.s.Open[v.Node] = &Open{
 		Node: v.Node, Incarnation: v.Incarnation, BootID: v.BootID, Epoch: v.Epoch,
@@ -409,7 +419,7 @@ func (m *Machine) Open(index uint64, v members.Victim) {
 	m.add(Record{Index: index, At: v.At, Event: EventEvicted, Node: v.Node, Incarnation: v.Incarnation, Epoch: v.Epoch, Executor: v.By, Text: v.Reason})
 }
 
-// Admitted writes the history line of an Admit.
+// Admitted adds the history record for an Admit.
 func (m *Machine) Admitted(index uint64, node string, inc uint64, at time.Time, why string) {
 	m.add(Record{Index: index, At: at, Event: EventAdmit, Node: node, Incarnation: inc, Text: why})
 }
@@ -478,7 +488,7 @@ func (m *Machine) end(index uint64, c *FenceEnd) (any, error) {
 	a := m.s.Attempts[c.Attempt]
 	if a == nil {
 		if c.Attempt > 0 && c.Attempt <= m.s.LastID {
-			return nil, nil // ended already
+			return nil, nil // the attempt has already finished
 		}
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "end fence attempt", Object: fmt.Sprint(c.Attempt), Why: "no such attempt"}
 	}
@@ -501,7 +511,7 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 	if o == nil || o.Epoch != c.Epoch {
 		for _, r := range slices.Backward(m.s.History) {
 			if r.Event == EventFenced && r.Node == c.Node && r.Epoch == c.Epoch {
-				return r.clone(), nil // repeated
+				return r.clone(), nil // repeated command
 			}
 		}
 	}
@@ -538,8 +548,8 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 	}), nil
 }
 
-// provesDead tells whether evidence says that no process of the node goes on, and not
-// only that it reaches no storage any more (SAFETY §1.15).
+// provesDead reports whether the evidence proves that no process of the node is still running,
+// rather than only that the node can no longer reach storage (SAFETY §1.15).
 func (m *Machine) provesDead(c *Fenced) bool {
 	switch c.Evidence.Method {
 	case Manual, Rejoin:
@@ -558,8 +568,8 @@ func (m *Machine) PowerWays(node string) Ways {
 	return w
 }
 
-// switchesOff tells whether a configured method of a node has a device that can
-// reboot it. Agents that only cut storage or the network off cannot.
+// switchesOff reports whether a configured method of a node has a device that can reboot the node.
+// Agents that only block storage or network access cannot.
 func (m *Machine) switchesOff(node, way string) bool {
 	ws := m.s.Ways[node]
 	if ws == nil {

@@ -10,18 +10,19 @@ const (
 	goneAfter  = " is gone, the node runs "
 )
 
-// GoneText says that the kernel boot old has ended, because its machine runs next: as the
-// output of Rejoin, and as the reason of the admission that follows. CountedGone reads it.
+// GoneText returns the text stating that the kernel boot old has ended because its machine now runs
+// next. The text is the output of Rejoin evidence and the reason for the admission that follows.
+// CountedGone parses it.
 func GoneText(old, next string) string { return goneBefore + old + goneAfter + next }
 
-// BootedAnew tells whether the reason of an admission is that of a machine that was booted.
+// BootedAnew reports whether the reason for an admission says that the node has rebooted.
 func BootedAnew(why string) bool {
 	return strings.HasPrefix(why, goneBefore) && strings.Contains(why, goneAfter)
 }
 
-// CountedGone tells whether the kernel of that boot id ever counted as ended, because
-// another one came in the name of its node. One that comes back all the same is another
-// machine's, or that of a machine which was put back to an older state: others have
+// CountedGone reports whether the kernel with the given boot ID was ever declared dead because
+// another kernel appeared under its node's name. If such a kernel returns anyway, it runs on
+// another machine or on a machine that was rolled back to an older state. Other nodes have already
 // recovered what it held.
 func CountedGone(history []Record, node, bootID string) bool {
 	prefix := goneBefore + bootID + goneAfter

@@ -7,16 +7,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Held is a node that is kept out: it is admitted only after it was let in again.
+// Held describes a hold on a node. The node is not admitted until the hold is released.
 type Held struct {
 	Since  time.Time `json:"since"`
 	By     string    `json:"by"`
 	Reason string    `json:"reason,omitempty"`
 }
 
-// Hold keeps a node out from then on, or with In lets it in again. It evicts nobody: a
-// member stays one until it is evicted. It makes "off" of somebody else's cluster
-// manager last until its "on". Repeating it is no change. Value: nil.
+// Hold blocks the admission of a node, or releases the hold if In is set. It does not evict the
+// node, so a member remains a member until it is evicted. The command makes the "off" action of an
+// external cluster manager last until that manager's "on". Repeating it is a no-op. Value: nil.
 type Hold struct {
 	Now    time.Time `json:"now"`
 	Node   string    `json:"node"`
@@ -54,8 +54,7 @@ func (m *Machine) hold(index uint64, c *Hold) (any, error) {
 	return nil, nil
 }
 
-// Held tells whether a node is kept out, and since when and for whom; call it inside
-// fsm.FSM.View.
+// Held returns the hold on a node, and whether there is one. Call it inside fsm.FSM.View.
 func (m *Machine) Held(node string) (Held, bool) {
 	h := m.s.Held[node]
 	if h == nil {
@@ -64,7 +63,7 @@ func (m *Machine) Held(node string) (Held, bool) {
 	return *h, true
 }
 
-// AllHeld gives the nodes that are kept out; call it inside fsm.FSM.View.
+// AllHeld returns all holds, by node. Call it inside fsm.FSM.View.
 func (m *Machine) AllHeld() map[string]Held {
 	out := map[string]Held{}
 	for n, h := range m.s.Held {
@@ -73,7 +72,8 @@ func (m *Machine) AllHeld() map[string]Held {
 	return out
 }
 
-// HeldBy tells members.Machine for whom a node is kept out, empty if it is not.
+// HeldBy returns the requester of the hold on a node, or "" if there is no hold. members.Machine
+// calls it.
 func (m *Machine) HeldBy(node string) string {
 	h, _ := m.Held(node)
 	return h.By

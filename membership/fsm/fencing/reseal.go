@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Sealed implements members.Secrets: those of the fence devices.
+// Sealed implements members.Secrets. It returns the secrets of the fence devices.
 func (m *Machine) Sealed() []members.Sealed {
 	var out []members.Sealed
 	for _, d := range m.s.Devices {
@@ -17,7 +17,8 @@ func (m *Machine) Sealed() []members.Sealed {
 	return out
 }
 
-// Reseal implements members.Secrets. Who changes the device from what it was before looks again.
+// Reseal implements members.Secrets. It updates Changed, so a concurrent DeviceSet that is based on
+// the old record fails and must read the device again.
 func (m *Machine) Reseal(index uint64, name, key string, next []byte) {
 	d := m.s.Devices[name].clone()
 	d.Key, d.Sealed, d.Changed = key, slices.Clone(next), index

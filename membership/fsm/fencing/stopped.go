@@ -4,9 +4,10 @@ import "strings"
 
 const stopped = "stopped in order"
 
-// StoppedText is the output of Clean for a node that was stopped in order, and proved it.
-// StoppedInOrder reads it.
+// StoppedText returns the output of Clean evidence for a node that proved a clean stop.
+// StoppedInOrder recognizes it.
 func StoppedText(proof string) string { return stopped + ", and " + proof }
 
-// StoppedInOrder tells whether the proof of a fence is that of a node that was stopped in order.
+// StoppedInOrder reports whether the output of fence evidence says that the node was stopped
+// cleanly.
 func StoppedInOrder(output string) bool { return strings.Contains(output, stopped+", and ") }
