@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Kind numbers of machine 1. Append only.
+// Command kind numbers of sub-machine 1. Only append to this list.
 const (
 	kindBootstrap uint16 = iota + 1
 	kindTokenCreate
@@ -33,7 +33,7 @@ const (
 	kindSetKey
 )
 
-// NewNode is what a node says of itself when it is added.
+// NewNode is the description that a node provides when it is added.
 type NewNode struct {
 	Name          string    `json:"name"`
 	BootID        string    `json:"boot_id"`
@@ -43,21 +43,19 @@ type NewNode struct {
 	Format        uint32    `json:"format"`
 }
 
-// Bootstrap makes the cluster and its first member (incarnation 1, index 1,
-// epoch 1, view 1). Repeating it with the same uuid is no change; another uuid
-// is ErrExists. Value: Record.
+// Bootstrap creates the cluster and its first member (incarnation 1, index 1, epoch 1, view 1).
+// Repeating it with the same UUID is a no-op, and another UUID fails with ErrExists. Value: Record.
 type Bootstrap struct {
 	Cluster string  `json:"cluster"`
 	UUID    string  `json:"uuid"` // RFC 9562 text
 	Node    NewNode `json:"node"`
 }
 
-// TokenCreate adds a join token and forgets the ones that ended before Now.
-// Value: Token.
+// TokenCreate adds a join token and deletes the tokens that have expired by Now. Value: Token.
 type TokenCreate struct {
 	Now     time.Time `json:"now"`
 	ID      string    `json:"id"`
-	SHA256  string    `json:"sha256"` // hex of SHA-256 of the secret
+	SHA256  string    `json:"sha256"` // SHA-256 of the secret, in hex
 	Expires time.Time `json:"expires"`
 	Uses    int       `json:"uses"` // ≥ 1, or -1 for unlimited
 	Roles   Roles     `json:"roles"`
@@ -68,37 +66,36 @@ type TokenRevoke struct {
 	ID string `json:"id"`
 }
 
-// AddNode consumes one use of a token and adds the node in state joining, with
-// the next node index, in one step. The proposer hashes the presented secret:
-// it is never in the log. Roles of the node must be a subset of the token's.
-// Repeating it with the same Request is no change and costs no use.
-// Value: Record.
+// AddNode atomically consumes one use of a token and adds the node with status joining and the next
+// node index. The proposer hashes the presented secret, so the secret is never in the Raft log. The
+// node's roles must be a subset of the token's roles. Repeating the command with the same Request
+// is a no-op and consumes no use. Value: Record.
 type AddNode struct {
 	Request string    `json:"request"`
 	Now     time.Time `json:"now"`
-	Token   string    `json:"token"` // id
-	Proof   string    `json:"proof"` // hex of SHA-256 of the secret that was presented
+	Token   string    `json:"token"` // token ID
+	Proof   string    `json:"proof"` // SHA-256 of the presented secret, in hex
 	Node    NewNode   `json:"node"`
-	// Clean is what a node proved whose kernel was evicted before it was removed, as in
-	// Admit.
+	// Clean is the proof that the kernel no longer uses cluster storage, as in Admit. It is needed
+	// if the kernel was evicted before its node was removed.
 	Clean string `json:"clean,omitempty"`
 	// Key is Record.Key (since payload version 2).
 	Key string `json:"key,omitempty"`
 }
 
-// Admit makes a joining, left or fenced node a member in incarnation From+1
-// and raises the epoch. It is refused while a fence or an attempt of the node
-// is open, and for the kernel that was evicted unless Clean says how it was
-// proved that nothing of its storage is left there (SAFETY §3). Repeating it
-// is no change. Value: Record.
+// Admit makes a node with status joining, left or fenced a member in incarnation From+1, and raises
+// the epoch. It is refused while the node has an open fence or a running fence attempt. It is also
+// refused for the kernel that was evicted, unless Clean describes the proof that the kernel no
+// longer uses cluster storage (SAFETY §3). Repeating it is a no-op. Value: Record.
 type Admit struct {
 	Now    time.Time `json:"now"`
 	Node   string    `json:"node"`
 	From   uint64    `json:"from"` // the incarnation that the proposer saw
 	BootID string    `json:"boot_id"`
-	Format uint32    `json:"format,omitempty"` // 0 = as before
+	Format uint32    `json:"format,omitempty"` // 0 leaves the format unchanged
 	Clean  string    `json:"clean,omitempty"`
-	// Secret is for the new incarnation, where State.NeedsSecret says so.
+	// Secret is the CHAP secret of the new incarnation. It is required if State.NeedsSecret is
+	// true.
 	Secret *Secret `json:"secret,omitempty"`
 	// Above is an incarnation that the node had in a history that a rollback discarded. The new
 	// incarnation is higher than both From and Above (since payload version 2).
@@ -119,9 +116,9 @@ func (c Admit) FSMKind() (fsm.ID, uint16, uint32) {
 // Next returns the incarnation that the command gives to the node.
 func (c *Admit) Next() uint64 { return max(c.From, c.Above) + 1 }
 
-// Evict ends the membership of an incarnation: state evicted, epoch+1, a fence
-// is opened in machine 2. It is a compare-and-set on incarnation and boot id
-// and idempotent. Value: Evicted node's Eviction.
+// Evict ends the membership of a node incarnation. It sets the status to evicted, raises the epoch
+// and opens a fence in sub-machine 2. It is an idempotent compare-and-set on the incarnation and
+// the boot ID. Value: Eviction.
 type Evict struct {
 	Now         time.Time `json:"now"`
 	Node        string    `json:"node"`
@@ -131,23 +128,23 @@ type Evict struct {
 	By          string    `json:"by,omitempty"` // leader or operator
 }
 
-// Eviction is the value of Evict.
+// Eviction is the result of Evict.
 type Eviction struct {
-	Epoch   uint64 `json:"epoch"` // of the eviction
+	Epoch   uint64 `json:"epoch"` // epoch of the eviction
 	Already bool   `json:"already,omitempty"`
 }
 
-// Leave is the planned way out: first with Done false (state leaving), and
-// when the node has drained with Done true (state left, epoch+1). No fence.
-// Value: Record.
+// Leave is the planned way to leave the cluster, and opens no fence. It is applied first with Done
+// false, which sets the status to leaving. When the node has drained, it is applied with Done true,
+// which sets the status to left and raises the epoch. Value: Record.
 type Leave struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
 	Done        bool   `json:"done"`
 }
 
-// Remove forgets a node that is joining, left or fenced. Its index and
-// incarnation are never used again. Value: nil.
+// Remove deletes a node whose status is joining, left or fenced. Its index and incarnation are
+// never reused. Value: nil.
 type Remove struct {
 	Node string `json:"node"`
 }
@@ -165,8 +162,8 @@ type SetAddresses struct {
 	InitiatorName string    `json:"initiator_name,omitempty"`
 }
 
-// ReportFormat says which cluster format the node's binary knows; a restart
-// with another binary reports again. Value: nil.
+// ReportFormat records the highest cluster format that the node's binary supports. A node reports
+// again when it restarts with another binary. Value: nil.
 type ReportFormat struct {
 	Node   string `json:"node"`
 	Format uint32 `json:"format"`
@@ -226,8 +223,8 @@ func (*Machine) Kinds() []fsm.Kind {
 	}
 }
 
-// ValidName tells whether s can be a node or cluster name: a DNS label, as it
-// stands in certificates, lock tables and file names.
+// ValidName returns an error unless s is a valid node or cluster name. A name is similar to a DNS
+// label, because it appears in certificates, lock tables and file names.
 func ValidName(s string) error {
 	if s == "" || len(s) > 63 {
 		return fmt.Errorf("name %q: 1 to 63 characters are needed", s)
@@ -249,7 +246,7 @@ func validHostPort(what, a string) error {
 	return nil
 }
 
-// Validate checks the shape of the addresses.
+// Validate checks the syntax of the addresses.
 func (a Addresses) Validate() error {
 	if err := validHostPort("raft", a.Raft); err != nil {
 		return err
@@ -282,7 +279,7 @@ func (a Addresses) Validate() error {
 	return nil
 }
 
-// Validate implements fsm.Validator for the part that several commands share.
+// Validate implements fsm.Validator for the fields that several commands share.
 func (n NewNode) Validate() error {
 	if err := ValidName(n.Name); err != nil {
 		return err

@@ -6,29 +6,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Users is a machine that may still need a node.
+// Users is a state machine that may still need a node.
 //
-// Deprecated: such a machine is a fsm.NodeUser.
+// Deprecated: use fsm.NodeUser.
 type Users interface {
-	NodeUsers(node string) []string // volumes with a copy there, by name
+	NodeUsers(node string) []string // names of the volumes with a replica on node
 }
 
-// Reservations is a machine that hears whose initiators are fenced.
+// Reservations is a state machine that is notified of fenced initiators.
 //
-// Deprecated: such a machine is a fsm.NodeWatcher.
+// Deprecated: use fsm.NodeWatcher.
 type Reservations interface {
 	Purge(index uint64, initiators []string)
 }
 
-// Lockspaces is a machine that hears which nodes are lost.
+// Lockspaces is a state machine that is notified of lost nodes.
 //
-// Deprecated: such a machine is a fsm.NodeWatcher and a fsm.NodeUser.
+// Deprecated: use fsm.NodeWatcher and fsm.NodeUser.
 type Lockspaces interface {
 	NodeLost(index uint64, node string)
 	Of(node string) []string
 }
 
-// Bind gives the machine neighbours that have the methods named here, and no others.
+// Bind connects m to neighboring state machines that implement only the deprecated interfaces.
 //
 // Deprecated: use Connect.
 func (m *Machine) Bind(u Users, c Settings, r Reservations, l Lockspaces) {
@@ -40,7 +40,7 @@ func (m *Machine) Bind(u Users, c Settings, r Reservations, l Lockspaces) {
 	}
 }
 
-// named are the neighbours of Bind as one fsm.NodeWatcher and fsm.NodeUser.
+// named adapts the arguments of Bind to fsm.NodeWatcher and fsm.NodeUser.
 type named struct {
 	users    Users
 	reserved Reservations
@@ -69,7 +69,7 @@ func (n named) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	return "", ""
 }
 
-// MarkFenced notes that a fence is closed.
+// MarkFenced records that a fence is closed.
 //
 // Deprecated: use NodeFenced.
 func (m *Machine) MarkFenced(index uint64, node string, inc uint64) {

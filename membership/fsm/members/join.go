@@ -15,12 +15,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// laterJoins is the cluster format from which the log holds nothing that lets anybody in.
+// laterJoins is the first cluster format in which the Raft log contains nothing that could be used
+// to join the cluster.
 const laterJoins = 2
 
-// StoredProof is what the log keeps of a joiner's proof under a cluster format: its hash,
-// so that who reads the log can prove nothing. Nodes that know the first format only
-// compare the proof itself with the token's record.
+// StoredProof returns the form in which the Raft log stores a joining node's proof under the given
+// cluster format. From format 2 that is a hash, so a reader of the log cannot present the proof.
+// Nodes that support only the first format compare the proof itself with the token's record.
 func StoredProof(format uint32, proof string) string {
 	if format < laterJoins {
 		return proof
@@ -28,8 +29,8 @@ func StoredProof(format uint32, proof string) string {
 	return sum(proof)
 }
 
-// RequestOf is AddNode.Request of a joiner that calls its join id and shows proof. The two
-// are known to the joiner alone: whoever reads the log cannot repeat the join.
+// RequestOf returns AddNode.Request for a joining node with the given join ID and proof. Only the
+// joining node knows both values, so a reader of the Raft log cannot replay the join.
 func RequestOf(id, proof string) string { return sum(id + " " + proof) }
 
 func sum(s string) string {
@@ -37,8 +38,9 @@ func sum(s string) string {
 	return hex.EncodeToString(h[:])
 }
 
-// Judge says whether AddNode would be taken now, and changes nothing: what a stranger asks
-// for reaches the log only if it would. Call it inside fsm.FSM.View.
+// Judge returns the error with which AddNode would be refused now, and changes nothing. It keeps
+// the requests of unauthenticated clients out of the Raft log unless they would succeed. Call it
+// inside fsm.FSM.View.
 func (m *Machine) Judge(c *AddNode) error {
 	if err := c.Validate(); err != nil {
 		return &fsm.Error{Kind: fsm.KindInvalid, Op: opJoin, Why: err.Error()}
@@ -52,15 +54,15 @@ func (m *Machine) Judge(c *AddNode) error {
 
 const opJoin = "join"
 
-// judgeMachine refuses a machine that a fence of another node would hit, or that has
-// escaped one (SAFETY §3.19, §3.20): what is compared are initiators as targets compare them,
-// and kernels whatever their node is called. Nodes that know the first format only do not
-// look, so while that is in force the log lets them in, and Judge alone keeps them out.
+// judgeMachine refuses a machine that would be hit by the fence of another node, or that has
+// escaped a fence (SAFETY §3.19, §3.20). It compares initiator names as targets do, and compares
+// boot IDs regardless of the node name. Nodes that support only the first cluster format lack this
+// check. So while that format is active, Apply skips the check and only Judge enforces it.
 func (m *Machine) judgeMachine(c *AddNode) error {
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) error {
 		return &fsm.Error{Kind: kind, Op: opJoin, Object: c.Node.Name, Why: fmt.Sprintf(why, args...), Next: next}
 	}
-	evicted := c.Clean == "" && !fault.Off(fault.AdmitByKernel) // the kernel may be such a one
+	evicted := c.Clean == "" && !fault.Off(fault.AdmitByKernel) // without proof, the kernel may be an evicted one
 	escaped := func(node string) error {
 		return refuse(fsm.KindRefused, "reboot it, or unmount its filesystems and log out of all targets, and join again",
 			"it still runs the kernel that was evicted as node %s", strings.SplitN(node, replaced, 2)[0])
@@ -84,14 +86,15 @@ func (m *Machine) judgeMachine(c *AddNode) error {
 	return nil
 }
 
-// sameInitiator compares two names as targets do.
+// sameInitiator compares two initiator names as targets do.
 func sameInitiator(a, b string) bool {
 	return a != "" && iscsi.NormalizeName(a) == iscsi.NormalizeName(b)
 }
 
-// replace keeps what is known of an evicted machine, old, when the node n has its name:
-// nobody knows whether it was ever reset, so its initiator stays shut out, and its kernel
-// does not join. An initiator's name that n brings itself is free: judgeMachine let it in.
+// replace keeps the tombstone old of an evicted machine when the new node n takes over its name. It
+// is unknown whether the old machine was ever reset, so its initiator stays blocked and its kernel
+// may not join. The exception is an initiator name that n itself uses. That name is released,
+// because judgeMachine has accepted it.
 func (m *Machine) replace(old *Tombstone, n *NewNode) {
 	if old != nil && old.BootID != "" && old.BootID != n.BootID && !fault.Off(fault.CutOutlivesNode) {
 		m.s.Removed[fmt.Sprintf("%s%s%d", n.Name, replaced, old.Index)] = old
@@ -103,15 +106,16 @@ func (m *Machine) replace(old *Tombstone, n *NewNode) {
 	}
 }
 
-// replaced stands between the name and the number of a node whose name another machine has
-// by now. No name has it.
+// replaced separates the name from the node index in the tombstone key of a node whose name now
+// belongs to another machine. A valid node name never contains it.
 const replaced = "#"
 
-// Replaced tells that of a key of State.Removed.
+// Replaced reports whether a key of State.Removed belongs to a node whose name another machine has
+// taken over.
 func Replaced(key string) bool { return strings.Contains(key, replaced) }
 
-// judge returns the record if c repeats the AddNode that made it. The token comes first:
-// without one a caller learns nothing of the cluster.
+// judge validates c. It returns the existing record if c repeats the AddNode that created it. The
+// token is checked first, so a caller without a token learns nothing about the cluster.
 func (m *Machine) judge(c *AddNode) (*Record, error) {
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) (*Record, error) {
 		return nil, &fsm.Error{Kind: kind, Op: opJoin, Object: c.Node.Name, Why: fmt.Sprintf(why, args...), Next: next}
@@ -129,7 +133,7 @@ func (m *Machine) judge(c *AddNode) (*Record, error) {
 		return refuse(fsm.KindDenied, again, "token %s is unknown, used up or revoked", c.Token)
 	case !c.Now.Before(t.Expires):
 		return refuse(fsm.KindDenied, again, "token %s expired at %s", c.Token, t.Expires.Format(time.RFC3339))
-	case sum(t.SHA256) == c.Proof: // the log has what its holder sends
+	case sum(t.SHA256) == c.Proof: // the token was stored in the old, unhashed form
 		return refuse(fsm.KindDenied, again, "token %s was made before clusteradm upgrade run, and is void since", c.Token)
 	case subtle.ConstantTimeCompare([]byte(t.SHA256), []byte(c.Proof)) != 1:
 		return refuse(fsm.KindDenied, again, "the secret of token %s is wrong", c.Token)
@@ -159,13 +163,13 @@ func (m *Machine) judge(c *AddNode) (*Record, error) {
 	return nil, nil
 }
 
-// without is the roles of a that b lacks.
+// without returns the roles of a that are not in b.
 func (a Roles) without(b Roles) Roles {
 	return Roles{Storage: a.Storage && !b.Storage, Host: a.Host && !b.Host,
 		Witness: a.Witness && !b.Witness, Voter: a.Voter && !b.Voter}
 }
 
-// Names lists the roles as users write them.
+// Names returns the roles as users write them.
 func (a Roles) Names() []string {
 	out := []string{}
 	for _, r := range []struct {
@@ -179,7 +183,7 @@ func (a Roles) Names() []string {
 	return out
 }
 
-// RolesOf reads what Names lists. A witness has a vote.
+// RolesOf parses the result of Names. The witness role implies the voter role.
 func RolesOf(names []string) (Roles, error) {
 	var r Roles
 	for _, n := range names {

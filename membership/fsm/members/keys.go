@@ -6,16 +6,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// A certificate says a name, and the machine that had the name before has such a one, too. So
-// the record of a member has the key that its certificate is over. Renewed certificates are over
-// the same key; another key comes only with another join, and that makes another record.
+// A certificate contains a node name, but a machine that had the name earlier has such a
+// certificate too. So a member's record identifies the key of its certificate. A renewed
+// certificate has the same key. The key changes only with another join, which creates another
+// record.
 
-// FormatWithKeys is the cluster format from which records have the keys of members, and
-// certificates their numbers.
+// FormatWithKeys is the first cluster format in which records contain the members' keys and
+// certificates contain node numbers.
 const FormatWithKeys = 2
 
-// SetKey notes the key of a member that joined before records had one. What is noted already
-// stays. Value: Record.
+// SetKey records the key of a member that joined before records contained keys. It does not
+// overwrite an existing key. Value: Record.
 type SetKey struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
@@ -44,30 +45,30 @@ func (m *Machine) setKey(index uint64, c *SetKey) (any, error) {
 	return r.Clone(), nil
 }
 
-// Former tells that another machine is the node of that name than the one whose certificate is
-// over key. Number is the one in the certificate: a node with a number that nobody has yet has
-// joined since, and this state has not heard of it.
+// Former reports whether a certificate with the given key belongs to a former holder of the node's
+// name. number is the node number in the certificate. A number that has not been assigned yet
+// belongs to a node whose join this state does not include yet, so Former returns false for it.
 func (s *State) Former(node string, number int, key string) bool {
 	r := s.Members[node]
 	return r != nil && r.Key != "" && r.Key != key && number <= s.LastIndex
 }
 
-// Former is State.Former; call it inside fsm.FSM.View.
+// Former calls State.Former. Call it inside fsm.FSM.View.
 func (m *Machine) Former(node string, number int, key string) bool {
 	return m.s.Former(node, number, key)
 }
 
-// Knows tells whether every member with that number in its certificate is in the state, so that
-// one who is not there was removed. Certificates without a number are older than FormatWithKeys;
-// call it inside fsm.FSM.View.
+// Knows reports whether this state includes the join of the node with that number in its
+// certificate. If so, a node that is missing from the state was removed. Certificates without a
+// number predate FormatWithKeys. Call it inside fsm.FSM.View.
 func (m *Machine) Knows(number int) bool {
 	return m.config.Format() >= FormatWithKeys && number <= m.s.LastIndex
 }
 
-// Resume makes a saved state the beginning of another log: a machine that lost its data has
-// another key now, and the first that comes with a certificate of its name is it. The state has
-// been restored into a machine that nobody else has.
-// The join tokens are deleted, because they may have been used or revoked since the save.
+// Resume prepares a saved state to be the start of a new Raft log. It clears the members' keys,
+// because a node that lost its data has a new key. The first node that presents a certificate with
+// a member's name then becomes that member. It also deletes the join tokens, because they may have
+// been used or revoked since the save. No other goroutine may be using m.
 func (m *Machine) Resume() {
 	clear(m.s.Tokens)
 	for _, r := range m.s.Members {
@@ -80,8 +81,8 @@ func (m *Machine) RollBack(raise func(uint64) uint64) {
 	m.s.Epoch, m.s.View = raise(m.s.Epoch), raise(m.s.View)
 }
 
-// Rebind gives the name of a node to the machine whose certificate is over key, in a saved state
-// that no other goroutine uses. Other machines with that name count as removed afterwards.
+// Rebind assigns a node name to the machine whose certificate has the given key, in a saved state
+// that no other goroutine uses. Other machines with that name then count as removed.
 func (m *Machine) Rebind(node, key string) {
 	if r := m.s.Members[node]; r != nil {
 		r.Key = key

@@ -11,26 +11,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Victim is what an eviction hands to the fence machine.
+// Victim describes an evicted node to the fencing state machine.
 type Victim struct {
 	Node        string
 	Incarnation uint64
 	BootID      string
-	Epoch       uint64 // of the eviction
+	Epoch       uint64 // epoch of the eviction
 	Reason, By  string
 	At          time.Time
 }
 
-// Fences is what this machine needs of machine 2, inside the same Apply.
+// Fences is the part of sub-machine 2 that this machine calls within the same Apply.
 type Fences interface {
-	Open(index uint64, v Victim)                                              // a fence for v; never fails
-	Pending(node string) (open bool, attempts int)                            // what keeps node out
-	HeldBy(node string) string                                                // who keeps node out, if anybody does
-	Admitted(index uint64, node string, inc uint64, at time.Time, why string) // history only
-	Removed(node string)                                                      // struck from the list
+	Open(index uint64, v Victim) // opens a fence for v; never fails
+	// open fence and running attempts, which block admission
+	Pending(node string) (open bool, attempts int)
+	HeldBy(node string) string                                                // requester of the hold on node, or ""
+	Admitted(index uint64, node string, inc uint64, at time.Time, why string) // only adds a history record
+	Removed(node string)                                                      // node was removed from the cluster
 }
 
-// Machine is sub-machine 1. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 1. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s      *State
 	fences Fences
@@ -38,24 +39,24 @@ type Machine struct {
 	others *others
 }
 
-// others are the neighbours, each by what it can do.
+// others holds the neighboring state machines, grouped by the interfaces that they implement.
 type others struct {
 	watchers []fsm.NodeWatcher
 	users    []fsm.NodeUser
 	secrets  []Secrets
 }
 
-// Settings is what this machine needs of machine 8.
+// Settings is the part of sub-machine 8 that this machine uses.
 type Settings interface {
-	Format() uint32 // cluster format in force
+	Format() uint32 // active cluster format
 }
 
-// New makes the machine with empty state; Connect comes before the first Apply.
+// New returns a machine with empty state. Call Connect before the first Apply.
 func New(f Fences) *Machine { return &Machine{s: newState(), fences: f, others: &others{}} }
 
-// Connect gives the machine its neighbours. Those that are a fsm.NodeWatcher hear what becomes
-// of nodes, those that are a fsm.NodeUser are asked before one goes, and those that are Secrets
-// get theirs under the new key when the cluster's keys change.
+// Connect links m to its neighboring state machines. Each fsm.NodeWatcher is notified of node
+// events. Each fsm.NodeUser is consulted before a node leaves or is removed. Each implementation of
+// Secrets has its secrets resealed when the cluster's keys are rotated.
 func (m *Machine) Connect(c Settings, neighbours ...any) {
 	m.config = c
 	for _, n := range neighbours {
@@ -77,7 +78,7 @@ func (m *Machine) tell(index uint64, e fsm.NodeEvent) {
 	}
 }
 
-// used refuses a step that somebody is in the way of.
+// used returns an error if another state machine still uses the node and refuses the step.
 func (m *Machine) used(op, node string, step fsm.NodeStep) error {
 	for _, u := range m.others.users {
 		if why, next := u.NodeUse(node, step); why != "" {
@@ -87,10 +88,10 @@ func (m *Machine) used(op, node string, step fsm.NodeStep) error {
 	return nil
 }
 
-// State is a deep copy; call it inside fsm.FSM.View.
+// State returns a deep copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 
-// Get is a copy of one member; call it inside fsm.FSM.View.
+// Get returns a copy of one member's record. Call it inside fsm.FSM.View.
 func (m *Machine) Get(node string) (Record, bool) {
 	r := m.s.Members[node]
 	if r == nil {
@@ -99,8 +100,7 @@ func (m *Machine) Get(node string) (Record, bool) {
 	return r.Clone(), true
 }
 
-// Tombstone is a copy of what is left of a removed member; call it inside
-// fsm.FSM.View.
+// Tombstone returns a copy of a removed member's tombstone. Call it inside fsm.FSM.View.
 func (m *Machine) Tombstone(node string) (Tombstone, bool) {
 	t := m.s.Removed[node]
 	if t == nil {
@@ -109,13 +109,13 @@ func (m *Machine) Tombstone(node string) (Tombstone, bool) {
 	return *t, true
 }
 
-// Cluster is name, uuid, epoch and view; call it inside fsm.FSM.View.
+// Cluster returns the cluster's name, UUID, epoch and view. Call it inside fsm.FSM.View.
 func (m *Machine) Cluster() (name, uuid string, epoch, view uint64) {
 	return m.s.Name, m.s.UUID, m.s.Epoch, m.s.View
 }
 
-// Formats is the lowest format that one of nodes reported; 1 if none is known. One that was
-// removed, and still votes for a moment, keeps nobody from the format in force.
+// Formats returns the lowest cluster format that any of the nodes reported, or 1 if none is known.
+// A removed node may still be a voter for a moment. It counts as supporting the active format.
 func (m *Machine) Formats(nodes []string) uint32 {
 	low := uint32(0)
 	for _, n := range nodes {
@@ -132,10 +132,10 @@ func (m *Machine) Formats(nodes []string) uint32 {
 	return max(low, 1)
 }
 
-// Format is the cluster format in force, for machines whose rules depend on it.
+// Format returns the active cluster format, for state machines whose rules depend on it.
 func (m *Machine) Format() uint32 { return m.config.Format() }
 
-// LowestFormat is the lowest format over every member record.
+// LowestFormat returns the lowest cluster format of any member record, and that member's name.
 func (m *Machine) LowestFormat() (node string, format uint32) {
 	for _, r := range m.s.List() {
 		if format == 0 || r.Format < format {
@@ -145,21 +145,21 @@ func (m *Machine) LowestFormat() (node string, format uint32) {
 	return node, max(format, 1)
 }
 
-// NodeFenced is called by machine 2 when it records Fenced. dead: the evidence says that no
-// process of that incarnation lives.
+// NodeFenced is called by sub-machine 2 when it records Fenced. dead reports that the evidence
+// proves that no process of that incarnation is still running.
 func (m *Machine) NodeFenced(index uint64, node string, inc uint64, dead bool) {
 	e := fsm.NodeEvent{What: fsm.NodeFenced, Node: node, Incarnation: inc, Dead: dead}
 	if r := m.s.Members[node]; r != nil && r.Status == Evicted && r.Incarnation == inc {
 		r.Status = Fenced
 		r.Changed = index
 		if r.InitiatorName != "" {
-			e.Initiators = []string{iscsi.NormalizeName(r.InitiatorName)} // as targets compare names
+			e.Initiators = []string{iscsi.NormalizeName(r.InitiatorName)} // normalized as targets do
 		}
 	}
 	m.tell(index, e)
 }
 
-// Host is the node number of an active member, and its incarnation.
+// Host returns the node number and the incarnation of an active member.
 func (m *Machine) Host(node string) (index int, incarnation uint64, ok bool) {
 	r := m.s.Members[node]
 	if r == nil || !r.Active() {
@@ -168,7 +168,7 @@ func (m *Machine) Host(node string) (index int, incarnation uint64, ok bool) {
 	return r.Index, r.Incarnation, true
 }
 
-// Standing is the state of a node, Left for one that nobody knows.
+// Standing returns the member status of a node, or Left for an unknown node.
 func (m *Machine) Standing(node string) string {
 	if r := m.s.Members[node]; r != nil {
 		return string(r.Status)
@@ -176,13 +176,13 @@ func (m *Machine) Standing(node string) string {
 	return string(Left)
 }
 
-// IsStorage tells whether node is an active member with the storage role.
+// IsStorage reports whether node is an active member with the storage role.
 func (m *Machine) IsStorage(node string) bool {
 	r := m.s.Members[node]
 	return r != nil && r.Active() && r.Roles.Storage
 }
 
-// IsOut tells whether a node cannot write to any volume: its fence is closed, or it is no member.
+// IsOut reports whether a node cannot write to any volume, because it is fenced or is not a member.
 func (m *Machine) IsOut(node string) bool {
 	r := m.s.Members[node]
 	return r == nil || r.Status == Fenced || r.Status == Left
@@ -191,8 +191,8 @@ func (m *Machine) IsOut(node string) bool {
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Members }
 
-// Version implements fsm.Machine. Version 2 brought portals, 3 secrets of nodes, 4 addresses
-// that move, 5 keys of members.
+// Version implements fsm.Machine. Version 2 added portals, version 3 node secrets, version 4
+// floating addresses and version 5 member keys.
 func (*Machine) Version() uint32 { return 5 }
 
 // SectionVersion implements fsm.Sectioned.
@@ -273,7 +273,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 			r.Format, r.Changed = c.Format, index
 		}
 		if m.config.Format() >= laterJoins {
-			r.Request = "" // it is there: nobody repeats its join any more
+			r.Request = "" // the node is running, so its join will not be retried
 		}
 		return nil, nil
 	case *Extend:
@@ -408,7 +408,7 @@ func (m *Machine) addNode(index uint64, c *AddNode) (any, error) {
 	r.Status, r.Request, r.Key = Joining, c.Request, c.Key
 	old := m.s.Removed[c.Node.Name]
 	if old != nil {
-		r.Incarnation = old.Incarnation + 1 // so that what the removed one still sends is old
+		r.Incarnation = old.Incarnation + 1 // so that messages from the removed node are stale
 		delete(m.s.Removed, c.Node.Name)
 	}
 	if today {
@@ -424,7 +424,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 		return nil, err
 	}
 	if r.Status == Member && r.Incarnation == c.Next() && r.BootID == c.BootID {
-		return r.Clone(), nil // repeated
+		return r.Clone(), nil // repeated command
 	}
 	if r.Incarnation != c.From {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: fmt.Sprintf("incarnation is %d, not %d", r.Incarnation, c.From)}
@@ -547,7 +547,7 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 	r := m.s.Members[c.Node]
 	if r == nil {
 		if m.s.Removed[c.Node] != nil {
-			return nil, nil // repeated
+			return nil, nil // repeated command
 		}
 		_, err := m.get(op, c.Node)
 		return nil, err

@@ -9,24 +9,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// maxPortals bounds the records of a node: each is a listening socket.
+// maxPortals limits the added portals of a node, because each one is a listening socket.
 const maxPortals = 64
 
-// PortalAdd gives a storage node one more iSCSI portal. Value: Record.
+// PortalAdd adds an iSCSI portal to a storage node. Value: Record.
 type PortalAdd struct {
 	Node    string `json:"node"`
-	Address string `json:"address"` // as CanonicalPortal writes it
+	Address string `json:"address"` // in the form that CanonicalPortal returns
 }
 
-// PortalRemove takes a portal away that PortalAdd gave; those of the node's file
-// are none of ours. Value: Record.
+// PortalRemove removes a portal that PortalAdd added. It cannot remove the portals from the node's
+// configuration file. Value: Record.
 type PortalRemove struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
 }
 
-// CanonicalPortal gives the one form of a portal's address: a literal and a port,
-// IPv6 in brackets. A name is none: where it points may change under a listener.
+// CanonicalPortal returns the canonical form of a portal address: an IP literal and a port, with an
+// IPv6 address in brackets. Host names are rejected, because a name may resolve to another address
+// while the listener is open.
 func CanonicalPortal(s string) (string, error) {
 	p, err := netip.ParseAddrPort(s)
 	if err != nil {
@@ -53,8 +54,8 @@ func (c *PortalAdd) Validate() error {
 	return err
 }
 
-// covers tells whether two listeners exclude each other: a wildcard takes every
-// address of its port, and that of IPv6 takes IPv4 too.
+// covers reports whether two listen addresses conflict. A wildcard address covers every address on
+// its port, and the IPv6 wildcard also covers IPv4.
 func covers(a, b netip.AddrPort) bool {
 	if a.Port() != b.Port() {
 		return false
@@ -71,7 +72,7 @@ func (m *Machine) portalAdd(c *PortalAdd) (any, error) {
 	}
 	p, err := netip.ParseAddrPort(c.Address)
 	if err != nil {
-		return nil, err // validated before
+		return nil, err // Validate has already checked the address
 	}
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) (any, error) {
 		return nil, &fsm.Error{Kind: kind, Op: op, Object: c.Node + " " + c.Address, Why: fmt.Sprintf(why, args...), Next: next}
@@ -81,7 +82,7 @@ func (m *Machine) portalAdd(c *PortalAdd) (any, error) {
 		return refuse(fsm.KindRefused, "run clusteradm node list", "node %s has not the storage role", c.Node)
 	}
 	for _, o := range []struct{ what, addr string }{{"raft", r.Addresses.Raft}, {"API", r.Addresses.API}, {"gossip", r.Addresses.Gossip}, {"replica", r.Addresses.Replica}, {"locks", r.Addresses.Locks}} {
-		// By the port alone: what is told to others may stand for every address.
+		// Compare only the ports, because an advertised address may stand for a wildcard listener.
 		if _, port, err := net.SplitHostPort(o.addr); err == nil && port == fmt.Sprint(p.Port()) {
 			return refuse(fsm.KindRefused, "choose another port", "port %s of %s is that of its %s address %s", port, c.Node, o.what, o.addr)
 		}
@@ -89,7 +90,7 @@ func (m *Machine) portalAdd(c *PortalAdd) (any, error) {
 	for i, have := range slices.Concat(r.Portals, r.Addresses.ISCSI) {
 		h, err := netip.ParseAddrPort(have)
 		if err != nil || !covers(h, p) {
-			continue // a name in the node's file: what it holds shows when the portal is opened
+			continue // a conflict with a host name in the node's file shows up when the portal is opened
 		}
 		from := "was added before"
 		if i >= len(r.Portals) {
@@ -124,7 +125,7 @@ func (m *Machine) portalRemove(c *PortalRemove) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Node + " " + c.Address, Why: "no such portal", Next: "run clusteradm portal list"}
 	}
 	if r.Portals = slices.Delete(r.Portals, i, i+1); len(r.Portals) == 0 {
-		r.Portals = nil // one form: the snapshot has the same bytes before and after a restore
+		r.Portals = nil // always nil when empty, so that snapshots are identical before and after a restore
 	}
 	return r.Clone(), nil
 }

@@ -10,36 +10,38 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// What a secret belongs to.
+// The kinds of objects that own a secret.
 const (
-	SecretOfNode    = "node"         // Secret, by the node's name
-	SecretOfAccount = "account"      // of machine 3, by its name
-	SecretOfDevice  = "fence-device" // of machine 2, by its name
-	SecretOfService = "service"      // of machine 6, by its name
+	SecretOfNode    = "node"         // a Secret, by node name
+	SecretOfAccount = "account"      // in sub-machine 3, by account name
+	SecretOfDevice  = "fence-device" // in sub-machine 2, by device name
+	SecretOfService = "service"      // in sub-machine 6, by service name
 )
 
-// Sealed is one secret of the cluster as it stands in the log.
+// Sealed is one sealed secret of the cluster state.
 type Sealed struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
-	// Owner is what it is sealed for (internal/seal); it is not in the log.
+	// Owner is the string for which the secret is sealed (internal/seal). It is not in the Raft
+	// log.
 	Owner string `json:"-"`
-	Key   string `json:"-"` // id of the sealing key
+	Key   string `json:"-"` // ID of the sealing key
 	Was   []byte `json:"was"`
-	Next  []byte `json:"next"` // the same secret under the new key
+	Next  []byte `json:"next"` // the same secret, sealed with the new key
 }
 
-// Reseal puts every secret of the cluster under another key, in one step: who reads the state
-// finds one key for all of them. It is a compare-and-set over the whole list. Value: nil.
+// Reseal atomically replaces every secret of the cluster with its version under a new key, so a
+// reader of the state always finds a single key for all secrets. It is a compare-and-set over the
+// whole list. Value: nil.
 type Reseal struct {
-	Key     string   `json:"key"` // id of the new one
+	Key     string   `json:"key"` // ID of the new key
 	Secrets []Sealed `json:"secrets"`
 }
 
-// Secrets are those of a neighbour of this machine.
+// Secrets is implemented by neighboring state machines that store sealed secrets.
 type Secrets interface {
-	Sealed() []Sealed // Next is empty
-	// Reseal replaces the one of that name; it is there.
+	Sealed() []Sealed // returns the secrets with Next empty
+	// Reseal replaces the named secret, which must exist.
 	Reseal(index uint64, name, key string, next []byte)
 }
 
@@ -60,7 +62,7 @@ func (c *Reseal) Validate() error {
 	return nil
 }
 
-// Sealed lists every secret of the cluster; call it inside fsm.FSM.View.
+// Sealed returns every secret of the cluster. Call it inside fsm.FSM.View.
 func (m *Machine) Sealed() []Sealed {
 	var out []Sealed
 	for _, o := range m.others.secrets {

@@ -7,13 +7,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// MaxLease bounds how long a restarting node may ask for.
+// MaxLease is the longest lease that a restarting node may request.
 const MaxLease = time.Minute
 
-// Extend says that leases of an incarnation may run for Lease instead of the
-// profile's time, because its control process is about to be replaced; 0 ends that.
-// It stands in the log before such a lease is granted, so that whoever leads next
-// waits for its end too. Value: Record.
+// Extend allows the leases of a node incarnation to last for Lease instead of the profile's TTL,
+// because its control process is about to be replaced. A Lease of 0 removes the extension. The
+// command is committed before such a lease is granted, so that the next leader also waits for the
+// lease to expire. Value: Record.
 type Extend struct {
 	Node        string        `json:"node"`
 	Incarnation uint64        `json:"incarnation"`

@@ -8,17 +8,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Secret is the CHAP secret of a node's own initiator, for one incarnation. Targets
-// take its logins with no other (SAFETY §3). It is sealed with the cluster's key
-// (internal/seal) for SecretOwner; this machine cannot open it.
+// Secret is the CHAP secret of a node's own initiator, for one incarnation. Targets accept the
+// initiator's logins only with this secret (SAFETY §3). It is sealed with the cluster key
+// (internal/seal) for SecretOwner, and this state machine cannot decrypt it.
 type Secret struct {
 	Incarnation uint64 `json:"incarnation"`
 	Sealed      []byte `json:"sealed"`
-	Key         string `json:"key"` // id of the sealing key
+	Key         string `json:"key"` // ID of the sealing key
 }
 
-// SecretOwner is what a node's secret is sealed for: that of another incarnation, or
-// of another node, does not open in its place.
+// SecretOwner returns the owner string for which a node's secret is sealed. It prevents the secret
+// of another incarnation or another node from being substituted.
 func SecretOwner(node string, incarnation uint64) string {
 	return fmt.Sprintf("node/%s/%d", node, incarnation)
 }
@@ -42,15 +42,14 @@ func (s *Secret) validate(node string) error {
 	return nil
 }
 
-// SecretSet gives the present incarnation of a node a secret, or without one lets its
-// initiator log in by name again. From then on each Admit needs a new one. Value: Record.
+// SecretSet sets the secret of a node's current incarnation. From then on, each Admit needs a new
+// secret. With a nil Secret, the initiator may log in by name alone again. Value: Record.
 type SecretSet struct {
 	Node   string  `json:"node"`
 	Secret *Secret `json:"secret,omitempty"`
 }
 
-// SecretsForAll says whether a node that is admitted and has no secret yet gets one too.
-// Value: nil.
+// SecretsForAll sets whether a node without a secret gets one when it is admitted. Value: nil.
 type SecretsForAll struct {
 	On bool `json:"on"`
 }
@@ -63,7 +62,7 @@ func (c *SecretSet) Validate() error {
 	return c.Secret.validate(c.Node)
 }
 
-// NeedsSecret tells whether the next Admit of a node must bring a secret.
+// NeedsSecret reports whether the next Admit of a node must include a secret.
 func (s *State) NeedsSecret(r *Record) bool {
 	return r.InitiatorName != "" && (r.Secret != nil || s.SecretsForAll)
 }
@@ -88,8 +87,8 @@ func (m *Machine) secretSet(c *SecretSet) (any, error) {
 	return r.Clone(), nil
 }
 
-// admitSecret is Admit's part: a new incarnation never logs in with what an old one
-// knows.
+// admitSecret validates and returns the secret in an Admit. A new incarnation must never log in
+// with a secret that an old incarnation knows.
 func (m *Machine) admitSecret(r *Record, c *Admit) (*Secret, error) {
 	if !m.s.NeedsSecret(r) {
 		return nil, nil

@@ -1,8 +1,8 @@
-// Package members is sub-machine 1: who belongs to the cluster, in which
-// incarnation and state, under which epoch, and by which token one may join.
-// It is pure; raftlog applies it, node/ acts on it.
+// Package members is sub-machine 1 of the cluster state. It stores the members with their
+// incarnation and status, the membership epoch, and the join tokens. The package is pure. Package
+// raftlog applies its commands, and the packages under node/ act on its state.
 //
-// States and the commands between them (SAFETY §3):
+// The statuses and the commands that change them (SAFETY §3):
 //
 //	         AddNode            Admit              Leave{Done:false}   Leave{Done:true}
 //	(none) ──────────▶ joining ───────▶ member ─────────────▶ leaving ─────────▶ left
@@ -19,20 +19,21 @@ import (
 	"time"
 )
 
-// Status is the state of a member.
+// Status is the membership status of a node.
 type Status string
 
-// The states. Only member and leaving hold leases, serve and vote in policy.
+// The statuses. Only nodes with status member or leaving hold leases, serve, and are chosen as
+// voters.
 const (
 	Joining Status = "joining" // added by token, not admitted yet
 	Member  Status = "member"
-	Leaving Status = "leaving" // drains; still a member
+	Leaving Status = "leaving" // draining, but still a member
 	Left    Status = "left"
 	Evicted Status = "evicted" // fence open
 	Fenced  Status = "fenced"  // may be admitted or removed
 )
 
-// Roles of a node. Voter is a wish: raftlog.PlanVoters decides.
+// Roles holds the roles of a node. Voter is only a request; raftlog.PlanVoters selects the voters.
 type Roles struct {
 	Storage bool `json:"storage,omitempty"`
 	Host    bool `json:"host,omitempty"`
@@ -40,58 +41,64 @@ type Roles struct {
 	Voter   bool `json:"voter,omitempty"`
 }
 
-// Addresses of a node, each host:port.
+// Addresses holds the addresses of a node, each as host:port.
 type Addresses struct {
 	Raft   string   `json:"raft"`
 	API    string   `json:"api,omitempty"`
 	Gossip string   `json:"gossip,omitempty"`
 	ISCSI  []string `json:"iscsi,omitempty"` // portals, storage nodes only
-	// Replica is where copies of volumes reach each other, storage nodes only. Empty in
-	// records older than it: the default port of Raft's address.
+	// Replica is the address for replication traffic, on storage nodes only. It is empty in records
+	// that predate the field, which means the default port on the Raft address.
 	Replica string `json:"replica,omitempty"`
-	// Locks is where hosts tell each other of locks. Empty likewise.
+	// Locks is the address for lock manager traffic. An empty value has the same meaning as for
+	// Replica.
 	Locks string `json:"locks,omitempty"`
 }
 
-// Record is one member.
+// Record describes one member.
 type Record struct {
-	Name          string    `json:"name"`
-	Incarnation   uint64    `json:"incarnation"` // 0 until first admitted; +1 with each Admit; never decreases, also over removal
-	BootID        string    `json:"boot_id"`     // of the kernel that was admitted, or that joins
-	Status        Status    `json:"status"`
-	Roles         Roles     `json:"roles"`
-	Addresses     Addresses `json:"addresses"`
-	Portals       []string  `json:"portals,omitempty"`        // iSCSI portals beside those of its file: canonical, sorted (since section version 2)
-	InitiatorName string    `json:"initiator_name,omitempty"` // unique over members
-	Index         int       `json:"index"`                    // node number from 1: TPGT, DLM nodeid; never given twice
-	Format        uint32    `json:"format"`                   // highest cluster format its binary knows
-	Request       string    `json:"request,omitempty"`        // of the AddNode that made it
-	EvictEpoch    uint64    `json:"evict_epoch,omitempty"`    // epoch of the last Evict
-	// Lease, if not 0, is how long leases of this incarnation may run at most, because
-	// its control process is being replaced (Extend).
+	Name string `json:"name"`
+	// Incarnation is 0 until the first Admit and rises with each Admit. It never decreases, even if
+	// the node is removed and added again.
+	Incarnation uint64    `json:"incarnation"`
+	BootID      string    `json:"boot_id"` // of the admitted or joining kernel
+	Status      Status    `json:"status"`
+	Roles       Roles     `json:"roles"`
+	Addresses   Addresses `json:"addresses"`
+	// Portals lists the iSCSI portals in addition to those in the node's configuration file, in
+	// canonical form and sorted (since section version 2).
+	Portals       []string `json:"portals,omitempty"`
+	InitiatorName string   `json:"initiator_name,omitempty"` // unique among members
+	// node number from 1, used as TPGT and DLM nodeid; never reused
+	Index      int    `json:"index"`
+	Format     uint32 `json:"format"`                // highest cluster format that its binary supports
+	Request    string `json:"request,omitempty"`     // Request of the AddNode that created the record
+	EvictEpoch uint64 `json:"evict_epoch,omitempty"` // epoch of the last Evict
+	// Lease, if not 0, is the maximum lease duration of this incarnation while its control process
+	// is being replaced (Extend).
 	Lease   time.Duration `json:"lease_ns,omitempty"`
 	Changed uint64        `json:"changed"` // log index of the last change
-	// Secret is what its initiator logs in with; nil: its name is enough (since section
-	// version 3).
+	// Secret is the CHAP secret of the node's initiator. If it is nil, the initiator name is enough
+	// to log in (since section version 3).
 	Secret *Secret `json:"secret,omitempty"`
-	// Takeover is what becomes of addresses of its portals when it cannot serve there
-	// (PortalTakeover; since section version 4).
+	// Takeover maps a portal address to the takeover mode that applies when the node cannot serve
+	// there (PortalTakeover; since section version 4).
 	Takeover map[string]string `json:"takeover,omitempty"`
-	// Key names the key of its certificate, which it has for as long as it is a member; "": not
-	// known yet (SetKey; since section version 5).
+	// Key identifies the key of the node's certificate, which stays the same for as long as the
+	// node is a member. It is "" if the key is not known yet (SetKey; since section version 5).
 	Key string `json:"key,omitempty"`
 }
 
-// Active tells whether the node is a member for leases and views.
+// Active reports whether the node counts as a member for leases and views.
 func (r *Record) Active() bool { return r.Status == Member || r.Status == Leaving }
 
-// LoginAddresses is where the node takes iSCSI logins: the portals of its file, then those
-// that the cluster gave it.
+// LoginAddresses returns the addresses at which the node accepts iSCSI logins: first the portals
+// from its configuration file, then those added through the cluster.
 func (r *Record) LoginAddresses() []string {
 	return slices.Concat([]string{}, r.Addresses.ISCSI, r.Portals)
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (r *Record) Clone() Record {
 	c := *r
 	c.Addresses.ISCSI, c.Portals = slices.Clone(r.Addresses.ISCSI), slices.Clone(r.Portals)
@@ -99,40 +106,40 @@ func (r *Record) Clone() Record {
 	return c
 }
 
-// Token allows a node to join. The secret itself is in no record.
+// Token allows a node to join. The secret itself is never stored.
 type Token struct {
 	ID      string    `json:"id"`
-	SHA256  string    `json:"sha256"` // hex, of the secret
+	SHA256  string    `json:"sha256"` // hash of the secret, in hex
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
-	Uses    int       `json:"uses"` // left; -1 = unlimited
+	Uses    int       `json:"uses"` // remaining uses; -1 means unlimited
 	Roles   Roles     `json:"roles"`
 }
 
-// Tombstone keeps what must outlive a removed member.
+// Tombstone holds the data that must be kept after a member is removed.
 type Tombstone struct {
 	Incarnation uint64 `json:"incarnation"`
 	Index       int    `json:"index"`
 	Removed     uint64 `json:"removed"` // log index
-	// Of a node that was evicted: nobody knows whether its kernel was ever reset, and it
-	// may still hold writes. Targets go on refusing its initiator, and the same kernel
-	// does not join again.
+	// The following fields are set for a node that was evicted. It is unknown whether its kernel
+	// was ever reset, and that kernel may still have queued writes. So targets keep refusing its
+	// initiator, and the same kernel may not join again.
 	EvictEpoch    uint64 `json:"evict_epoch,omitempty"`
 	InitiatorName string `json:"initiator_name,omitempty"`
 	BootID        string `json:"boot_id,omitempty"`
 }
 
-// State is all of machine 1.
+// State is the complete state of sub-machine 1.
 type State struct {
-	Name      string                `json:"name"` // of the cluster; "" before Bootstrap
+	Name      string                `json:"name"` // cluster name; "" before Bootstrap
 	UUID      string                `json:"uuid"`
 	Epoch     uint64                `json:"epoch"` // +1 with each Admit, Evict and finished Leave; never decreases
-	View      uint64                `json:"view"`  // +1 with each change of who is a member or of roles and addresses
+	View      uint64                `json:"view"`  // +1 with each change of membership, roles or addresses
 	LastIndex int                   `json:"last_index"`
 	Members   map[string]*Record    `json:"members"`
 	Tokens    map[string]*Token     `json:"tokens"`
 	Removed   map[string]*Tombstone `json:"removed"`
-	// SecretsForAll: whoever is admitted gets a secret (since section version 3).
+	// SecretsForAll gives every node a secret when it is admitted (since section version 3).
 	SecretsForAll bool `json:"secrets_for_all,omitempty"`
 }
 
@@ -140,7 +147,7 @@ func newState() *State {
 	return &State{Members: map[string]*Record{}, Tokens: map[string]*Token{}, Removed: map[string]*Tombstone{}}
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := *s
 	c.Members = make(map[string]*Record, len(s.Members))
@@ -161,7 +168,7 @@ func (s *State) Clone() *State {
 	return &c
 }
 
-// List is the members ordered by node index.
+// List returns the members, ordered by node index.
 func (s *State) List() []Record {
 	out := make([]Record, 0, len(s.Members))
 	for _, r := range s.Members {
@@ -171,7 +178,8 @@ func (s *State) List() []Record {
 	return out
 }
 
-// Storage names the members with the storage role, also those that are away, ordered by node index.
+// Storage returns the names of the members with the storage role, including inactive ones, ordered
+// by node index.
 func (s *State) Storage() (out []string) {
 	for _, r := range s.Members {
 		if r.Roles.Storage {
@@ -182,7 +190,7 @@ func (s *State) Storage() (out []string) {
 	return out
 }
 
-// ListTokens is the tokens ordered by id.
+// ListTokens returns the tokens, ordered by ID.
 func (s *State) ListTokens() []Token {
 	out := make([]Token, 0, len(s.Tokens))
 	for _, k := range slices.Sorted(maps.Keys(s.Tokens)) {

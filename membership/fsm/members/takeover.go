@@ -9,21 +9,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Modes of taking over the address of a portal.
+// The takeover modes for the address of a portal.
 const (
-	// TakeoverReset: when the node was fenced, another one takes the address and refuses
-	// connections there, so that initiators do not wait for a machine that is silent.
+	// TakeoverReset makes another node take over the address after its node was fenced, and refuse
+	// connections there. Initiators then do not have to wait for a timeout.
 	TakeoverReset = "rst"
-	// TakeoverServe: the address belongs to no machine; the node that serves the volumes
-	// has it, for initiators without multipath.
+	// TakeoverServe makes the address a floating address that follows the node that serves the
+	// volumes. It is meant for initiators without multipath.
 	TakeoverServe = "serve"
 )
 
-// PortalTakeover says what becomes of an address of a node's portals when the node
-// cannot serve there; an empty Mode: nothing. Value: Record.
+// PortalTakeover sets what happens to a portal address when its node cannot serve there. An empty
+// Mode disables takeover. Value: Record.
 type PortalTakeover struct {
 	Node    string `json:"node"`
-	Address string `json:"address"` // a literal without a port
+	Address string `json:"address"` // an IP literal without a port
 	Mode    string `json:"mode"`
 }
 
@@ -51,8 +51,8 @@ func (c *PortalTakeover) Validate() error {
 	return nil
 }
 
-// fixed tells whether an address is one that the node's machine has by itself: its other
-// services are there, or its file says so.
+// fixed reports whether addr is a static address of the node: one of its other services uses the
+// address, or its configuration file lists it as a portal.
 func (r *Record) fixed(addr string) bool {
 	for _, a := range append([]string{r.Addresses.Raft, r.Addresses.API, r.Addresses.Gossip, r.Addresses.Replica, r.Addresses.Locks}, r.Addresses.ISCSI...) {
 		if h, _, err := net.SplitHostPort(a); err == nil && h == addr {

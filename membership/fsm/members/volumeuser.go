@@ -1,6 +1,6 @@
 package members
 
-// volumeUser is a connected machine whose services use volumes.
+// volumeUser is a connected state machine whose services use volumes.
 type volumeUser interface {
 	ServiceOfVolume(names ...string) string
 }
