@@ -11,38 +11,39 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// Kind numbers of machine 4. Append only.
+// Command kind numbers of sub-machine 4. Only append to this list.
 const (
 	kindChange uint16 = iota + 1
 	kindBarrier
 )
 
-// FormatWithModes is the cluster format since which the log keeps what hosts select of mode pages.
+// FormatWithModes is the first cluster format in which the cluster state stores the mode page
+// values that hosts select.
 const FormatWithModes = 2
 
-// Change runs a request on a volume's reservations: PERSISTENT RESERVE OUT,
-// RESERVE, RELEASE, the loss of a nexus, a reset, the purge of a fenced initiator; or on
-// its mode pages (MODE SELECT).
-// What SCSI refuses is no refusal of the command: it is the Outcome in its value.
+// Change applies a request to a volume's reservations or mode pages. The request is PERSISTENT
+// RESERVE OUT, RESERVE, RELEASE, MODE SELECT, the loss of a nexus, a reset, or the purge of a
+// fenced initiator. A SCSI-level failure does not fail the command. It is returned as the Outcome
+// in the command's value.
 //
-// It counts only from the volume's primary in the volume's epoch; else
-// fsm.ErrConflict, and nothing was changed by it. Repeating it with the same
-// (Worker, Seq) gives the same value, also in a later epoch; a Seq below the last
-// decided one of the worker is fsm.ErrConflict: it was given up. Value: Done.
+// The command is accepted only from the volume's primary and in the volume's epoch. Otherwise it
+// fails with fsm.ErrConflict and changes nothing. Repeating it with the same (Worker, Seq) returns
+// the same value, even in a later epoch. A Seq below the worker's last decided one fails with
+// fsm.ErrConflict, because that request was abandoned. Value: Done.
 type Change struct {
 	Node    string     `json:"node"`
 	Worker  string     `json:"worker"`
 	Seq     uint64     `json:"seq"`
-	Volume  string     `json:"volume"` // uuid
+	Volume  string     `json:"volume"` // UUID
 	Epoch   uint64     `json:"epoch"`
 	Request pr.Request `json:"request"`
-	// LegacySeq of a nexus loss is the Volume.LegacySeq that it ends; with another
-	// one there it is no change.
+	// LegacySeq is, for a nexus loss, the Volume.LegacySeq of the reservation to release. If the
+	// volume has another LegacySeq, the command is a no-op.
 	LegacySeq uint64 `json:"legacy_seq,omitempty"`
 }
 
-// Barrier changes nothing, but makes every earlier request of the worker for this
-// volume void that was not decided yet. Value: Done.
+// Barrier changes no reservation, but cancels all earlier requests of the worker for this volume
+// that have not been decided yet. Value: Done.
 type Barrier struct {
 	Node   string `json:"node"`
 	Worker string `json:"worker"`
@@ -78,28 +79,29 @@ func (c *Barrier) Validate() error {
 	return nil
 }
 
-// Volumes is what this machine needs of machine 3, inside the same Apply.
+// Volumes is the part of sub-machine 3 that this machine calls within the same Apply.
 type Volumes interface {
-	// Serving is the node and the epoch that may change a volume's reservations.
+	// Serving returns the node that may change a volume's reservations, and the epoch that it must
+	// use.
 	Serving(uuid string) (primary string, epoch uint64, ok bool)
 }
 
-// Machine is sub-machine 4. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 4. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s       *State
 	volumes Volumes
 }
 
-// New makes the machine with empty state; Bind comes before the first Apply.
+// New returns a machine with empty state. Call Bind before the first Apply.
 func New() *Machine { return &Machine{s: newState()} }
 
-// Bind gives the machine its neighbour: the two know each other.
+// Bind links m to sub-machine 3. It is separate from New because the two refer to each other.
 func (m *Machine) Bind(v Volumes) { m.volumes = v }
 
-// State is a deep copy; call it inside fsm.FSM.View.
+// State returns a deep copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 
-// Volume is a copy of one volume's record; call it inside fsm.FSM.View.
+// Volume returns a copy of one volume's record. Call it inside fsm.FSM.View.
 func (m *Machine) Volume(uuid string) (Volume, bool) {
 	v := m.s.Volumes[uuid]
 	if v == nil {
@@ -111,7 +113,7 @@ func (m *Machine) Volume(uuid string) (Volume, bool) {
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.PR }
 
-// Version implements fsm.Machine. Version 2 brought mode pages.
+// Version implements fsm.Machine. Version 2 added mode pages.
 func (*Machine) Version() uint32 { return 2 }
 
 // SectionVersion implements fsm.Sectioned.
@@ -189,7 +191,7 @@ func (m *Machine) decide(index uint64, b *Barrier, c *Change) (any, error) {
 	changed := false
 	switch {
 	case c == nil:
-	case c.Request.Kind == pr.KindNexusLoss && c.LegacySeq != v.LegacySeq: // what it is about has ended
+	case c.Request.Kind == pr.KindNexusLoss && c.LegacySeq != v.LegacySeq: // that reservation no longer exists
 	default:
 		res, changed = v.run(index, &c.Request)
 	}
@@ -197,12 +199,12 @@ func (m *Machine) decide(index uint64, b *Barrier, c *Change) (any, error) {
 	return v.Last.clone(), nil
 }
 
-// run applies a request and keeps what it asks for.
+// run applies a request and records the resulting notices. It reports whether the record changed.
 func (v *Volume) run(index uint64, q *pr.Request) (pr.Result, bool) {
 	before := v.State.Clone()
 	res := v.State.Apply(*q)
 	if len(v.Registrations) == 0 {
-		v.Registrations = nil // one form of nothing, also after a snapshot
+		v.Registrations = nil // always nil when empty, as after a snapshot restore
 	}
 	if v.Legacy == nil {
 		v.LegacySeq = 0
@@ -241,12 +243,12 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	}
 }
 
-// Purge ends what the initiators of a fenced node hold anywhere.
+// Purge removes the registrations and reservations of a fenced node's initiators from all volumes.
 func (m *Machine) Purge(index uint64, names []string) {
 	for _, id := range m.s.IDs() {
 		m.s.Volumes[id].run(index, &pr.Request{Kind: pr.KindPurge, Names: names})
 	}
 }
 
-// VolumeGone forgets a volume; storage.Machine calls it while it removes one.
+// VolumeGone deletes a volume's record. storage.Machine calls it while removing the volume.
 func (m *Machine) VolumeGone(uuid string) { delete(m.s.Volumes, uuid) }

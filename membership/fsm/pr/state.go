@@ -1,12 +1,13 @@
-// Package pr is sub-machine 4: the reservations of every volume, persistent ones
-// (SPC-4 5.13) and RESERVE / RELEASE (SPC-2), and what hosts have selected of its mode
-// pages. What a request does to one logical
-// unit is decided by target/pr; this machine adds what a replicated copy needs:
-// a request takes effect once, only from the volume's primary and only in the
-// volume's epoch, and what other nexuses must be told is part of the state, so
-// that a worker that skipped entries can still derive it (SAFETY §2 and §4).
+// Package pr is sub-machine 4 of the cluster state. For every volume it stores the persistent
+// reservations (SPC-4 5.13), the RESERVE / RELEASE reservation (SPC-2), and the mode page values
+// that hosts have selected.
 //
-// It is pure. The storage workers enforce from a copy (node/storage).
+// Package target/pr decides what a request does to one logical unit. This package adds what
+// replication needs. A request takes effect exactly once, only from the volume's primary and only
+// in the volume's epoch. The notifications for other nexuses are part of the state, so a worker
+// that skipped log entries can still derive them (SAFETY §2 and §4).
+//
+// The package is pure. The storage workers enforce the reservations from a copy (node/storage).
 package pr
 
 import (
@@ -17,28 +18,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// Volume is the reservations of one volume.
+// Volume holds the reservations of one volume.
 type Volume struct {
 	pr.State
-	// Seq numbers the changes of State from 1, without gaps. A worker that has
-	// acted up to a Seq finds in Notices what came after it.
+	// Seq numbers the changes of State from 1, without gaps. A worker that has processed the
+	// changes up to some Seq finds the later ones in Notices.
 	Seq     uint64 `json:"seq"`
 	Changed uint64 `json:"changed"` // log index of the last change of State
-	// LegacySeq is the Seq at which the holder of Legacy last asked for it. A
-	// nexus loss names it, so that it cannot end what a new session reserved.
+	// LegacySeq is the Seq at which the holder of Legacy last requested the reservation. A nexus
+	// loss must specify it, so that it cannot release the reservation of a newer session.
 	LegacySeq uint64 `json:"legacy_seq,omitempty"`
-	// Notices are by At, the last one of each kind for each nexus.
+	// Notices holds the latest notice of each kind for each nexus, ordered by At.
 	Notices []Notice `json:"notices,omitempty"`
-	// Horizon: notices up to this Seq may have been dropped. A worker that has
-	// acted only up to a lower one does not know whom to tell and resets every
-	// session of the volume.
+	// Horizon is the Seq up to which notices may have been dropped. A worker that has processed
+	// only a lower Seq cannot know which nexuses to notify, so it resets every session of the
+	// volume.
 	Horizon uint64 `json:"horizon,omitempty"`
-	// Last is the last request that was decided, GOOD or not.
+	// Last is the most recently decided request, whether or not its status was GOOD.
 	Last Done `json:"last"`
 }
 
-// Notice is what the change At asks for beyond what is held from then on: a unit
-// attention that a nexus must see, or the end of its tasks.
+// Notice is a side effect of the change with sequence number At. It is either a unit attention for
+// a nexus or the abort of that nexus's tasks.
 type Notice struct {
 	Nexus    pr.Nexus `json:"nexus"`
 	AllPorts bool     `json:"all_ports,omitempty"`
@@ -51,38 +52,38 @@ func (n *Notice) same(o *Notice) bool {
 	return n.Nexus == o.Nexus && n.AllPorts == o.AllPorts && n.Code == o.Code && n.Abort == o.Abort
 }
 
-// Done is a decided request: (Worker, Seq) names it.
+// Done is a decided request, identified by (Worker, Seq).
 type Done struct {
 	Worker  string  `json:"worker"` // incarnation of the worker process
-	Seq     uint64  `json:"seq"`    // the worker's number of the request
+	Seq     uint64  `json:"seq"`    // the worker's sequence number for the request
 	Index   uint64  `json:"index"`  // log index at which it was decided
-	At      uint64  `json:"at"`     // Volume.Seq after it
+	At      uint64  `json:"at"`     // Volume.Seq after the request
 	Changed bool    `json:"changed,omitempty"`
 	Outcome Outcome `json:"outcome"`
 }
 
-// Outcome is how the SCSI command ends.
+// Outcome is the completion status of the SCSI command.
 type Outcome struct {
 	Status scsi.Status `json:"status"` // GOOD, CHECK CONDITION (with Sense), RESERVATION CONFLICT
 	Sense  *Sense      `json:"sense,omitempty"`
 }
 
-// Sense is the part of scsi.Sense that reservations use; a type of its own,
-// because its JSON form is frozen.
+// Sense is the subset of scsi.Sense that reservations use. It is a separate type because its JSON
+// form must not change.
 type Sense struct {
 	Key     scsi.Key `json:"key"`
 	Code    scsi.ASC `json:"code"`
 	Pointer *Pointer `json:"pointer,omitempty"`
 }
 
-// Pointer is scsi.FieldPointer.
+// Pointer is the stored form of scsi.FieldPointer.
 type Pointer struct {
 	InCDB bool   `json:"in_cdb,omitempty"`
 	Byte  uint16 `json:"byte"`
 	Bit   int8   `json:"bit"`
 }
 
-// OutcomeOf is how a result ends the command.
+// OutcomeOf returns the Outcome for a result.
 func OutcomeOf(r *pr.Result) Outcome {
 	o := Outcome{Status: r.Status}
 	if r.Sense != nil {
@@ -94,8 +95,8 @@ func OutcomeOf(r *pr.Result) Outcome {
 	return o
 }
 
-// Result is the outcome as target/pr gives it, without what others are told:
-// that is in Volume.Notices.
+// Result converts the outcome to a pr.Result. The result contains no notifications for other
+// nexuses, which are in Volume.Notices.
 func (o Outcome) Result() pr.Result {
 	r := pr.Result{Status: o.Status}
 	if o.Sense != nil {
@@ -107,8 +108,8 @@ func (o Outcome) Result() pr.Result {
 	return r
 }
 
-// Since lists what the changes after seq ask for. lost tells that it is not known
-// any more (Horizon).
+// Since returns the unit attentions and aborts caused by the changes after seq. lost reports that
+// they are no longer known (see Horizon).
 func (v *Volume) Since(seq uint64) (r pr.Result, lost bool) {
 	if seq < v.Horizon {
 		return r, true
@@ -125,10 +126,10 @@ func (v *Volume) Since(seq uint64) (r pr.Result, lost bool) {
 	return r, false
 }
 
-// maxNotices bounds Volume.Notices: every registrant can be told of two things.
+// maxNotices limits Volume.Notices to two notices per possible registrant.
 const maxNotices = 2 * pr.MaxRegistrations
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (v *Volume) Clone() *Volume {
 	c := *v
 	c.State = *v.State.Clone()
@@ -149,14 +150,14 @@ func (d Done) clone() Done {
 	return d
 }
 
-// State is all of machine 4.
+// State is the complete state of sub-machine 4.
 type State struct {
-	Volumes map[string]*Volume `json:"volumes"` // by uuid; what was never reserved has none
+	Volumes map[string]*Volume `json:"volumes"` // by UUID; no entry for a volume that was never reserved
 }
 
 func newState() *State { return &State{Volumes: map[string]*Volume{}} }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := &State{Volumes: make(map[string]*Volume, len(s.Volumes))}
 	for k, v := range s.Volumes {
@@ -165,5 +166,5 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// IDs is the volumes that have a record, sorted.
+// IDs returns the sorted UUIDs of the volumes that have a record.
 func (s *State) IDs() []string { return slices.Sorted(maps.Keys(s.Volumes)) }
