@@ -1,5 +1,5 @@
-// Package settings is sub-machine 8: cluster-wide settings by key, each with a
-// version for compare-and-set, and the cluster format in force. It is pure.
+// Package settings is sub-machine 8 of the cluster state. It stores the active cluster format, and
+// cluster-wide settings by key, each with a version for compare-and-set. The package is pure.
 package settings
 
 import (
@@ -11,47 +11,49 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// BaseFormat is the first cluster format; a new cluster runs it until Activate.
+// BaseFormat is the first cluster format. A new cluster uses it until Activate is applied.
 const BaseFormat uint32 = 1
 
 // Value is one setting.
 type Value struct {
-	Value   string `json:"value"`
-	Version uint64 `json:"version"` // State.Version at the change, so no version comes twice, also after a delete
+	Value string `json:"value"`
+	// Version is State.Version at the time of the change, so a version is never reused, even after
+	// a delete.
+	Version uint64 `json:"version"`
 	Prev    uint64 `json:"prev"`    // the version that the change replaced
 	Changed uint64 `json:"changed"` // log index
 }
 
-// State is all of machine 8.
+// State is the complete state of sub-machine 8.
 type State struct {
-	Format  uint32            `json:"format"`  // in force; never decreases
-	Version uint64            `json:"version"` // +1 with each change of anything here
+	Format  uint32            `json:"format"`  // active cluster format; never decreases
+	Version uint64            `json:"version"` // +1 with each change to this state
 	Values  map[string]*Value `json:"values"`
 }
 
-// Kind numbers of machine 8. Append only.
+// Command kind numbers of sub-machine 8. Only append to this list.
 const (
 	kindSet uint16 = iota + 1
 	kindDelete
 	kindActivate
 )
 
-// Set stores Value under Key if the key's version is Version (0: there is no
-// such key). A repetition of the last change is no change. Value: Value.
+// Set stores Value under Key if the key's current version is Version. Version 0 means that the key
+// must not exist. Repeating the last change is a no-op. Value: Value.
 type Set struct {
 	Key     string `json:"key"`
 	Value   string `json:"value"`
 	Version uint64 `json:"version"`
 }
 
-// Delete removes a key at that version. Value: nil.
+// Delete removes Key if its current version is Version. Value: nil.
 type Delete struct {
 	Key     string `json:"key"`
 	Version uint64 `json:"version"`
 }
 
-// Activate raises the cluster format in force. It is refused while a member
-// reports a lower one. Value: uint32, the format in force.
+// Activate raises the active cluster format. It is refused while any member reports a lower format.
+// Value: uint32, the active format.
 type Activate struct {
 	Format uint32 `json:"format"`
 }
@@ -69,12 +71,12 @@ func (c *Set) Validate() error {
 	return nil
 }
 
-// Members is what this machine needs of machine 1.
+// Members is the part of sub-machine 1 that this machine uses.
 type Members interface {
 	LowestFormat() (node string, format uint32)
 }
 
-// Machine is sub-machine 8. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 8. It has no lock of its own, because fsm.FSM holds one.
 type Machine struct {
 	s       *State
 	members Members
@@ -82,7 +84,7 @@ type Machine struct {
 
 func newState() *State { return &State{Format: BaseFormat, Values: map[string]*Value{}} }
 
-// New makes the machine with empty state.
+// New returns a machine with empty state.
 func New(m Members) *Machine { return &Machine{s: newState(), members: m} }
 
 // ID implements fsm.Machine.
@@ -119,10 +121,10 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 	return func() { m.s = n }, nil
 }
 
-// Format is the cluster format in force; call it inside fsm.FSM.View.
+// Format returns the active cluster format. Call it inside fsm.FSM.View.
 func (m *Machine) Format() uint32 { return m.s.Format }
 
-// Get is one setting; call it inside fsm.FSM.View.
+// Get returns one setting. Call it inside fsm.FSM.View.
 func (m *Machine) Get(key string) (Value, bool) {
 	v := m.s.Values[key]
 	if v == nil {
@@ -131,11 +133,11 @@ func (m *Machine) Get(key string) (Value, bool) {
 	return *v, true
 }
 
-// Forget drops a setting from a state that nobody has yet (machines.Cluster.Resume).
+// Forget deletes a setting from a state that is not in use yet (machines.Cluster.Resume).
 func (m *Machine) Forget(key string) { delete(m.s.Values, key) }
 
-// RollBack raises the version counter for a new Raft log (machines.Cluster.RollBack). Nodes
-// remember the version of the arbiter's setting.
+// RollBack raises the version counter for a new Raft log (machines.Cluster.RollBack). This is
+// needed because nodes remember the version of the arbiter setting.
 func (m *Machine) RollBack(raise func(uint64) uint64) { m.s.Version = raise(m.s.Version) }
 
 // Overwrite stores a setting in a state that no other goroutine uses, without a command.
@@ -144,7 +146,7 @@ func (m *Machine) Overwrite(key, value string) {
 	m.s.Values[key] = &Value{Value: value, Version: m.s.Version}
 }
 
-// State is a deep copy; call it inside fsm.FSM.View.
+// State returns a deep copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State {
 	c := *m.s
 	c.Values = make(map[string]*Value, len(m.s.Values))
@@ -155,7 +157,7 @@ func (m *Machine) State() *State {
 	return &c
 }
 
-// Keys is every key, sorted.
+// Keys returns all keys, sorted.
 func (s *State) Keys() []string { return slices.Sorted(maps.Keys(s.Values)) }
 
 // Apply implements fsm.Machine.
