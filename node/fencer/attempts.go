@@ -1,6 +1,6 @@
-// Package fencer is a member's own part in fencing: it runs the attempts that the log gives to
-// this node, and has the node let in by the devices that shut nodes out of the storage. Who is
-// fenced, and how, the leader decides (node/leader).
+// Package fencer does a member's local share of fencing. It runs the fence attempts that the Raft
+// log assigns to this node, and it unfences this node on the devices that block access to storage.
+// The leader decides which node is fenced and by which method (node/leader).
 package fencer
 
 import (
@@ -27,27 +27,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// Fencer is a member's own part in fencing.
+// Fencer runs fence attempts and unfencing on this node.
 type Fencer struct {
 	host.Base
 	Agents *agent.Runner
-	// SealingKey is the one with an id; it may ask other nodes for it.
+	// SealingKey returns the sealing key with the given ID. It may fetch the key from other nodes.
 	SealingKey func(ctx context.Context, id string) (seal.Key, error)
 
-	executing atomic.Bool // Execute has set aside the attempts of earlier processes
-	unfencing sync.Mutex  // one at a time
+	executing atomic.Bool // Execute has skipped the attempts of earlier processes
+	unfencing sync.Mutex  // serializes calls to Unfence
 	mu        struct {
 		sync.Mutex
 		unfenced unfenced
 	}
 }
 
-// PathEnd is where the leader hears how an attempt ended. Not for users.
+// PathEnd is the internal route on which an executor reports the result of an attempt to the
+// leader.
 const PathEnd = "/v1/cluster/fence-end"
 
-// Execute is every member's part in fencing: it runs the attempts that the log
-// gives to this node. An attempt that was begun by an earlier process of this node
-// is left to its deadline: what that process had started may still act.
+// Execute runs the fence attempts that the Raft log assigns to this node. Every member calls it. An
+// attempt that an earlier process of this node began is left to reach its deadline, because the
+// agent that the earlier process started may still act.
 func (f *Fencer) Execute(ctx context.Context) {
 	began := map[uint64]bool{}
 	for {
@@ -79,24 +80,25 @@ func (f *Fencer) Execute(ctx context.Context) {
 	}
 }
 
-// Ready reports whether this node would run an attempt that the log gave to it now. It leaves an
-// earlier one to its deadline.
+// Ready reports whether this node would run an attempt that was assigned to it now. An attempt that
+// is assigned before the node is ready is left to reach its deadline.
 func (f *Fencer) Ready() bool { return f.executing.Load() && f.LeaseLeft() > 0 }
 
-// Attempts are those that run now, on whichever node.
+// Attempts returns the attempts that are running on any node.
 func (f *Fencer) Attempts() (out []fencing.Attempt) {
 	f.Cluster().Read(func(v machines.View) { out = v.Fencing.Running() })
 	return out
 }
 
-// attempt runs the steps of one attempt and has its end recorded. It ends with
-// this node's lease: an executor that is no member any more may not power-cycle
-// anybody (SAFETY §3). It also ends before its deadline, whatever took the time: behind
-// it the leader gives the attempt up, and the victim may be let in again.
+// attempt runs the steps of one attempt and records the result in the Raft log. The steps are
+// canceled when this node's lease expires, because an executor that is no longer a member must not
+// power-cycle any node (SAFETY §3). They are also canceled before the attempt's deadline, whatever
+// caused the delay. After the deadline the leader abandons the attempt, and the victim may be
+// admitted again.
 func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 	log := f.Log.With(zap.Uint64("attempt", a.ID), zap.String("victim", a.Node), zap.String("method", a.Device))
-	// Who holds a lease knows of what was committed a lease ago (granter, onGrant). So
-	// the attempt was begun at most a lease before it is seen here.
+	// A node that holds a lease has applied everything that was committed one lease period ago
+	// (granter, onGrant). So the attempt began at most one lease period before this node sees it.
 	seen := f.Clock.Now()
 	if f.LeaseLeft() <= 0 {
 		log.Warn("a fence attempt came while this node had no lease: it is left to its deadline")
@@ -116,7 +118,7 @@ func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 		end.Output = strings.ToValidUTF8(end.Output[len(end.Output)-fencing.MaxOutput:], "?")
 	}
 	log.Info("fence attempt ended", zap.String("outcome", string(end.Outcome)), zap.String("output", end.Output))
-	// The end is worth repeating for as long as anybody waits for it.
+	// Keep trying to report the result for as long as the leader waits for it.
 	for f.Clock.Now() < seen.Add(a.Deadline.Sub(a.Started)) && ctx.Err() == nil {
 		if err = f.ToLeader(ctx, PathEnd, end, func() error { _, err := f.Apply(ctx, end); return err }); err == nil {
 			return
@@ -129,11 +131,12 @@ func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 
 var errAttemptLate = errors.New("the deadline of the attempt is near")
 
-// underLease gives a context that ends with this node's lease, and at the latest at end.
+// underLease returns a context that is canceled when this node's lease expires, or at end if that
+// comes first.
 func (f *Fencer) underLease(ctx context.Context, end env.Boot) (context.Context, context.CancelFunc) {
 	rctx, cancel := context.WithCancelCause(ctx)
 	stop := func() {}
-	if !fault.Off(fault.ExecutorKeepsTime) { // the agent's keeper must know it beforehand
+	if !fault.Off(fault.ExecutorKeepsTime) { // the agent's keeper process must know the deadline in advance
 		rctx, stop = context.WithTimeoutCause(rctx, end.Sub(f.Clock.Now()), errAttemptLate)
 	}
 	f.Go(func() {
@@ -154,7 +157,7 @@ func (f *Fencer) underLease(ctx context.Context, end env.Boot) (context.Context,
 	return rctx, func() { cancel(nil); stop() }
 }
 
-// Steps are those of the attempt's method, with the devices' secrets in.
+// Steps returns the steps of the attempt's method, with the secrets of the devices filled in.
 func (f *Fencer) Steps(ctx context.Context, a fencing.Attempt) ([]plan.Step, error) {
 	var ways fencing.Ways
 	var devices []fencing.Device
@@ -184,7 +187,7 @@ func (f *Fencer) Steps(ctx context.Context, a fencing.Attempt) ([]plan.Step, err
 	return nil, fmt.Errorf("node %s has no fence method %s any more", a.Node, a.Device)
 }
 
-// runSteps runs the steps in order until the method has failed or all are done.
+// runSteps runs the steps in order until the method has failed or all steps are done.
 func (f *Fencer) runSteps(ctx context.Context, log *zap.Logger, a fencing.Attempt, steps []plan.Step) fencing.FenceEnd {
 	end := fencing.FenceEnd{Attempt: a.ID, Outcome: fencing.Failed, ExitCode: -1}
 	method := plan.Planned{Name: a.Device, Kind: fencing.Agent, Steps: steps}
@@ -222,7 +225,7 @@ func (f *Fencer) runSteps(ctx context.Context, log *zap.Logger, a fencing.Attemp
 	return end
 }
 
-// Device is the record of a fence device.
+// Device returns the record of the named fence device.
 func (f *Fencer) Device(name string) (d fencing.Device, ok bool) {
 	f.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Fencing.Devices() {

@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// openSecrets gives the secret options of a device.
+// openSecrets decrypts and returns the secret options of a device.
 func openSecrets(key seal.Key, d *fencing.Device) (map[string]string, error) {
 	b, err := key.Open(fencing.SealOwner(d.Name), d.Sealed)
 	if err != nil {
@@ -22,7 +22,7 @@ func openSecrets(key seal.Key, d *fencing.Device) (map[string]string, error) {
 	return out, nil
 }
 
-// Secrets opens the secrets of all devices.
+// Secrets returns the decrypted secret options of the given devices, by device name.
 func (f *Fencer) Secrets(ctx context.Context, devices []fencing.Device) (map[string]map[string]string, error) {
 	out := map[string]map[string]string{}
 	for i := range devices {

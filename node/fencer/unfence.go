@@ -18,23 +18,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// unfenceTime bounds one round over all devices.
+// unfenceTime is the time limit for one round of unfencing over all devices.
 const unfenceTime = 10 * time.Minute
 
-// unfenced is what this node has done, in which incarnation, by unfenceID.
+// unfenced records where this node has unfenced itself in one of its incarnations. The keys of done
+// come from unfenceID.
 type unfenced struct {
 	incarnation uint64
 	done        map[string]bool
-	why         string // of the last failure
+	why         string // text of the last failure
 }
 
-// unfenceID names a use of a device by a node; a change of the device makes another.
+// unfenceID returns the key for a node's use of a device. The key changes whenever the device is
+// modified.
 func unfenceID(d *fencing.Device, plug string) string {
 	return fmt.Sprintf("%s\x00%s\x00%d", d.Name, plug, d.Changed)
 }
 
-// toUnfence gives the uses of devices that this node has to unfence itself on, in the
-// order of its methods: names by id.
+// toUnfence returns the device uses on which this node must unfence itself, in the order of its
+// fence methods. ids[i] is the unfenceID of a use, and devices[i] is the name of its device.
 func (f *Fencer) toUnfence() (ids, devices []string) {
 	me := f.Self().Node
 	f.Cluster().Read(func(v machines.View) {
@@ -54,7 +56,8 @@ func (f *Fencer) toUnfence() (ids, devices []string) {
 	return ids, devices
 }
 
-// Pending is what is still to be done, empty for most clusters.
+// Pending returns the devices on which this node has yet to unfence itself. In most clusters there
+// are none.
 func (f *Fencer) Pending() lease.Unfence {
 	ids, devices := f.toUnfence()
 	if len(ids) == 0 {
@@ -73,7 +76,8 @@ func (f *Fencer) Pending() lease.Unfence {
 	return out
 }
 
-// KeepUnfenced does it once an incarnation, and again until it has worked.
+// KeepUnfenced unfences this node once in each of its incarnations, and retries until that
+// succeeds.
 func (f *Fencer) KeepUnfenced(ctx context.Context) {
 	var last uint64
 	pause := time.Second
@@ -100,13 +104,14 @@ func (f *Fencer) KeepUnfenced(ctx context.Context) {
 	}
 }
 
-// Unfence has this node let in by its devices. It ends with the lease: a node that is
-// being fenced must not let itself in again.
+// Unfence restores this node's access to storage on its fence devices. It is canceled when the node
+// lease expires, because a node that is being fenced must not restore its own access.
 func (f *Fencer) Unfence(ctx context.Context) ([]api.FenceTestResult, error) {
 	f.unfencing.Lock()
 	defer f.unfencing.Unlock()
 	out := []api.FenceTestResult{}
-	// Followers hear late of what was configured a moment ago, and would find nothing to do.
+	// Catch up first. A follower may not have applied a recent configuration change yet, and would
+	// then find nothing to do.
 	if err := f.Current(ctx); err != nil {
 		return out, fmt.Errorf("learn what is to be unfenced: %w", err)
 	}
