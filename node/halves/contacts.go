@@ -19,27 +19,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Two histories of a cluster need not agree on who the members are. This file decides whom a node
-// asks besides its members, and whose answers it believes (docs/design/rollback.md).
+// Two histories of a cluster may disagree about which nodes are members. This file decides which
+// nodes are probed in addition to the members, and whose answers are trusted
+// (docs/design/rollback.md).
 
-// HeaderAddress carries the API address of a node that asks for PathLog (cluster format 3).
+// HeaderAddress carries the API address of a node that requests PathLog (cluster format 3).
 const HeaderAddress = "X-Blockhouse-Address"
 
 const (
-	// callerKept is how long a node of another history is asked after its last request.
+	// callerKept is how long this node keeps probing a node of another history after that node's
+	// last request.
 	callerKept = time.Minute
 	// maxCallers limits how many such nodes are remembered.
 	maxCallers = 64
 )
 
-// caller is a node of another history that has asked this node.
+// caller is a node of another history that has probed this node.
 type caller struct {
 	at   host.Peer
 	last env.Boot
 }
 
-// noteCaller remembers a node of another history, so that LookAround asks it in return. The
-// request itself changes nothing else: only an answer from that address is believed.
+// noteCaller remembers a node of another history, so that LookAround probes it in return. The
+// request changes nothing else, because only an answer from the caller's address is trusted.
 func (ha *Halves) noteCaller(r *http.Request) {
 	c, address := web.CallerOf(r), r.Header.Get(HeaderAddress)
 	life, err := strconv.ParseUint(r.Header.Get(web.Life), 10, 64)
@@ -56,7 +58,7 @@ func (ha *Halves) noteCaller(r *http.Request) {
 	}
 }
 
-// callers returns the nodes of other histories that have asked this node recently.
+// callers returns the nodes of other histories that have probed this node recently.
 func (ha *Halves) callers() (out []host.Peer) {
 	ha.mu.Lock()
 	defer ha.mu.Unlock()
@@ -67,7 +69,7 @@ func (ha *Halves) callers() (out []host.Peer) {
 	return out
 }
 
-// formerSigners returns the removed machines that still hold the key of the authority.
+// formerSigners returns the removed nodes that still hold the key of the certificate authority.
 func (ha *Halves) formerSigners() (out []host.Peer) {
 	for _, s := range ha.Signers() {
 		if rec, known := ha.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
@@ -77,14 +79,14 @@ func (ha *Halves) formerSigners() (out []host.Peer) {
 	return out
 }
 
-// everyone returns all nodes that may be in another history, the members included.
+// everyone returns all nodes that may be in another history, including the members.
 func (ha *Halves) everyone() []host.Peer {
 	return slices.Concat(ha.formerSigners(), ha.callers(), ha.Peers())
 }
 
-// credible reports whether what a node says about its history may stop this one (SAFETY §6.19).
-// The caller has verified the certificate. A machine that was removed is not believed, unless it
-// holds the key of the authority.
+// credible reports whether a node's report about its history is trusted enough to stop this history
+// (SAFETY §6.19). The caller must have verified the certificate. A removed node is not trusted
+// unless it holds the key of the certificate authority.
 func (ha *Halves) credible(id pki.Identity) (yes bool) {
 	if fault.Off(fault.HistoriesNeedTrust) ||
 		slices.ContainsFunc(ha.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
@@ -93,7 +95,7 @@ func (ha *Halves) credible(id pki.Identity) (yes bool) {
 	ha.Cluster().Read(func(v machines.View) {
 		rec, member := v.Members.Get(id.Name)
 		tomb, removed := v.Members.Tombstone(id.Name)
-		removed = removed && id.Number <= tomb.Index // a higher number joined later, in another history
+		removed = removed && id.Number <= tomb.Index // a node with a higher number joined later, in another history
 		// Only init and init --restore issue a certificate without a node number.
 		restored := member && id.Number == 0 && keyring.Signs(rec.Roles)
 		yes = restored || !removed && !v.Members.Former(id.Name, id.Number, id.Key)
@@ -101,7 +103,7 @@ func (ha *Halves) credible(id pki.Identity) (yes bool) {
 	return yes
 }
 
-// histories asks nodes for their history, and returns the answers that can be believed.
+// histories probes the given nodes for their history and returns the answers that can be trusted.
 func (ha *Halves) histories(ctx context.Context, ask []host.Peer) map[string]Answer {
 	answers := ha.Probe.Ask(ctx, ask)
 	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !ha.credible(a.ID) })

@@ -19,12 +19,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Quorum by force: the majority is gone for good, and an operator says so. The log of
-// one survivor becomes that of the cluster, in a new incarnation; the others that live
-// set theirs aside and come back by themselves. Who is lost is evicted and fenced by the
-// operator's word before anybody gets a lease.
+// This file implements forced quorum, which an operator requests when the majority of the voters is
+// permanently lost. The Raft log of one survivor becomes the log of the cluster, in a new cluster
+// incarnation. The other survivors set their logs aside and rejoin automatically. The lost nodes
+// are evicted, and fenced by manual confirmation, before any node gets a lease.
 
-// OwnLog is how much the log of this node knows.
+// OwnLog returns the position of this node's Raft log and the node's quorum state.
 func (ha *Halves) OwnLog() (quorum.Log, error) {
 	st := ha.Standing.Get()
 	term, index, err := ha.Raft.LastLog()
@@ -33,7 +33,7 @@ func (ha *Halves) OwnLog() (quorum.Log, error) {
 	for _, x := range ha.Active() {
 		s.Members = append(s.Members, x.Node)
 	}
-	if len(s.Members) == 0 { // nothing of the log is applied yet
+	if len(s.Members) == 0 { // no log entry has been applied yet
 		s.Members = []string{ha.Self().Node}
 	}
 	return s, err
@@ -44,14 +44,13 @@ func (ha *Halves) logState(r *http.Request) (any, error) {
 	return ha.OwnLog()
 }
 
-// survey asks every node that this one knows of for its history. What the log here says about a
-// node may be outdated, so fenced and removed nodes are asked too (SAFETY §6.9). lost are the
-// members that do not answer and have to be confirmed as switched off. silent are the others that
-// do not answer.
+// survey probes every known node for its history. The local Raft log may be outdated, so fenced and
+// removed nodes are probed too (SAFETY §6.9). lost lists the members that do not answer and must be
+// confirmed as powered off. silent lists the other nodes that do not answer.
 func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	probe := &Prober{Files: ha.Probe.Files, Now: ha.Probe.Now, Life: ha.Probe.Life} // with new connections
+	probe := &Prober{Files: ha.Probe.Files, Now: ha.Probe.Now, Life: ha.Probe.Life} // uses new connections
 	defer probe.Close()
 	alive = probe.Ask(ctx, ha.everyone())
 	delete(alive, ha.Self().Node)
@@ -59,7 +58,7 @@ func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, si
 		if _, ok := alive[p.Name]; ok {
 			continue
 		}
-		// After a restart the state here may be empty or old until there is a leader.
+		// After a restart the local state may be empty or outdated until there is a leader.
 		if rec, _ := ha.Record(p.Name); rec.Active() || !ha.CaughtUp() {
 			lost = append(lost, p.Name)
 		} else {
@@ -71,8 +70,8 @@ func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, si
 	return alive, lost, silent
 }
 
-// reported returns the histories in answers, or an error if a node runs that cannot follow a
-// forced quorum (SAFETY §6.15).
+// reported returns the histories in answers. It returns an error if a node is running that cannot
+// follow a forced quorum (SAFETY §6.15).
 func (ha *Halves) reported(answers map[string]Answer) (map[string]quorum.Log, error) {
 	logs := map[string]quorum.Log{}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
@@ -91,8 +90,8 @@ func (ha *Halves) reported(answers map[string]Answer) (map[string]quorum.Log, er
 	return logs, nil
 }
 
-// planForce decides whether a quorum by force is in order here. life is the incarnation
-// that the new one must be above.
+// planForce checks whether quorum may be forced on this node, and returns the plan. The new cluster
+// incarnation must be greater than life.
 func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, err error) {
 	me := ha.Self().Node
 	p = api.ForcePlan{APIVersion: api.Version, Node: me, Lost: []string{}, Survivors: []string{}}
@@ -113,7 +112,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 		p.Reserved, p.HostDisks = quorum.HostAccess(v)
 		p.Outdated = quorum.Outdated(v, slices.Concat(lost, silent))
 	})
-	if o := ha.Standing.Get().Other; o != nil { // the other half is no part of this one
+	if o := ha.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
 		maps.DeleteFunc(alive, func(_ string, s quorum.Log) bool { return s.Life == o.Life })
 	}
 	p.Lost = append(p.Lost, lost...)
@@ -139,7 +138,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 		if s.Quorate {
 			return refuse("clusteradm status, on "+n, "%s has a quorum: the cluster lives there", n)
 		}
-		if s.Newer(own) { // also one without a vote has the whole log
+		if s.Newer(own) { // a non-voter has the complete log too
 			return refuse("clusteradm cluster force-quorum, on "+n, "%s knows more than %s (entry %d/%d against %d/%d): its state must be the one that stays", n, me, s.Term, s.Index, own.Term, own.Index)
 		}
 	}
@@ -173,7 +172,7 @@ func (ha *Halves) forcePlan(r *http.Request) (any, error) {
 	return p, err
 }
 
-// force makes the log here that of the cluster.
+// force makes this node's Raft log the log of the cluster.
 func (ha *Halves) force(r *http.Request) (any, error) {
 	q, err := web.Decode[api.Force](r)
 	if err != nil {
@@ -206,7 +205,7 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	if err := ha.takeByForce(was, next, p.Lost, &q); err != nil {
 		return nil, err
 	}
-	// Whoever races later must find that it has lost.
+	// Update the arbiter, so that a node that starts a tiebreak later finds that it has lost.
 	if st.Arbiter.Address != "" {
 		if err := ha.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
 			ha.Log.Warn("the arbiter does not know of the quorum by force", zap.Error(err))
@@ -218,8 +217,8 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	return ha.Forced(r.Context(), next, p)
 }
 
-// takeByForce writes the operator's word down, if this node still stands as it did when the
-// plan was made.
+// takeByForce saves the operator's decision, provided that this node's quorum state has not changed
+// since the plan was made.
 func (ha *Halves) takeByForce(was race.State, next uint64, lost []string, q *api.Force) error {
 	err := ha.Standing.Decide(was, func(s *quorum.Standing) {
 		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, ha.Clock.Wall().UTC()

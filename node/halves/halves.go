@@ -1,6 +1,7 @@
-// Package halves is what a member does where its cluster parts: the race of two voters for the
-// arbiter, a quorum by force, and two clusters that meet again. What must not be forgotten of it
-// is in quorum.Standing; control opens the member anew over another log.
+// Package halves handles network partitions on a member. It covers the tiebreak between two voters
+// at the arbiter, forced quorum, and the detection of split brain when two partitions reconnect.
+// The persistent state is in quorum.Standing. To switch to another Raft log, the control process
+// reopens the member.
 package halves
 
 import (
@@ -19,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Halves is a member's part in races and halves.
+// Halves runs a member's tiebreaks, forced quorum and split-brain detection.
 type Halves struct {
 	host.Base
 	Raft     *raftlog.Node
@@ -31,71 +32,79 @@ type Halves struct {
 	Probe    *Prober
 	// Signers returns identity.Identity.Signers.
 	Signers  func() []identity.Signer
-	ReadOnly bool // Raft is opened to be read only
+	ReadOnly bool // Raft was opened read-only
 
 	Life func() uint64 // incarnation of the cluster
-	// Asked is when the newest lease that was granted was asked for.
+	// Asked returns the time at which the most recently granted lease was requested.
 	Asked  func() env.Boot
-	Leased func() bool // this process has held a lease
-	// MayBeCopy reports whether this machine may be a copy of the member, which must not claim the arbiter.
+	Leased func() bool // reports whether this process has ever held a lease
+	// MayBeCopy reports whether this machine may be a clone of the member. A clone must not claim
+	// the arbiter.
 	MayBeCopy func() bool
-	Apart     func() bool // nothing is served; see quorum.Standing.Other
-	// Shut has nothing served any more. It tells whether that was so already.
+	// Apart reports whether I/O is suspended because of split brain; see quorum.Standing.Other.
+	Apart func() bool
+	// Shut suspends all I/O on this node. It reports whether I/O was already suspended.
 	Shut func() (was bool)
-	// Anew has this member opened anew.
+	// Anew requests that the control process reopen this member.
 	Anew func()
-	// Forced has it opened anew after a quorum by force, and waits until it leads in life.
+	// Forced reopens the member after a forced quorum, and waits until the member is the leader in
+	// the cluster incarnation life.
 	Forced func(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
 
-	lives status.Spells // of nodes that have a quorum in an earlier incarnation of the cluster
-	noted env.Boot      // NoteLeased, of the goroutine that calls it
+	// lives tracks the nodes that report a quorum in another history of the cluster.
+	lives status.Spells
+	// noted is when NoteLeased last wrote its file. Only the goroutine that calls NoteLeased uses
+	// it.
+	noted env.Boot
 
 	mu struct {
 		sync.Mutex
-		cleared bool              // the arbiter has confirmed that this node goes on alone
-		why     string            // what a race waits for
+		cleared bool              // the arbiter has confirmed that this node may run alone
+		why     string            // what the tiebreak is waiting for
 		callers map[string]caller // by node name
 	}
 }
 
-// News are later incarnations of the cluster that this node has heard of.
+// News delivers reports that the cluster is in a later incarnation than this node.
 type News chan quorum.Later
 
-// Hear is told by the cluster port; it must not wait.
+// Hear queues a report that node is in the later cluster incarnation life. The cluster port calls
+// it, so it must not block.
 func (n News) Hear(node string, life uint64) { n.send(quorum.Later{Node: node, Life: life}) }
 
 func (n News) send(later quorum.Later) {
 	select {
 	case n <- later:
-	default: // it is told again with the next stream
+	default: // the report is repeated with the next stream
 	}
 }
 
-// Cleared tells whether the arbiter has confirmed that this node goes on alone.
+// Cleared reports whether the arbiter has confirmed that this node may run alone.
 func (ha *Halves) Cleared() bool {
 	ha.mu.Lock()
 	defer ha.mu.Unlock()
 	return ha.mu.cleared
 }
 
-// Why is what a race waits for, for people.
+// Why returns a human-readable description of what the tiebreak is waiting for.
 func (ha *Halves) Why() string {
 	ha.mu.Lock()
 	defer ha.mu.Unlock()
 	return ha.mu.why
 }
 
-// PathLog reports the history of a node to every node that ever belonged to the cluster.
+// PathLog is the route on which a node reports its history to any node that ever belonged to the
+// cluster.
 const PathLog = "/v1/cluster/log"
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists the node-to-node routes of this package.
 var NodeRoutes = []api.Route{
 	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: quorum.Log{},
 		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
 }
 
-// Routes are the handlers of a quorum by force. They are asked of this node and no other: there
-// is no leader.
+// Routes registers the handlers for forced quorum and for PathLog. This node handles the requests
+// itself and does not forward them, because there is no leader.
 func (ha *Halves) Routes(mux *web.Router) {
 	mux.Handle("GET "+api.PathForce, web.Handler(ha.forcePlan))
 	mux.Handle("POST "+api.PathForce, web.Handler(ha.force))

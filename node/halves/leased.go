@@ -13,20 +13,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// A half of a cluster that went on beside another one may be switched off before the two hear
-// each other, and come back where it reaches the other. Its log need not say that it went on:
-// what hosts write does not stand there. So every node notes when it last held a lease.
+// In a split brain, one partition may be powered off before the partitions detect each other, and
+// later start up where it can reach the other one. Its Raft log may not show that it kept running,
+// because the writes of hosts are not recorded there. So every node records when it last held a
+// lease.
 
 const (
 	leasedEvery = time.Minute
-	// clocksAgree is by how much the clocks of two machines may differ. A lost node whose clock
-	// is further ahead would seem to have gone on.
+	// clocksAgree is the tolerated difference between the clocks of two nodes. A lost node whose
+	// clock is further ahead would appear to have kept running.
 	clocksAgree = 5 * time.Minute
 )
 
 func leasedPath(dataDir string) string { return filepath.Join(dataDir, "leased") }
 
-// NoteLeased writes down that this node is granted leases, at most once in leasedEvery.
+// NoteLeased records on disk that this node is being granted leases. It writes at most once per
+// leasedEvery.
 func (ha *Halves) NoteLeased(ctx context.Context) {
 	now, wall := ha.Clock.Now(), ha.Clock.Wall()
 	if ha.noted != 0 && now.Sub(ha.noted) < leasedEvery || !ha.renews(ctx) {
@@ -39,8 +41,8 @@ func (ha *Halves) NoteLeased(ctx context.Context) {
 	}
 }
 
-// wentOn tells whether this node held a lease of incarnation life after a person had made a
-// later one, at since. It does not if that is not known.
+// wentOn reports whether this node held a lease in the cluster incarnation life after an operator
+// created a later incarnation at the time since. It returns false if that is unknown.
 func (ha *Halves) wentOn(life uint64, since time.Time) bool {
 	if since.IsZero() {
 		return false

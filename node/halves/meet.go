@@ -14,18 +14,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// A quorum by force rests on a person's word that the lost nodes are off. Where a majority of
-// them goes on all the same there are two clusters, each with a quorum, the same volumes and
-// a history of its own. Nothing can prevent that while they do not reach each other. As soon
-// as they do, both stop until a person has chosen: a host that has paths to both would
-// otherwise write here and read there.
+// A forced quorum relies on an operator's confirmation that the lost nodes are powered off. If a
+// majority of them keeps running anyway, the result is split brain: two clusters with the same
+// volumes, each with its own quorum and history. Nothing can prevent this while the partitions
+// cannot reach each other. As soon as they can, both stop until an operator has chosen one.
+// Otherwise a host with paths to both would write to one partition and read from the other.
 
-// formerEvery is the number of rounds of LookAround after which removed machines are asked.
+// formerEvery is the interval, in rounds of LookAround, at which removed nodes are probed.
 const formerEvery = 4
 
-// LookAround asks other nodes whether they continue another history. Every node asks the nodes that
-// are out of this history. The leader also asks all members, and they ask the leader, so that all
-// of them stop when one has met another history.
+// LookAround detects split brain by periodically probing other nodes for their history. Every node
+// probes the nodes that are not active members of this history. In addition, the leader probes all
+// members and the members probe the leader, so that all of them stop when one has detected another
+// history.
 func (ha *Halves) LookAround(ctx context.Context) {
 	defer ha.Probe.Close()
 	every := ha.Config.Times().TTL / 2
@@ -63,9 +64,9 @@ func (ha *Halves) suspects(node string) bool {
 	return slices.ContainsFunc(ha.lives.List(ha.Clock.Now(), 0), func(l status.Lasting) bool { return l.Name == node })
 }
 
-// meetNewKeys handles the answer of a node whose keys replaced those of this node. This node cannot
-// rejoin such a history, and that history does not believe this node, so only this side stops
-// (SAFETY §6.14). A node that was merely left out of a rotation has no lease and need not stop.
+// meetNewKeys handles the answer of a node whose keys have replaced those of this node. This node
+// cannot rejoin such a history, and that history does not trust this node, so only this side stops
+// (SAFETY §6.14). A node that merely missed a key rotation has no lease and does not need to stop.
 func (ha *Halves) meetNewKeys(node string, s quorum.Log) {
 	life := ha.Standing.Get().Incarnation
 	rival := s.Quorate && (s.Life != life || ha.LeaseLeft() > 0)
@@ -76,15 +77,16 @@ func (ha *Halves) meetNewKeys(node string, s quorum.Log) {
 	}
 }
 
-// splitInOneLife reports whether a node has a quorum in this incarnation of the cluster without this
-// node, while this node has one without it. Two nodes that each won at an arbiter look like that.
+// splitInOneLife reports whether node and this node each have a quorum without the other in the
+// same cluster incarnation. This happens if both have won a tiebreak at an arbiter.
 func (ha *Halves) splitInOneLife(node string, s quorum.Log) bool {
 	rec, _ := ha.Record(node)
 	return ha.goesOn(node, s.Quorate && ha.LeaseLeft() > 0 && !rec.Active() &&
 		len(s.Members) > 0 && !slices.Contains(s.Members, ha.Self().Node))
 }
 
-// meet judges what another node says of its log.
+// meet compares another node's report of its history with this node's state, and acts on the
+// result.
 func (ha *Halves) meet(node string, s quorum.Log) {
 	st := ha.Standing.Get()
 	if s.Life < st.Incarnation && !ha.goesOn(node, s.Quorate) {
@@ -92,12 +94,13 @@ func (ha *Halves) meet(node string, s quorum.Log) {
 	}
 	switch own := st.Half(ha.LeaseLeft() > 0); {
 	case st.Other != nil && s.Life == st.Other.Life:
-		// The first answer may have come from one that was starting and knew little.
+		// The first answer may have come from a node that was still starting and had incomplete
+		// state.
 		if now := s.Half(node, st.Other.Met); s.Index > st.Other.Index {
 			ha.noteOther(&now)
 		}
 	case s.Life > st.Incarnation:
-		ha.Newer.send(quorum.Later{Node: node, Life: s.Life, Believed: true}) // follows decides
+		ha.Newer.send(quorum.Later{Node: node, Life: s.Life, Believed: true}) // the method follows makes the decision
 	case s.Life == st.Incarnation && (s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, ha.Self().Node) ||
 		ha.splitInOneLife(node, s)):
 		ha.stop(s.Half(node, ha.Clock.Wall()))
@@ -109,12 +112,13 @@ func (ha *Halves) meet(node string, s quorum.Log) {
 	}
 }
 
-// A lease that still runs does not prove that a cluster has a quorum. A virtual machine that
-// stood still may have a clock that stood still, too: it wakes up with a lease that ended long
-// ago, when the others have gone on without it. So a half lives only if leases are renewed.
+// An unexpired lease does not prove that a cluster has a quorum. The clock of a paused virtual
+// machine may be paused too. The machine then resumes with a lease that really expired long ago,
+// after the other nodes have continued without it. So a partition counts as running only if its
+// leases are being renewed.
 
-// goesOn tells whether a node of an earlier incarnation has said for longer than a lease runs
-// that it has a quorum.
+// goesOn records whether a node of another history reports a quorum. It returns true once the node
+// has done so for longer than a lease can last.
 func (ha *Halves) goesOn(node string, quorate bool) bool {
 	if !quorate {
 		ha.lives.Good(node)
@@ -126,8 +130,8 @@ func (ha *Halves) goesOn(node string, quorate bool) bool {
 		func(l status.Lasting) bool { return l.Name == node })
 }
 
-// renews tells whether this node is granted a lease that it asks for from now on. It waits
-// until the one that it has is over.
+// renews reports whether this node is granted a lease that was requested after the call began. It
+// waits at most until the current lease expires.
 func (ha *Halves) renews(ctx context.Context) bool {
 	begun := ha.Clock.Now()
 	for ha.LeaseLeft() > 0 {
@@ -141,14 +145,15 @@ func (ha *Halves) renews(ctx context.Context) bool {
 	return false
 }
 
-// others looks at both clusters before this node leaves its own for the one that n speaks of:
-// what that one is, and whether its own lives. heard is false where that cluster does not say
-// since when it is there: this node may have gone on beside it.
+// others examines both partitions before this node leaves its own for the one that n reports. other
+// and theirs describe that partition, and lives reports whether this node's own partition is
+// running. heard is false if the other partition does not report since when it exists. In that case
+// this node may have kept running concurrently with it.
 func (ha *Halves) others(ctx context.Context, n quorum.Later) (other quorum.Half, theirs race.Half, lives, heard bool) {
 	other, theirs = quorum.Half{Node: n.Node, Life: n.Life, Met: ha.Clock.Wall().UTC()}, race.Half{Life: n.Life}
 	st := ha.Standing.Get()
 	if st.Phase != race.Voting || st.Other != nil {
-		return other, theirs, false, true // it takes no part in its log
+		return other, theirs, false, true // this node no longer participates in its Raft log
 	}
 	renews := ha.renews(ctx)
 	ctx, cancel := context.WithTimeout(ctx, ha.Config.Times().TTL)
@@ -161,14 +166,15 @@ func (ha *Halves) others(ctx context.Context, n quorum.Later) (other quorum.Half
 	}
 	var since time.Time
 	for node, s := range logs {
-		// A node without a log may be one whose restore was interrupted. It has nothing to follow.
+		// A node without a log may have been interrupted during a restore. It offers no history to
+		// follow.
 		if s.Life != n.Life || s.Index == 0 && !s.Quorate {
 			continue
 		}
 		if node == n.Node || !heard {
 			other, theirs = s.Half(node, ha.Clock.Wall()), s.Race()
 		}
-		if heard = true; s.Since.After(since) { // who has joined it since does not know
+		if heard = true; s.Since.After(since) { // a node that joined later does not know the time
 			since = s.Since
 		}
 	}
@@ -185,19 +191,19 @@ func (ha *Halves) others(ctx context.Context, n quorum.Later) (other quorum.Half
 	for _, v := range voters {
 		s, ok := logs[v]
 		ours := ok && s.Life == st.Incarnation
-		lives = lives || ours && s.Other != nil // it has stopped because ours lived
+		lives = lives || ours && s.Other != nil // that node has stopped because our partition was running
 		if v == ha.Self().Node || ours && !s.Racing {
 			up++
 		}
 	}
-	// Between two leaders there is no lease.
+	// A missing lease is not conclusive, because no leases are granted during an election.
 	return other, theirs, lives || renews || led && up > len(voters)/2, heard
 }
 
-// stop ends the service of this node's half of the cluster: nothing is served any more, and its
-// log takes no entry, until a person has chosen which half stays.
+// stop suspends this node's partition after a split brain was detected. The node serves no I/O and
+// its Raft log accepts no entries until an operator has chosen which partition survives.
 func (ha *Halves) stop(other quorum.Half) {
-	if was := ha.Shut(); was { // the gates first
+	if was := ha.Shut(); was { // close the gates first
 		return
 	}
 	ha.Log.Error("this cluster is in two halves, which both went on: nothing is served until a person has chosen one",

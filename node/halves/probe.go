@@ -19,45 +19,47 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Answer is what a node of this cluster answered when it was asked for its history.
+// Answer is the response of a node of this cluster to a probe for its history.
 type Answer struct {
 	quorum.Log
 	// ID is the identity in the certificate of the node.
 	ID pki.Identity
-	// At is where the node answered.
+	// At is the address at which the node answered.
 	At host.Peer
-	// NewKeys reports that the node has keys that replaced those of the asking node.
+	// NewKeys reports that the node has keys that replaced those of the probing node.
 	NewKeys bool
-	// Refusal is set if the node runs but did not report its history. Log is empty then.
+	// Refusal is set if the node is running but did not report its history. Log is then empty.
 	Refusal error
 }
 
-// Prober asks nodes for their history. Unlike the other clients between nodes it accepts every node
-// of the cluster, whatever the Raft log says about it: a removed node, another machine under a
-// member's name, and a node with newer keys. The caller decides whom to believe.
+// Prober queries nodes for their history. Unlike the other node-to-node clients, it accepts every
+// node of the cluster regardless of its status in the Raft log. That includes a removed node,
+// another machine that uses a member's name, and a node with newer keys. The caller decides which
+// answers to trust.
 type Prober struct {
-	// Files are the certificate and the authorities of the asking node.
+	// Files holds the certificate and the certificate authorities of the probing node.
 	Files *pki.Files
 	// Now returns the time at which certificates are verified.
 	Now func() time.Time
-	// Life is the incarnation of the cluster that the asking node is in.
+	// Life is the cluster incarnation of the probing node.
 	Life uint64
-	// Address returns the API address at which the asking node wants to be asked in return, or "".
-	// It may be nil.
+	// Address returns the API address at which the probing node wants to be probed in return, or
+	// "". Address may be nil.
 	Address func() string
 
 	mu      sync.Mutex
-	clients map[string]*probeClient // by the address that is asked, and the own one
+	clients map[string]*probeClient // by remote address and own address
 }
 
-// probeClient keeps its connection between requests, and the chain of its last handshake.
+// probeClient keeps its connection open between requests, and remembers the certificate chain of
+// its last handshake.
 type probeClient struct {
 	*api.Client
 	chain atomic.Pointer[[]*x509.Certificate]
 }
 
-// Ask asks all peers concurrently, and returns the answers by the node name in each certificate.
-// A peer is missing if no node of this cluster answers at its address.
+// Ask probes all peers concurrently and returns the answers, keyed by the node name in each
+// certificate. A peer is omitted if no node of this cluster answers at its address.
 func (p *Prober) Ask(ctx context.Context, peers []host.Peer) map[string]Answer {
 	byAddress := map[string]host.Peer{}
 	for _, peer := range peers {
@@ -69,7 +71,7 @@ func (p *Prober) Ask(ctx context.Context, peers []host.Peer) map[string]Answer {
 	}
 	out := map[string]Answer{}
 	for _, a := range host.AskAll(distinct, func(x host.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
-		// Of two machines with one name, the one in the later history matters.
+		// If two machines have the same name, keep the one with the later history.
 		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.Log) {
 			out[a.ID.Name] = a
 		}
@@ -77,7 +79,7 @@ func (p *Prober) Ask(ctx context.Context, peers []host.Peer) map[string]Answer {
 	return out
 }
 
-// AskOne asks one peer. It returns an error if no node of this cluster answers at its address.
+// AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer host.Peer) (Answer, error) {
 	c := p.client(peer.API)
 	log, err := api.Get[quorum.Log](ctx, c.Client, PathLog)
@@ -107,7 +109,8 @@ func (p *Prober) AskOne(ctx context.Context, peer host.Peer) (Answer, error) {
 	return a, nil
 }
 
-// verify returns the identity in a chain even if the chain is refused.
+// verify verifies a certificate chain. It returns the identity in the chain even if the chain is
+// rejected.
 func (p *Prober) verify(chain []*x509.Certificate) (id pki.Identity, newKeys bool, err error) {
 	id, err = p.Files.Verify(chain, p.Now(), pki.Want{Role: pki.Node, Ended: true})
 	if err == nil || fault.Off(fault.HistoriesCrossKeys) {
@@ -135,7 +138,7 @@ func (p *Prober) client(address string) *probeClient {
 	cfg := p.Files.ClientTLS(p.Now, pki.Want{})
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
 		c.chain.Store(&cs.PeerCertificates)
-		// A node with retired keys is not believed, but the request tells it whom to ask.
+		// A node with retired keys is not trusted, but the request shows it which node to probe.
 		if _, retired := p.Files.Retired(cs.PeerCertificates[0]); retired {
 			return nil
 		}
@@ -145,7 +148,8 @@ func (p *Prober) client(address string) *probeClient {
 	c.Client = api.DialTLS(address, cfg)
 	c.SetHeader(web.Forwarded, p.Files.ID.Name)
 	c.SetHeader(web.Life, fmt.Sprint(p.Life))
-	// Releases before cluster format 3 refuse an incarnation that is below the one in their log.
+	// Releases before cluster format 3 reject an incarnation that is lower than the one in their
+	// Raft log.
 	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62))
 	if own != "" {
 		c.SetHeader(HeaderAddress, own)

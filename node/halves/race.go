@@ -18,19 +18,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// A race of two voters (fence/race) passes through the whole member: it begins in one
-// that lost its quorum, and ends in one that is opened anew over another log. What is
-// between the two stands on disk (standing.json), so that a crash anywhere goes on
-// where it was.
+// A tiebreak between two voters (fence/race) spans a reopening of the member. It begins in a member
+// that has lost its quorum, and ends in a member that was reopened with another Raft log. The
+// intermediate state is stored in standing.json, so the tiebreak resumes after a crash at any
+// point.
 
 func (ha *Halves) raceConfig() race.Config {
 	id := ha.Self()
 	return race.Config{Cluster: id.Cluster, Me: id.Node, Patience: ha.Config.Times().TTL / 2}
 }
 
-// leasesOfBefore is for how long after the last proof of leadership, for which the old
-// leader needed this node, a lease can run. A longer one than usual stands in the log
-// before it is given, but perhaps not yet in the state here.
+// leasesOfBefore returns how long a lease can remain valid after the last proof of leadership, for
+// which the old leader needed this node. An extended lease is recorded in the Raft log before it is
+// granted, but this node may not have applied that entry yet, so unapplied entries are searched
+// too.
 func (ha *Halves) leasesOfBefore() (time.Duration, error) {
 	long := ha.Rules.Patience(detect.Member{})
 	for _, x := range ha.Active() {
@@ -54,14 +55,14 @@ func (ha *Halves) leasesOfBefore() (time.Duration, error) {
 	return long, nil
 }
 
-// Race runs this node's part in races until ctx ends or the member is to be opened
-// anew.
+// Race runs this node's side of tiebreaks until ctx is canceled or the member must be reopened.
 func (ha *Halves) Race(ctx context.Context) {
 	st := ha.Standing.Get()
 	r := race.New(ha.raceConfig(), st.State)
 	var shut env.Boot
 	if st.Phase == race.Racing {
-		shut = ha.Clock.Now() // opened shut; leases of before the restart may still run
+		// Raft was opened read-only. Leases from before the restart may still be valid.
+		shut = ha.Clock.Now()
 	}
 	var answer *race.Record
 	var leases time.Duration
@@ -80,7 +81,7 @@ func (ha *Halves) Race(ctx context.Context) {
 			_ = ha.Clock.Sleep(ctx, pause)
 			continue
 		}
-		if n := ha.Standing.Heard(); n != nil { // it was opened shut for that
+		if n := ha.Standing.Heard(); n != nil { // Raft was opened read-only because of this report
 			ha.Standing.Hear(nil)
 			if !ha.follows(ctx, *n) {
 				ha.Anew()
@@ -95,7 +96,7 @@ func (ha *Halves) Race(ctx context.Context) {
 			continue
 		}
 		voters := ha.Raft.Configuration().Voters()
-		if shut != 0 && leases == 0 { // nothing comes into the log any more
+		if shut != 0 && leases == 0 { // the log accepts no more entries
 			var err error
 			if leases, err = ha.leasesOfBefore(); err != nil {
 				ha.Log.Error("cannot tell when the leases of before are over", zap.Error(err))
@@ -103,7 +104,8 @@ func (ha *Halves) Race(ctx context.Context) {
 				continue
 			}
 		}
-		// Who was not scheduled himself does not know whether the other was silent.
+		// If this process was not scheduled in time, it cannot know whether the other voter was
+		// silent.
 		now := ha.Clock.Now()
 		late := now.Sub(last) > pause+ha.Rules.MaxDrift
 		last = now
@@ -122,7 +124,7 @@ func (ha *Halves) Race(ctx context.Context) {
 				ha.Anew()
 				return
 			}
-			if err != nil { // what is not on disk has not happened
+			if err != nil { // discard the state that could not be saved
 				r = race.New(ha.raceConfig(), ha.Standing.Get().State)
 			}
 		case act.Shut:
@@ -145,7 +147,7 @@ func (ha *Halves) Race(ctx context.Context) {
 	}
 }
 
-// saveRace writes down how the race goes on from was.
+// saveRace saves the transition of the tiebreak from state was to state s.
 func (ha *Halves) saveRace(was, s race.State, voters []string) error {
 	err := ha.Standing.Decide(was, func(st *quorum.Standing) {
 		st.State = s
@@ -168,10 +170,11 @@ func (ha *Halves) saveRace(was, s race.State, voters []string) error {
 	return nil
 }
 
-// follows decides whether the cluster has gone on without this node's log, which is
-// then set aside. A node whose own cluster is alive follows nobody: who made another one
-// by force said that it was not. Then both stop, and one that a person made after that
-// is followed.
+// follows reports whether the cluster has continued without this node's Raft log, and if so
+// arranges for that log to be set aside. A node whose own partition is still running does not
+// follow, because the operator who forced the other quorum declared this partition dead. In that
+// case both partitions stop, and the node follows the incarnation that an operator creates
+// afterward.
 func (ha *Halves) follows(ctx context.Context, n quorum.Later) bool {
 	st := ha.Standing.Get()
 	if n.Life <= st.Incarnation || st.Phase == race.Won {
@@ -183,15 +186,15 @@ func (ha *Halves) follows(ctx context.Context, n quorum.Later) bool {
 	}
 	other, theirs, lives, heard := ha.others(ctx, n)
 	if ctx.Err() != nil {
-		return false // nobody was heard out
+		return false // the probes were interrupted
 	}
-	if !heard { // it is told again while the other lives
+	if !heard { // the report is repeated while the other partition runs
 		ha.Log.Warn("the cluster is said to be in a later incarnation, and nobody of that one answers",
 			zap.String("peer", n.Node), zap.Uint64("life", n.Life))
 		return false
 	}
 	switch st.Half(lives).Meet(theirs) {
-	case race.GoOn: // for instance because a person has to choose
+	case race.GoOn: // for example, because an operator has to choose
 		return false
 	case race.Part:
 		ha.stop(other)
@@ -225,8 +228,8 @@ func (ha *Halves) setRaceWhy(why string) {
 	ha.mu.why = why
 }
 
-// coldStart asks the arbiter whether this node, the only voter of its log, is still the
-// one that may go on alone. True: the member is opened anew, for work.
+// coldStart checks at the arbiter whether this node, the only voter in its Raft log, is still
+// allowed to run alone. If so, it has the member reopened for normal operation and returns true.
 func (ha *Halves) coldStart(ctx context.Context, st *quorum.Standing) bool {
 	rec, err := ha.Votes.Ask(ctx, st.Arbiter, nil)
 	id := ha.Self()

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// EvictRivals commits the evictions that a recovered log begins with. Until then none
-// of them gets a lease.
+// EvictRivals commits the evictions that must come first in a recovered Raft log. None of the nodes
+// to be evicted gets a lease until then.
 func (ha *Halves) EvictRivals(ctx context.Context) {
 	for ctx.Err() == nil {
 		todo := ha.Standing.Get().Evict
@@ -51,7 +51,7 @@ func (ha *Halves) evictRival(ctx context.Context, v quorum.Rival) error {
 	ha.Cluster().Read(func(w machines.View) { opens = w.Fencing.OpenFences() })
 	i := slices.IndexFunc(opens, func(o fencing.Open) bool { return o.Node == v.Node })
 	if i < 0 {
-		return nil // it was fenced before
+		return nil // the node is already fenced
 	}
 	f, err := manual.Record(opens[i], v.Operator, v.Reason, ha.Clock.Wall())
 	if err != nil {
