@@ -16,7 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Keep says for how long a volume that is deleted now can be taken back; nil: not at all.
+// Keep returns the period during which a volume that is deleted now can be undeleted. It returns
+// nil if deleted volumes are not retained.
 func (ld *Leader) Keep() *storage.Keep {
 	d := ld.Config.Storage.KeepDeleted.D()
 	known := false
@@ -25,7 +26,8 @@ func (ld *Leader) Keep() *storage.Keep {
 		return nil
 	}
 
-	// Should a clock be slow, the volume is kept longer rather than not at all.
+	// Use the median of the members' clocks, so that one slow clock cannot eliminate the retention
+	// period.
 	at := ld.Clock.Wall()
 	if c := ld.clocks(); len(c) > 0 {
 		at = c[len(c)/2]
@@ -33,7 +35,8 @@ func (ld *Leader) Keep() *storage.Keep {
 	return &storage.Keep{At: at.UTC(), Until: at.Add(d).UTC()}
 }
 
-// clocks is what the clocks of the members say that hold their leases, in ascending order.
+// clocks returns the wall-clock times reported by the members that hold a lease, in ascending
+// order.
 func (ld *Leader) clocks() (out []time.Time) {
 	for _, l := range ld.Table.Leases() {
 		if l.Left > 0 && l.Clock != 0 {
@@ -44,7 +47,8 @@ func (ld *Leader) clocks() (out []time.Time) {
 	return out
 }
 
-// eraseDeleted has deleted volumes erased whose time is over, or whose room is needed.
+// eraseDeleted purges the deleted volumes whose retention period has expired or whose space is
+// needed.
 func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
 	var deleted []storage.Volume
 	ld.Cluster().Read(func(v machines.View) { deleted = v.Storage.Shared().ListDeleted() })
@@ -53,7 +57,8 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
 		return
 	}
 
-	// A majority of the members has reached this time: no clock erases anything by itself.
+	// Use a time that a majority of the members has reached, so that a single wrong clock cannot
+	// cause a purge.
 	var wall time.Time
 	if c, n := ld.clocks(), len(ld.Active()); len(c) > n/2 {
 		wall = c[len(c)-n/2-1]
@@ -77,35 +82,36 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
 	}
 }
 
-// erasure is a deleted volume to be erased, and why.
+// erasure is a deleted volume that is to be purged, with the reason.
 type erasure struct {
 	storage.VolumePurge
 	name, why string
 }
 
-// keeper decides when deleted volumes are erased. It is pure; each leadership begins with a
-// new one.
+// keeper decides when deleted volumes are purged. It has no side effects. Each leadership term
+// starts with a new keeper.
 type keeper struct {
-	due  map[storage.VolumePurge]env.Boot // when the time of each is over
-	made map[string]env.Boot              // when room was last made on a node
-	// doubted are those that would have gone, or nearly, when they were seen first.
+	due  map[storage.VolumePurge]env.Boot // when each retention period expires
+	made map[string]env.Boot              // when space was last freed, by node
+	// doubted holds the volumes that had expired, or nearly expired, when they were first seen.
 	doubted map[storage.VolumePurge]bool
 }
 
-// spare is how much room is left for writes on a file system of size bytes as long as deleted
-// volumes lie there. It is more than hosts write until the next ones are erased.
+// spare returns how much space is kept free for writes on a filesystem of size bytes while it holds
+// deleted volumes. The amount exceeds what hosts can write before the next volumes are purged.
 func spare(size int64) int64 { return file.Kept(size) + min(size/20, 16<<30) }
 
-// roomTime is how long it takes until the room of erased files shows in what their node says.
+// roomTime is how long it takes until the space of purged files shows up in the node's reports.
 const roomTime = 3 * time.Second
 
-// doubt is how long a volume is kept at least from when a leader sees it first; then it looks at the
-// time once more. A machine may boot with its clock far ahead, and be alone: so there is time to set it.
+// doubt is the minimum time for which a volume is retained after a leader first sees it. The leader
+// then checks the wall clock once more. A node may boot alone with its clock far ahead, and this
+// delay leaves time to correct the clock.
 const doubt = time.Hour
 
-// next is what is to be erased now of the deleted volumes, the oldest deletion first. Wall is
-// the time, zero if it is not known. It counts only when a volume is seen for the first time:
-// from then on a clock that nobody sets measures what is left.
+// next returns the deleted volumes to purge now, oldest deletion first. wall is the wall-clock
+// time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
+// doubted volume. The remaining time is measured on the boot clock, which cannot be set.
 func (k *keeper) next(
 	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.Room,
 ) (out []erasure) {
@@ -142,7 +148,8 @@ func (k *keeper) next(
 	return out
 }
 
-// makeRoom is what is to be erased, besides what goes already, because node has little room.
+// makeRoom returns the volumes to purge, in addition to those in going, because node is low on
+// space.
 func (k *keeper) makeRoom(
 	now env.Boot, node string, r lease.Room, deleted []storage.Volume, going []erasure,
 ) (out []erasure) {
@@ -158,7 +165,7 @@ func (k *keeper) makeRoom(
 		}
 		if goes := slices.ContainsFunc(going, func(e erasure) bool { return e.VolumePurge == id }); !goes {
 			if v.Kept.Until.IsZero() {
-				continue // an operator decides
+				continue // only an operator purges this volume
 			}
 			out = append(out, erasure{id, v.Name, node + " needs the room"})
 		}
@@ -168,8 +175,9 @@ func (k *keeper) makeRoom(
 	return out
 }
 
-// erasing is how many bytes a node has yet to give back of volumes that were to be erased before. It
-// may have no time for that, or its disk; then to erase others would cost them, and make no room.
+// erasing returns how many bytes a node has yet to free from volumes that were purged earlier. The
+// node or its disk may be too busy to free them. Purging more volumes would then destroy them
+// without freeing any space.
 func erasing(r lease.Room, deleted []storage.Volume) (n int64) {
 	for id, takes := range r.Deleted {
 		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {

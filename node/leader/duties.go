@@ -10,18 +10,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Duty is something that the leader does again and again for as long as it leads. Each
-// runs beside the others, one round at a time: one that waits, for a slow disk of the log
-// or an arbiter that does not answer, holds up nothing else.
+// Duty is a task that the leader runs periodically for as long as it leads. Duties run concurrently
+// with each other, and each runs one round at a time. So a duty that blocks, for example on a slow
+// log disk or an unresponsive arbiter, delays no other duty.
 type Duty struct {
-	Name  string // what it is there to do, for status and the log
+	Name  string // purpose of the duty, for status and log messages
 	Every time.Duration
-	Limit time.Duration // of one round; 0: it has limits of its own
+	Limit time.Duration // timeout of one round; 0 if Run sets its own timeouts
 	Run   func(ctx context.Context)
 }
 
-// duties are those of the leader in a term, which ends with reign. That leases are judged
-// is none of them: it waits for nobody (judge).
+// duties returns the leader's tasks for one term. The context reign is canceled when the term ends.
+// Checking the leases is not a duty, because that loop must never block (see judge).
 func (ld *Leader) duties(reign context.Context, term uint64) []Duty {
 	const often = 50 * time.Millisecond
 	ttl := ld.Config.Times().TTL
@@ -40,12 +40,12 @@ func (ld *Leader) duties(reign context.Context, term uint64) []Duty {
 	}, ld.Duties...)
 }
 
-// perform does a duty until ctx ends.
+// perform runs a duty periodically until ctx is canceled.
 func (ld *Leader) perform(ctx context.Context, d Duty) {
 	defer ld.hangs.Good(d.Name)
 	again(ctx, d.Every, func() {
 		began := ld.Clock.Now()
-		first := ld.hangs.Bad(d.Name, "", began) // until the round has ended in good time
+		first := ld.hangs.Bad(d.Name, "", began) // cleared when a round finishes in time
 		rctx, cancel := ctx, context.CancelFunc(func() {})
 		if d.Limit > 0 {
 			rctx, cancel = context.WithTimeout(ctx, d.Limit)
@@ -55,14 +55,14 @@ func (ld *Leader) perform(ctx context.Context, d Duty) {
 		switch took := ld.Clock.Now().Sub(began); {
 		case took < slowRound:
 			ld.hangs.Good(d.Name)
-		case first: // and not each time that it is tried again
+		case first: // log once, not on every retry
 			ld.Log.Warn("a duty of the leader is slow", zap.String("duty", d.Name), zap.Duration("took", took))
 		}
 	})
 }
 
-// judge watches the leases and says who is lost. It asks nobody and writes nothing, and so
-// it is late only when this process is.
+// judge periodically checks the leases and determines which nodes are lost. It sends no requests
+// and writes nothing, so it is late only if the whole process is.
 func (ld *Leader) judge(ctx context.Context) {
 	again(ctx, ld.Rules.Tick, func() {
 		if late := ld.Table.Tick(); late > 0 {
@@ -73,7 +73,7 @@ func (ld *Leader) judge(ctx context.Context) {
 	})
 }
 
-// again calls f every d until ctx ends.
+// again calls f at intervals of d until ctx is canceled.
 func again(ctx context.Context, d time.Duration, f func()) {
 	tick := time.NewTicker(d)
 	defer tick.Stop()
@@ -82,7 +82,7 @@ func again(ctx context.Context, d time.Duration, f func()) {
 		case <-tick.C:
 		case <-ctx.Done():
 		}
-		if ctx.Err() != nil { // both may have been ready
+		if ctx.Err() != nil { // both channels may have been ready
 			return
 		}
 		f()
@@ -90,13 +90,14 @@ func again(ctx context.Context, d time.Duration, f func()) {
 }
 
 const (
-	// Seldom is how often a duty is done for which nobody waits.
+	// Seldom is the interval of duties that are not urgent.
 	Seldom = 500 * time.Millisecond
-	// slowRound is how long no round of a duty takes that waits for nothing unusual.
+	// slowRound is the duration from which a round counts as slow. A round takes less unless
+	// something unusual blocks it.
 	slowRound = 500 * time.Millisecond
-	// hangTime is how long a duty may get nowhere before status says so.
+	// hangTime is how long a duty may make no progress before status reports it.
 	hangTime = 10 * time.Second
 )
 
-// Hanging are the duties that have got nowhere for a while.
+// Hanging returns the duties that have made no progress for hangTime.
 func (ld *Leader) Hanging() []status.Lasting { return ld.hangs.List(ld.Clock.Now(), hangTime) }

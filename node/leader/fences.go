@@ -16,12 +16,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
-// silenceMargin is added to T_orphan: the clocks of two machines may run at rates
-// that differ by a little, and a worker looks at its own every few milliseconds.
+// silenceMargin is added to T_orphan, because the clocks of two nodes may run at slightly different
+// rates, and a worker checks its clock only every few milliseconds.
 const silenceMargin = time.Second
 
-// pursue takes the open fences one step further. Only a leader calls it, and what
-// it decides counts when it is committed.
+// pursue advances each open fence by one step. Only the leader calls it, and its decisions take
+// effect only when they are committed.
 func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 	t := ld.Config.Times()
 	lease := ld.LongestLease()
@@ -77,7 +77,7 @@ func (ld *Leader) carryOut(ctx context.Context, o fencing.Open, act drive.Act) e
 	case act.Close != nil:
 		_, err := ld.Apply(ctx, *act.Close)
 		if errors.Is(err, fsm.ErrNoOpenFence) {
-			return nil // an operator was quicker
+			return nil // an operator has already confirmed the fence
 		}
 		if err == nil {
 			ev := act.Close.Evidence
@@ -89,7 +89,7 @@ func (ld *Leader) carryOut(ctx context.Context, o fencing.Open, act drive.Act) e
 	return nil
 }
 
-// Waits says what each open fence waits for, by node.
+// Waits returns what each open fence is waiting for, by node.
 func (ld *Leader) Waits() map[string]string {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()

@@ -9,31 +9,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// A node renews its lease by itself, and so it is online as long as it reaches the leader.
-// That says nothing of whether the leader's log reaches it, whether it can write that down,
-// and whether its workers do anything.
+// A node renews its lease independently of its other work, so it is online as long as it can reach
+// the leader. That does not show whether the node receives the Raft log, whether it can persist the
+// log, or whether its workers are serving. This file tracks those conditions.
 
 const (
-	// shutLast is how long a worker may be shut before status says so: it is, for a moment,
-	// whenever it or its control begins.
+	// shutLast is how long a worker may be out of service before status reports it. A worker is
+	// briefly out of service whenever it or its control process starts.
 	shutLast = 5 * time.Second
-	// behindLast is how long a node may lag behind the log.
+	// behindLast is how long a node may lag behind the Raft log before status reports it.
 	behindLast = 10 * time.Second
 )
 
-// health is what the leader sees of nodes that hold their lease. The zero value is ready.
+// health tracks the condition of the nodes that hold a lease. The zero value is ready to use.
 type health struct {
 	ills status.Spells
 	pace pace
 }
 
-// pace is how nodes keep up with the log.
+// pace tracks whether nodes keep up with the Raft log.
 type pace struct {
 	mu   sync.Mutex
-	want map[string]uint64 // the index that each node shall have reached next
+	want map[string]uint64 // the index that each node is expected to reach next
 }
 
-// behind tells whether a node has not reached yet what was committed at an earlier renewal.
+// behind reports whether a node has not yet applied the entries that were committed at the time of
+// an earlier renewal.
 func (p *pace) behind(node string, applied, committed uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,7 +48,7 @@ func (p *pace) behind(node string, applied, committed uint64) bool {
 	return false
 }
 
-// Watch notes what a renewal says of a node's condition.
+// Watch records the condition that a node reports in a renewal.
 func (ld *Leader) Watch(r lease.Renewal) {
 	now := ld.Clock.Now()
 	note := func(what string, wrong bool, why string) {
@@ -59,12 +60,12 @@ func (ld *Leader) Watch(r lease.Renewal) {
 	}
 	note("log", ld.health.pace.behind(r.Node, r.Applied, ld.Cluster().Index()), "")
 	for kind, w := range r.Workers {
-		// One that is down is named by its state alone.
+		// A worker that is down is already reported through its state.
 		note(kind, w.State != "serving" && w.State != "down", w.State)
 	}
 }
 
-// Ills is what has been wrong with nodes for a while, by name.
+// Ills returns the persistent problems of nodes, by node name.
 func (ld *Leader) Ills() map[string]status.Ill {
 	out := map[string]status.Ill{}
 	for _, l := range ld.health.ills.List(ld.Clock.Now(), shutLast) {
@@ -81,7 +82,8 @@ func (ld *Leader) Ills() map[string]status.Ill {
 	return out
 }
 
-// forgetIlls is for a new leadership: what an earlier one saw is old.
+// forgetIlls discards the observations of an earlier term. It is called when this node becomes the
+// leader.
 func (ld *Leader) forgetIlls() {
 	ld.health.ills.Only(nil)
 	ld.health.pace.mu.Lock()

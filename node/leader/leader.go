@@ -1,8 +1,8 @@
-// Package leader does what only the node that leads does, for as long as it leads: it says
-// who is lost, has them fenced, and keeps voters, volumes and lockspaces as they should be.
+// Package leader runs the tasks that only the Raft leader performs. The leader detects lost nodes,
+// has them fenced, and reconciles voters, volumes and lockspaces with their desired state.
 //
-// Each of these is a Duty. A part that wants something done by the leader gives it one
-// (Needs.Duties); status names those that get nowhere.
+// Each task is a Duty. A feature that needs work done on the leader adds a Duty to Needs.Duties.
+// Status reports the duties that make no progress.
 package leader
 
 import (
@@ -21,52 +21,57 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Leader does what only the node that leads does.
+// Leader runs the leader's tasks whenever this node leads.
 type Leader struct {
 	Needs
-	ctx    context.Context // ends with the control process
-	hangs  status.Spells   // duties
+	ctx    context.Context // canceled when the control process stops
+	hangs  status.Spells   // duties that are slow or blocked
 	health health
 
 	mu struct {
 		sync.Mutex
-		why      map[string]string    // what each open fence waits for, by node
-		draining map[string]env.Boot  // nodes that are about to stop, since when
-		proving  map[string]proofWait // nodes that were stopped in order, and until when they may prove it
+		why      map[string]string   // what each open fence is waiting for, by node
+		draining map[string]env.Boot // when each stopping node began to drain
+		// proving holds the nodes that were stopped cleanly, each with its deadline for proving
+		// that.
+		proving map[string]proofWait
 	}
 }
 
-// Needs is what a leader works with.
+// Needs holds the dependencies of a Leader.
 type Needs struct {
 	host.Base
 	Raft  *raftlog.Node
-	Table *lease.Table // what the members say with each renewal
+	Table *lease.Table // what the members report with each renewal
 	Rules detect.Config
 	Votes Votes
-	// Sight is what the quorum disk tells of a node, nil without one.
+	// Sight returns a node's state according to the quorum disk, or nil if there is no quorum disk.
 	Sight func(node string, incarnation uint64) *api.QuorumDisk
 	// CanFence reports whether this node is ready to execute a fence attempt.
 	CanFence func() bool
 
-	// Begin is what a leadership begins with, before anything but the leases is judged.
+	// Begin lists the functions that run at the start of each term, before any task except the
+	// lease check.
 	Begin []func(ctx context.Context)
-	// Duties are those of other parts.
+	// Duties lists the leader tasks of other features.
 	Duties []Duty
-	// Beside are loops that run for as long as this node leads, and have a pace of their own.
+	// Beside lists loops that run for as long as this node leads and do their own scheduling.
 	Beside []func(ctx context.Context)
 }
 
-// Votes is who may vote, and what has to be so before that changes.
+// Votes determines how many nodes may vote, and applies changes to the voters once their
+// preconditions are met.
 type Votes interface {
-	Wanted() int // voters; 0: as many as are good
-	Pair() bool  // two may vote: somebody decides between them
+	Wanted() int // desired number of voters; 0 selects it automatically
+	Pair() bool  // whether two voters are allowed because an arbiter breaks ties
 	Change(ctx context.Context, c raftlog.Change) error
 }
 
-// New makes the leader's part of a node. It acts from Run on, whenever the node leads.
+// New returns the Leader of a node. It does nothing until Run is called, and then acts whenever the
+// node leads.
 func New(ctx context.Context, n Needs) *Leader { return &Leader{Needs: n, ctx: ctx} }
 
-// Run does the leader's work whenever this node leads.
+// Run performs the leader's tasks whenever this node leads.
 func (ld *Leader) Run(ctx context.Context) {
 	for {
 		l, next := ld.Raft.Leadership()
@@ -92,9 +97,9 @@ func (ld *Leader) Run(ctx context.Context) {
 	}
 }
 
-// reign is one leadership.
+// reign runs the leader's tasks for one period of leadership.
 func (ld *Leader) reign(ctx context.Context) {
-	// Until the barrier the state here may lag behind what was acknowledged.
+	// Until the barrier completes, the local state may lag behind acknowledged entries.
 	var term uint64
 	for {
 		term = ld.Raft.Term()

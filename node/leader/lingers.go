@@ -12,9 +12,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// Lingers names a node that has failed in a lockspace of our own lock manager, and whose programs may still go on
-// under their locks: until its lease is over, and dlm.Grace besides, whatever fenced it. "": there is none. The
-// kernel's lockspaces protect what lies on disks alone, and for that a fence is enough.
+// Lingers returns a node that has failed in a lockspace of our own lock manager and whose
+// applications may still be running under their locks, or "" if there is none. They may run until
+// the node's lease has expired and dlm.Grace has passed, regardless of how the node was fenced.
+// Kernel lockspaces protect only data on disks, so a fence is enough for them.
 func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
 	name, own := lockspace.OwnName(sp.Name)
 	if !own || fault.Off(fault.LockWaitsForLease) {
@@ -36,9 +37,10 @@ func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
 	return ""
 }
 
-// Writes names a node that is out, and served a volume of the volume group whose locks a lockspace has: it may
-// still write there, as in Lingers. If it was alone in the lockspace, that is gone with it, and nobody may begin a
-// new one. "": there is none.
+// Writes returns an inactive node that may still write to the volume group whose locks are in the
+// given lockspace, because the node served a volume from that group (see Lingers). It returns "" if
+// there is none. If the node was the only member of the lockspace, the lockspace disappeared with
+// it, and no node may create it again yet.
 func (ld *Leader) Writes(v machines.View, space string) string {
 	name, own := lockspace.OwnName(space)
 	if !own {
@@ -55,12 +57,13 @@ func (ld *Leader) Writes(v machines.View, space string) string {
 	return ""
 }
 
-// MayWrite tells whether a node that was lost served a volume of the volume group whose locks these are, and is not known
-// to be dead. Targets that cut it off keep it from their disks, and not from those of the group: lvm2 elsewhere gets the
-// volume when another node could serve it (storage.VolumeMove), and no sooner.
+// MayWrite reports whether a lost node served a volume from the volume group whose locks are in
+// space, and is not known to be dead. Target-level fencing blocks the node from the targets' disks,
+// but not from the disks of the group. So lvm2 on another node gets the volume no sooner than
+// another node could serve it (storage.VolumeMove).
 func MayWrite(st *storage.State, space string, g *lockspace.Gone) bool {
 	w := st.Workers[g.Node]
-	if w != nil && (w.Incarnation == "" || w.Node > g.Incarnation) { // dead, or back
+	if w != nil && (w.Incarnation == "" || w.Node > g.Incarnation) { // the node is dead, or has rejoined
 		return false
 	}
 	for _, x := range st.Volumes {

@@ -14,12 +14,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// stopTime is how long a node may take to stop a lockspace that is to change: everybody
-// else stands still meanwhile (SAFETY §5).
+// stopTime is how long a node may take to stop a lockspace for a membership change. All other
+// members of the lockspace are blocked in the meantime (SAFETY §5).
 const stopTime = 10 * time.Second
 
-// unstopped are the nodes that shall stop a lockspace and have not said that they did, and
-// the wait for each of them, by its name. Nobody can say so while somebody lingers.
+// unstopped returns the nodes that must stop a lockspace and have not reported doing so. It maps
+// each node name to one key per pending stop. A lockspace is skipped while Lingers returns a node
+// for it, because no node can report its stop during that time.
 func (ld *Leader) unstopped() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
@@ -43,14 +44,15 @@ func (ld *Leader) unstopped() map[string][]string {
 	return out
 }
 
-// tendLockspaces evicts who does not stop a lockspace, in the term in which it waited.
+// tendLockspaces evicts the nodes that do not stop a lockspace in time. It evicts only in the term
+// in which it waited for them.
 func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
 	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.unstopped()))...), stopTime)
 	if len(late) == 0 {
 		return
 	}
 
-	// What they said may lie in the log, which hangs, before it can be heard here.
+	// The nodes' reports may be in a stalled Raft log and not yet applied here, so catch up first.
 	err := ld.Raft.VerifyTerm(ctx, term)
 	if err == nil {
 		err = ld.Raft.Barrier(ctx)

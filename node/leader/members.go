@@ -21,13 +21,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// evictLost ends the membership of whose lease is over. Leadership is proven
-// before, and that it is still the one of term: who was deposed and elected again
-// has not seen the leases that another leader gave meanwhile.
+// evictLost evicts the members whose lease has expired. It first verifies that this node still
+// leads in the same term, because a leader that was deposed and reelected has not seen the leases
+// that another leader granted in between.
 func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	lost, active, me := ld.Table.Accused(), ld.Active(), ld.Self().Node
-	// Our own renewals go through the same stream; if they fail, others will see. And who
-	// was evicted since the leases were judged is no member any more.
+	// Skip this node: its renewals use the same kind of stream, and other nodes will notice if they
+	// fail. Also skip the nodes that were evicted since the leases were checked.
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
 	if voters := ld.Raft.Configuration().Voters(); ld.Table.Deaf(lost, voters) {
 		if ld.Rules.MayHandOn(ld.Table.Led()) {
@@ -58,8 +58,8 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	}
 }
 
-// evictSilent evicts a member whose lease is over. From its last look at the leases until
-// the outcome is known nobody grants it another one.
+// evictSilent evicts a member whose lease has expired. The member is granted no new lease from the
+// final check of its lease until the outcome of the eviction is known.
 func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) error {
 	vctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
 	defer cancel()
@@ -69,12 +69,12 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 		}
 	}
 	if !ld.Table.Condemn(l.Member) {
-		return nil // it is back
+		return nil // the member has renewed in the meantime
 	}
 
 	_, err := ld.Evict(vctx, l.Member, l.Reason)
-	// Behind a barrier an entry is applied, or never will be. With this leadership all of
-	// the table's memory ends.
+	// After a barrier, an entry either has been applied or never will be. If leadership ends first,
+	// Pardon is unnecessary, because the next term resets the table.
 	for errors.Is(err, raftlog.ErrInDoubt) && ld.Raft.Barrier(ctx) != nil {
 		if ld.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err
@@ -84,8 +84,8 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 	return err
 }
 
-// HandOn gives leadership to a voter, or for "" to one that can take it. It does not end
-// with this leadership, whose end is the answer.
+// HandOn transfers leadership to the voter named by to, or to any suitable voter if to is "". It
+// does not use the context of the current term, because a successful transfer ends that term.
 func (ld *Leader) HandOn(to, why string) {
 	ctx, cancel := context.WithTimeout(ld.ctx, ld.Config.Times().TTL)
 	defer cancel()
@@ -97,7 +97,7 @@ func (ld *Leader) HandOn(to, why string) {
 	ld.Event("leader", "leadership goes to "+cmp.Or(to, "another voter")+": "+why, map[string]any{"node": to})
 }
 
-// Evict ends the membership of a node, in the incarnation of v.
+// Evict ends the membership of the node incarnation v.
 func (ld *Leader) Evict(ctx context.Context, v detect.Member, reason string) (fsm.Result, error) {
 	res, err := ld.evict(ctx, v, reason)
 	if err == nil {
@@ -134,7 +134,8 @@ func (ld *Leader) Fenced(ctx context.Context, node string, ev fencing.Evidence) 
 	return ld.FencedIn(ctx, node, epoch, ev)
 }
 
-// FencedIn closes the fence of a node that was evicted in epoch, and no other one.
+// FencedIn closes the fence that was opened by the node's eviction in the given epoch. It never
+// closes another fence of the node.
 func (ld *Leader) FencedIn(ctx context.Context, node string, epoch uint64, ev fencing.Evidence) error {
 	ld.Cluster().Read(func(v machines.View) { ev.Pending = drive.Pending(v, node) })
 	_, err := ld.Apply(ctx, fencing.Fenced{Now: ld.Clock.Wall(), Node: node, Epoch: epoch, Evidence: ev})

@@ -13,22 +13,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// proofTime is how long a node that is being stopped in order has to prove that nothing is left
-// on it, before it is fenced like any other node that was evicted. An agent would reset a machine
-// that is shutting down, and a target-level fence would record the stop as a failure.
+// proofTime is how long a node that is stopping cleanly has to prove that it no longer uses any
+// cluster resource. After that it is fenced like any other evicted node. Without this delay, an
+// agent would reset a node that is shutting down, and target-level fencing would record the stop as
+// a failure.
 const proofTime = 5 * time.Second
 
-// stoppedReason is the reason of the eviction of a node that has reported its own stop.
+// stoppedReason is the eviction reason for a node that has reported its own stop.
 const stoppedReason = "it was stopped in order"
 
-// proofWait is the time until which one incarnation of a node may prove its orderly stop.
+// proofWait is the deadline for one incarnation of a node to prove that it stopped cleanly.
 type proofWait struct {
 	incarnation uint64
 	end         env.Boot
 }
 
-// EvictStopped ends the membership of a node that is being stopped in order, in the incarnation
-// of v. Its fence is open as after Evict.
+// EvictStopped ends the membership of the node incarnation v, which is stopping cleanly. Like
+// Evict, it opens a fence.
 func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result, error) {
 	ld.mu.Lock()
 	if ld.mu.proving == nil {
@@ -47,7 +48,7 @@ func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result
 	return res, err
 }
 
-// proves tells whether a node has the time of EvictStopped.
+// proves reports whether a node is still within the proofTime that EvictStopped gave it.
 func (ld *Leader) proves(node string, incarnation uint64) bool {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -59,8 +60,8 @@ func (ld *Leader) proves(node string, incarnation uint64) bool {
 	return ok
 }
 
-// awaitsProof reports whether a fence must wait for its node to prove an orderly stop. A new leader
-// does not know when the time for the proof began, so it counts from its election.
+// awaitsProof reports whether a fence must wait for its node to prove a clean stop. A new leader
+// does not know when the wait began, so it counts from its election.
 func (ld *Leader) awaitsProof(o *fencing.Open) bool {
 	return ld.proves(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.Led() < proofTime
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/placement"
 )
 
-// Spots are the storage nodes and the volumes, as the leader sees them.
+// Spots returns the leader's view of the storage nodes and the volumes.
 func (ld *Leader) Spots() ([]placement.Spot, map[string]*storage.Volume) {
 	nodes := ld.storageNodes()
 	var vols map[string]*storage.Volume
@@ -23,7 +23,7 @@ func (ld *Leader) Spots() ([]placement.Spot, map[string]*storage.Volume) {
 	return placement.Spots(nodes, vols), vols
 }
 
-// storageNodes are the spots without what the volumes take of them.
+// storageNodes returns the storage nodes without accounting for the volumes on them.
 func (ld *Leader) storageNodes() map[string]placement.Spot {
 	leases := ld.Table.Leases()
 	nodes := map[string]placement.Spot{}
@@ -47,18 +47,18 @@ func (ld *Leader) storageNodes() map[string]placement.Spot {
 	return nodes
 }
 
-// tending is what the leader remembers of the volumes from round to round.
+// tending is the state that tendVolumes keeps between rounds.
 type tending struct {
 	placement.Tender
-	records host.Records // of the last look at them
+	records host.Records // as of the last check
 	online  map[string]bool
 	again   env.Boot
 }
 
-// tendAgain is how often the volumes are looked at for which nothing has changed.
+// tendAgain is the interval at which the volumes are checked if nothing has changed.
 const tendAgain = 5 * time.Second
 
-// tendVolumes is the leader's part in what volumes need without being asked.
+// tendVolumes runs one round of automatic volume maintenance on the leader.
 func (ld *Leader) tendVolumes(ctx context.Context, t *tending) {
 	now, records, online := ld.Clock.Now(), ld.Records(), map[string]bool{}
 	for name, s := range ld.storageNodes() {
@@ -80,11 +80,11 @@ func (ld *Leader) tendVolumes(ctx context.Context, t *tending) {
 	}
 }
 
-// DrainTime bounds how long a node that stops waits for its volumes to be moved, and
-// how long it gets none.
+// DrainTime limits how long a stopping node waits for its volumes to be moved away. It is also how
+// long no volumes are placed on that node.
 const DrainTime = 10 * time.Second
 
-// Drain notes that a node is about to stop: it gets no volumes for a while.
+// Drain records that a node is about to stop. No volumes are placed on it for DrainTime.
 func (ld *Leader) Drain(node string) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -92,5 +92,5 @@ func (ld *Leader) Drain(node string) {
 	for n, at := range ld.mu.draining {
 		next[n] = max(next[n], at)
 	}
-	ld.mu.draining = next // readers have the old one
+	ld.mu.draining = next // copy on write, because readers may hold the old map
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// voterPlan keeps since when each node has held its lease without a break.
+// voterPlan records since when each node has held its lease without interruption.
 type voterPlan struct {
 	since map[string]env.Boot
 }
 
-// voters moves the Raft configuration one step towards what the members are.
+// voters moves the Raft configuration one step closer to the current membership.
 func (ld *Leader) voters(ctx context.Context, plan *voterPlan) {
 	if plan.since == nil {
 		plan.since = map[string]env.Boot{}
@@ -26,7 +26,7 @@ func (ld *Leader) voters(ctx context.Context, plan *voterPlan) {
 	now := ld.Clock.Now()
 	in := raftlog.VoterInput{Config: ld.Raft.Configuration(), Health: map[string]raftlog.Health{},
 		Leader: ld.Self().Node, Index: ld.Cluster().Index(),
-		// A node that has held its lease for one more lease is not flapping.
+		// A node that has held its lease for a further lease period is not flapping.
 		Policy: raftlog.VoterPolicy{Stabilise: ld.Config.Times().TTL, MaxVoters: ld.Votes.Wanted(), Pair: ld.Votes.Pair()}}
 	ld.Cluster().Read(func(v machines.View) { in.Members = v.Members.State().List() })
 	for _, r := range in.Members {
@@ -35,7 +35,7 @@ func (ld *Leader) voters(ctx context.Context, plan *voterPlan) {
 			delete(plan.since, r.Name)
 			continue
 		}
-		if _, ok := plan.since[r.Name]; !ok || r.Lease > 0 { // a long lease outlives its control process
+		if _, ok := plan.since[r.Name]; !ok || r.Lease > 0 { // an extended lease outlives its control process
 			plan.since[r.Name] = now
 		}
 		plan.since[r.Name] = max(plan.since[r.Name], ld.Table.MayVote(r.Name))
@@ -45,8 +45,9 @@ func (ld *Leader) voters(ctx context.Context, plan *voterPlan) {
 	if len(steps) == 0 {
 		return
 	}
-	// One at a time; the next round sees what came of it. But two that begin to vote
-	// together do so at once: between them the loss of one is the loss of the quorum.
+	// Apply one step, and let the next round see the result. The exception is a pair of new voters,
+	// which are added back to back, because losing one node between the two steps would lose the
+	// quorum.
 	if ld.changeVoter(ctx, steps[0]) && len(steps) > 1 && steps[0].Op == raftlog.OpAddVoter && steps[1].Op == raftlog.OpAddVoter {
 		ld.changeVoter(ctx, steps[1])
 	}
