@@ -6,13 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// crowded tells that packets on c wait for their acknowledgement. TCP repeats them at
-// even intervals while there are fewer than four (tcp(7), thin streams; raftlog asks for
-// it) and at ever longer ones with more: what is put behind them arrives no sooner and
-// delays all.
+// crowded reports whether at least two packets on c are unacknowledged. TCP retransmits at constant
+// intervals while fewer than four packets are in flight (thin streams in tcp(7), which raftlog
+// enables), and backs off exponentially with more. So sending more data would not get it there
+// sooner, and would delay everything.
 func crowded(c net.Conn) bool {
 	for {
-		in, ok := c.(interface{ NetConn() net.Conn }) // TLS
+		in, ok := c.(interface{ NetConn() net.Conn }) // unwrap TLS
 		if !ok {
 			break
 		}

@@ -1,11 +1,13 @@
-// Package lease gives and takes node leases. A member sends a Renewal, which also says
-// how the node is; the leader answers with a Grant or a Denial.
+// Package lease grants and renews node leases. A member sends a Renewal, which also reports the
+// node's state. The leader responds with a Grant or a Denial.
 //
-//	Renewer   the member's end: keeps asking whoever may lead, over another stream when one is silent
-//	Granter   the leader's end: grants behind a proof of leadership
-//	Table     what the leader remembers of renewals: who is lost, and whom the others look for
-//	Witness   looks for a node when the leader asks whether anybody reaches it
+//   - Renewer is the member side. It keeps sending renewals to the presumed leader, and opens
+//     another stream when one goes silent.
+//   - Granter is the leader side. It grants a lease only after it has verified its leadership.
+//   - Table is the leader's record of renewals. It determines which nodes are lost and which nodes
+//     the others should probe.
+//   - Witness probes a node when the leader needs to know whether other nodes can reach it.
 //
-// What a new kind of thing says of itself with each renewal is a field of Renewal. Status
-// finds it in Seen, and nothing copies it.
+// To report something new with each renewal, add a field to Renewal. Status reads the field through
+// Seen, so no code has to copy it.
 package lease

@@ -17,30 +17,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Renewer is the member's end: it keeps a stream to the leader and renews.
+// Renewer is the member side of the lease protocol. It keeps a stream to the leader open and renews
+// the lease.
 type Renewer struct {
 	Interval time.Duration
 	TTL      time.Duration
 	Clock    env.Clock
 	Log      *zap.Logger
-	Leader   func() (host.Peer, bool) // as Raft knows it; false: nobody
-	Peers    func() []host.Peer       // whom else to ask
+	Leader   func() (host.Peer, bool) // the leader according to Raft; false if there is none
+	Peers    func() []host.Peer       // other nodes to try
 	Dial     func(ctx context.Context, p host.Peer) (net.Conn, error)
-	Fill     func() Renewal // Seq is set here
+	Fill     func() Renewal // builds a renewal; the Renewer sets Seq
 	Granted  func(end env.Boot, g Grant)
-	Denied   func(d Denial) // code admit or unknown
-	Kick     chan struct{}  // something changed that the leader waits for: renew now
+	Denied   func(d Denial) // called for any code except NotLeader
+	// Kick triggers an immediate renewal, after a change that the leader is waiting for.
+	Kick chan struct{}
 
 	mu      sync.Mutex
 	hint    host.Peer
-	granted env.Boot // when the newest renewal was sent that was granted
+	granted env.Boot // send time of the newest renewal that was granted
 }
 
-// Run renews until ctx ends.
+// Run renews the lease until ctx is canceled.
 func (r *Renewer) Run(ctx context.Context) {
 	var last string
 	for try := 0; ctx.Err() == nil; try++ {
-		// A leader that Raft has just found is asked before anybody is guessed at.
+		// When Raft reports a new leader, try that node before guessing.
 		if l, _ := r.Leader(); l.Name != last {
 			last, try = l.Name, 0
 		}
@@ -52,8 +54,8 @@ func (r *Renewer) Run(ctx context.Context) {
 	}
 }
 
-// whom picks the next one to ask: the leader that Raft names, then the one a
-// refusal named, then anybody.
+// whom returns the next node to try. It prefers the leader according to Raft, then the node named
+// in a denial, then any peer.
 func (r *Renewer) whom(try int) (host.Peer, bool) {
 	if p, ok := r.Leader(); ok && try%3 != 2 {
 		return p, true
@@ -74,13 +76,13 @@ func (r *Renewer) whom(try int) (host.Peer, bool) {
 
 var errDenied = errors.New("denied")
 
-// streams is how many a member opens at most to one leader.
+// streams is the maximum number of streams that a member opens to one leader.
 const streams = 3
 
-// attend renews with p until its streams have ended. Where much is lost TCP takes the losses for
-// a slow network and repeats ever later: a stream is then silent for longer than a lease lasts,
-// and a new one needs several round trips. So another stream is opened beside a silent one, and
-// the one that brings the next grant stays.
+// attend renews the lease with p until all streams to p have closed. Under heavy packet loss, TCP
+// assumes congestion and backs off, so a stream can be silent for longer than a lease lasts. A new
+// stream needs several round trips. So attend opens another stream in parallel with a silent one,
+// and keeps the stream that delivers the next grant.
 func (r *Renewer) attend(ctx context.Context, p host.Peer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -107,11 +109,12 @@ func (r *Renewer) attend(ctx context.Context, p host.Peer) {
 				r.Log.Debug("lease stream ended", zap.String("peer", p.Name), zap.Error(s.err))
 			}
 			if errors.Is(s.err, errDenied) {
-				cancel() // the other one would be told the same
+				cancel() // the other streams would get the same denial
 			}
 		case <-tick.C:
-			// A node that lost its power closes no stream and refuses no dial, and whoever
-			// waits for it until its silence is proof has no lease left.
+			// Switch as soon as Raft reports a new leader. A node that has lost power neither
+			// closes streams nor refuses connections, and waiting for a timeout would use up the
+			// lease.
 			if l, ok := r.Leader(); ok && l.Name != p.Name && l.Name != was.Name {
 				cancel()
 				continue
@@ -127,20 +130,20 @@ func (r *Renewer) attend(ctx context.Context, p host.Peer) {
 	}
 }
 
-// session is one stream to a leader, or to who may know it.
+// session is one stream to the leader, or to a node that may know the leader.
 type session struct {
 	*Renewer
 	ctx context.Context
 	end context.CancelFunc
 	to  host.Peer
-	err error // of run
+	err error // result of run
 
 	mu       sync.Mutex
 	conn     net.Conn // nil until the dial has succeeded
-	heard    env.Boot // when the newest grant came; at first when the session began
+	heard    env.Boot // time of the newest grant; initially the start of the session
 	grants   int
 	sent     map[uint64]env.Boot
-	protocol int // of the leader, 0 until its first grant
+	protocol int // the leader's protocol version; 0 until the first grant
 }
 
 func (r *Renewer) newSession(ctx context.Context, p host.Peer) *session {
@@ -149,8 +152,9 @@ func (r *Renewer) newSession(ctx context.Context, p host.Peer) *session {
 	return s
 }
 
-// silent tells whether a second stream may do better. A leader that is slow to prove its
-// leadership is no reason: what was sent has arrived there, and more streams make it slower.
+// silent reports whether a second stream might do better than this one. A leader that is merely
+// slow to verify its leadership is not a reason to open one, because the renewals have arrived and
+// more streams would slow the leader further.
 func (s *session) silent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +162,8 @@ func (s *session) silent() bool {
 	return quiet > s.TTL*3/5 || quiet > s.TTL/4 && (s.conn == nil || crowded(s.conn))
 }
 
-// newest tells whether nothing was granted yet that was sent after at: of two streams one is late.
+// newest reports whether no renewal sent after at has been granted yet, and if so records at. With
+// two streams, grants can arrive out of order.
 func (r *Renewer) newest(at env.Boot) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,7 +174,7 @@ func (r *Renewer) newest(at env.Boot) bool {
 	return true
 }
 
-// works tells whether the stream brings grants.
+// works reports whether the stream has delivered a grant recently.
 func (s *session) works() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,7 +185,7 @@ func (s *session) run() error {
 	defer s.end()
 	patience := s.TTL
 	if l, ok := s.Leader(); ok && l.Name != s.to.Name {
-		patience /= 4 // only a guess: Raft names somebody else
+		patience /= 4 // only a guess, because Raft reports another leader
 	}
 	dctx, dcancel := context.WithTimeout(s.ctx, patience)
 	c, err := s.Dial(dctx, s.to)
@@ -203,7 +208,7 @@ func (s *session) run() error {
 	for s.ctx.Err() == nil {
 		if !crowded(c) {
 			seq++
-			now := s.Clock.Now() // before anything else: the lease may only be shorter
+			now := s.Clock.Now() // read the clock first, so that delays only shorten the lease
 			m := s.Fill()
 			m.Seq, m.Sent = seq, now
 			s.mu.Lock()
@@ -231,8 +236,8 @@ func (s *session) run() error {
 
 func (s *session) read(conn *link.Conn) error {
 	for {
-		// A leader that answers nothing for most of a lease is none, or this connection is no more:
-		// what is left of the lease is for another.
+		// If nothing arrives for most of a lease period, the peer is no longer the leader or the
+		// connection is dead. Leave the rest of the lease for trying another node.
 		if err := conn.SetReadDeadline(time.Now().Add(s.TTL * 2 / 3)); err != nil {
 			return err
 		}

@@ -7,47 +7,49 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Room is what a node says of the places where it keeps things.
+// Room is a node's report of its disk space.
 type Room struct {
-	Volumes api.Space `json:"volumes,omitzero"` // where copies of volumes lie
-	Data    api.Space `json:"data,omitzero"`    // data_dir, where the cluster's log lies
-	// Largest is the largest file that the folder of volumes takes; 0: not known.
+	Volumes api.Space `json:"volumes,omitzero"` // where volume replicas are stored
+	Data    api.Space `json:"data,omitzero"`    // data_dir, which holds the Raft log
+	// Largest is the maximum size of a file in the volume directory, or 0 if it is unknown.
 	Largest int64 `json:"largest,omitempty"`
-	// Deleted is how many bytes the copies of deleted volumes take there, by uuid: of those that can
-	// be taken back, and beside them of those that are to be erased. Volumes.Deleted is their sum.
+	// Deleted is the number of bytes that the replicas of deleted volumes occupy, by UUID. It
+	// includes both the volumes that can be undeleted and those that are waiting to be erased.
+	// Volumes.Deleted is the sum.
 	Deleted map[string]int64 `json:"deleted,omitempty"`
 }
 
-// Port is one that a node advertises.
+// Port is a network port that a node advertises.
 type Port struct {
 	Node    string
 	What    string // the key in [listen]
 	Address string
 }
 
-// Unreached is a port that somebody could not reach, for longer than a moment.
+// Unreached is a port that a node has been unable to reach for more than a moment.
 type Unreached struct {
 	Port
 	Why string
 }
 
-// Keys is what a node says of the cluster's keys that it has.
+// Keys is a node's report about the cluster keys that it holds.
 type Keys struct {
-	Own     string    `json:"own,omitempty"`     // names the key of its certificate (members.Record.Key)
-	Ends    time.Time `json:"ends,omitzero"`     // its certificate
-	Trouble string    `json:"trouble,omitempty"` // why that is not renewed
-	// Change and Phase are how far the node is in a change of the keys (keys.Change).
+	Own     string    `json:"own,omitempty"`     // ID of its certificate's key (members.Record.Key)
+	Ends    time.Time `json:"ends,omitzero"`     // expiry of its certificate
+	Trouble string    `json:"trouble,omitempty"` // why the certificate is not being renewed
+	// Change and Phase show the node's progress in a key rotation (keys.Change).
 	Change uint64 `json:"change,omitempty"`
 	Phase  string `json:"phase,omitempty"`
 }
 
-// Unfence is what a node says of its unfencing in each renewal.
+// Unfence is the unfencing status that a node reports in each renewal.
 type Unfence struct {
 	Pending []string `json:"pending,omitempty"` // devices
 	Error   string   `json:"error,omitempty"`
 }
 
-// Said is what a node last said of a noun, false if it says nothing that is understood here.
+// Said returns a node's latest report for the feature named noun. It returns false if there is no
+// report or the report cannot be decoded.
 func Said[T any](s Seen, noun string) (T, bool) {
 	var v, none T
 	if json.Unmarshal(s.Renewal.Said[noun], &v) != nil {

@@ -19,68 +19,70 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// The lease stream: a member sends renew, the leader answers grant or deny, in
-// the frames of package link over mTLS. A lease's end is the send time of the
-// renewal on the member's own clock plus TTL: nothing is assumed of two clocks
-// but their rates.
+// These are the frame types of the lease stream, which uses the framing of package link over mTLS.
+// A member sends renew, and the leader responds with grant or deny. A lease expires TTL after the
+// renewal was sent, measured on the member's own clock. So the protocol makes no assumption about
+// two clocks except for their rates.
 const (
 	tRenew link.Type = "renew"
 	tGrant link.Type = "grant"
 	tDeny  link.Type = "deny"
 )
 
-// Renewal asks for a lease and says how the node is.
+// Renewal requests a lease and reports the node's state.
 type Renewal struct {
 	Seq uint64 `json:"seq"`
-	// Sent is what the node's own clock said then; 0 from versions that had one stream only.
+	// Sent is the send time on the node's own clock. It is 0 from versions that used only one
+	// stream.
 	Sent        env.Boot `json:"sent,omitempty"`
 	Node        string   `json:"node"`
 	Incarnation uint64   `json:"incarnation"`
 	BootID      string   `json:"boot_id"`
 	Applied     uint64   `json:"applied"` // FSM index
-	// Term is the Raft term that the node is in, and Free for how long it has obeyed
-	// no leader of an older one; 0: not known (raftlog.Node.Contact).
+	// Term is the node's current Raft term. Free is the time since the node last followed a leader
+	// of an older term, or 0 if that is unknown (raftlog.Node.Contact).
 	Term     uint64                `json:"term,omitempty"`
 	Free     time.Duration         `json:"free_ns,omitempty"`
-	Log      raftlog.Position      `json:"log,omitzero"` // where its log ends
+	Log      raftlog.Position      `json:"log,omitzero"` // end of its Raft log
 	Format   uint32                `json:"format"`
 	Workers  map[string]api.Worker `json:"workers,omitempty"`
 	Volumes  []link.VolumeReport   `json:"volumes,omitempty"`
 	Sessions []api.Session         `json:"sessions,omitempty"`
-	// In the place of Volumes and Sessions, to a leader that has said that it takes them. Whoever
-	// gets a Renewal from this package finds the former.
+	// VolumeChanges and SessionChanges replace Volumes and Sessions on the wire if the leader has
+	// announced support for them. A Renewal that this package hands to its callers always has
+	// Volumes and Sessions.
 	VolumeChanges  *link.VolumeChanges  `json:"volume_changes,omitempty"`
 	SessionChanges *link.SessionChanges `json:"session_changes,omitempty"`
 
-	// Addresses are where the node is reached now.
+	// Addresses are the node's current addresses.
 	Addresses members.Addresses `json:"addresses,omitzero"`
-	Space     int64             `json:"space,omitempty"` // free bytes where copies of volumes lie
+	Space     int64             `json:"space,omitempty"` // free bytes for volume replicas
 	Room      Room              `json:"room,omitzero"`
-	Mounts    []string          `json:"mounts,omitempty"` // sharedMounts
-	// Stay: no control process will renew for a while (members.Extend).
+	Mounts    []string          `json:"mounts,omitempty"` // lock tables of the mounted shared GFS2 filesystems
+	// Stay announces that no control process will renew the lease for a while (members.Extend).
 	Stay bool `json:"stay,omitempty"`
-	// Found is what the node found of those that grants asked about.
+	// Found holds the results of probing the nodes listed in Grant.Ask.
 	Found     map[string]detect.Reach `json:"found,omitempty"`
 	SelfFence api.SelfFence           `json:"self_fence"`
-	// Unfence is what the node has still to do before it uses the storage.
+	// Unfence is the unfencing that the node must complete before it uses storage.
 	Unfence Unfence `json:"unfence,omitzero"`
-	// Unreached are ports of others at which the node gets no answer.
+	// Unreached lists the ports of other nodes that this node cannot reach.
 	Unreached []Unreached `json:"unreached,omitempty"`
-	// Arbiter is the version of the arbiter's setting that the node has on disk.
+	// Arbiter is the version of the arbiter setting that the node has on disk.
 	Arbiter uint64 `json:"arbiter,omitempty"`
 	Keys    Keys   `json:"keys,omitzero"`
-	Clock   int64  `json:"clock,omitempty"` // what the node's clock says, in seconds since 1970
-	// Said is what the node says of other nouns, by name (part.Part).
+	Clock   int64  `json:"clock,omitempty"` // the node's wall clock, in Unix seconds
+	// Said holds the node's reports for other features, by feature name (part.Part).
 	Said link.Said `json:"said,omitempty"`
 }
 
-// brief leaves out what the leader knows of the volumes and sessions.
+// brief replaces Volumes and Sessions with the changes that the leader has not received yet.
 func (r *Renewal) brief(told *link.Lists) {
 	r.VolumeChanges, r.SessionChanges = told.Tell(r.Volumes, r.Sessions)
 	r.Volumes, r.Sessions = nil, nil
 }
 
-// whole fills in what was left out.
+// whole reverses brief. It rebuilds Volumes and Sessions from the changes.
 func (r *Renewal) whole(heard *link.Lists) (err error) {
 	if r.VolumeChanges != nil && r.SessionChanges != nil {
 		r.Volumes, r.Sessions, err = heard.Hear(r.VolumeChanges, r.SessionChanges)
@@ -89,64 +91,69 @@ func (r *Renewal) whole(heard *link.Lists) (err error) {
 	return err
 }
 
-// Grant gives a lease: its end is the send time of renewal Seq + TTL.
+// Grant grants a lease, which expires TTL after the renewal with sequence number Seq was sent.
 type Grant struct {
 	Seq    uint64        `json:"seq"`
 	TTL    time.Duration `json:"ttl"`
-	Stamp  link.Stamp    `json:"stamp"` // Index: what a gate must have seen before it opens
+	Stamp  link.Stamp    `json:"stamp"` // a gate must have seen Stamp.Index before it opens
 	Leader string        `json:"leader"`
-	// Protocol is what the leader understands (link.Protocol).
+	// Protocol is the protocol version that the leader supports (link.Protocol).
 	Protocol int      `json:"protocol,omitempty"`
-	Ask      []string `json:"ask,omitempty"` // nodes whose leases run out: does anybody reach them?
-	// Logs is how long the logs of the nodes are (raftlog.Node.Logs).
+	Ask      []string `json:"ask,omitempty"` // nodes to probe because their leases are running out
+	// Logs holds the end position of each node's Raft log (raftlog.Node.Logs).
 	Logs map[string]raftlog.Position `json:"logs,omitempty"`
 }
 
-// Denial refuses one, and says who or what to ask instead.
+// Denial refuses a lease, and indicates which node to try or what to request instead.
 type Denial struct {
 	Seq    uint64    `json:"seq"`
 	Code   Code      `json:"code"`
 	Leader host.Peer `json:"leader,omitzero"`
 	Why    string    `json:"why"`
-	Epoch  uint64    `json:"epoch,omitempty"` // of the state that refuses
+	Epoch  uint64    `json:"epoch,omitempty"` // epoch of the state that caused the denial
 }
 
-// Code says what the member has to do.
+// Code is the reason for a denial. It determines what the member does next.
 type Code string
 
-// Why a lease is refused.
+// The reasons for denying a lease.
 const (
-	NotLeader Code = "not-leader" // ask the leader
-	Admit     Code = "admit"      // evicted, rebooted or never admitted: ask for admission
+	NotLeader Code = "not-leader" // send the renewal to the leader
+	Admit     Code = "admit"      // evicted, rebooted or never admitted; request admission
 	Unknown   Code = "unknown"    // no member has this name
-	Clone     Code = "clone"      // another machine has the same boot ID: do not ask for admission (cluster format 3)
+	// Clone means that another machine has the same boot ID. The node must not request admission
+	// (cluster format 3).
+	Clone Code = "clone"
 )
 
-// Granter is the leader's end. Every grant is given behind a proof of leadership, and of a
-// state that lacks no eviction, that began after its request had arrived: so no grant is
-// worth more than TTL after the election of a successor, who waits for just that long
-// (membership/detect).
+// Granter is the leader side of the lease protocol. Before each grant it verifies that this node
+// leads and that its state includes every eviction. That verification starts after the renewal has
+// arrived. So no grant is valid for more than TTL after the election of a new leader, and the new
+// leader waits for that long (membership/detect).
 type Granter struct {
 	TTL    time.Duration
 	Clock  env.Clock
 	Log    *zap.Logger
-	Verify func(context.Context) error // proves that this node leads
-	Leader func() (host.Peer, bool)    // who leads, and whether it is us
+	Verify func(context.Context) error // verifies that this node leads
+	Leader func() (host.Peer, bool)    // returns the leader, and whether it is this node
 	Member func(node string) (rec members.Record, stamp link.Stamp, known bool)
-	Heard  func(r Renewal) bool // a renewal that is being granted; false: it must not be
-	Spoke  func(r Renewal)      // any request, also where nobody leads
-	// Screen reports whether a renewal comes from the member at all. A renewal that does not pass
-	// gets the denial, or no answer if that is nil. Without Screen every renewal passes.
+	// Heard is called for a renewal that is about to be granted. It returns false to prevent the
+	// grant.
+	Heard func(r Renewal) bool
+	Spoke func(r Renewal) // called for every renewal, even if there is no leader
+	// Screen reports whether a renewal really comes from the member. A renewal that fails the check
+	// gets the returned denial, or no response if the denial is nil. If Screen is nil, every
+	// renewal passes.
 	Screen func(r Renewal) (pass bool, no *Denial)
-	Came   func(r Renewal)            // a renewal that waits for the proof
-	Ask    func(node string) []string // whom node shall look for
+	Came   func(r Renewal)            // called when a renewal is queued for Verify
+	Ask    func(node string) []string // returns the nodes that node should probe
 	Logs   func() map[string]raftlog.Position
-	Lost   func(node string) // a member's stream ended, which is a hint
+	Lost   func(node string) // called when a member's stream closes, which is only a hint
 
 	queue chan waiting
 }
 
-// NewGranter makes a granter as g says.
+// NewGranter returns a Granter with the configuration in g.
 func NewGranter(g Granter) *Granter {
 	g.queue = make(chan waiting, 256)
 	return &g
@@ -155,10 +162,10 @@ func NewGranter(g Granter) *Granter {
 type waiting struct {
 	r    Renewal
 	conn *link.Conn
-	on   net.Conn // what conn is on
+	on   net.Conn // the connection underlying conn
 }
 
-// Run proves leadership for batches of renewals until ctx ends.
+// Run verifies leadership for batches of renewals and responds to them, until ctx is canceled.
 func (g *Granter) Run(ctx context.Context) {
 	var proof env.Boot
 	for {
@@ -169,9 +176,10 @@ func (g *Granter) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		// A proof asks every node of the log. With one for each renewal their number grew
-		// with the square of the nodes: sixteen kept half a processor busy, idle. What comes
-		// alone is answered at once, what comes close behind it together.
+		// Each verification contacts every Raft node. With one verification per renewal, the
+		// traffic would grow with the square of the cluster size, and sixteen idle nodes would use
+		// half a CPU. So an isolated renewal is handled at once, and the renewals that follow
+		// closely are batched.
 		if g.Clock.Sleep(ctx, proof.Add(g.TTL/40).Sub(g.Clock.Now())) != nil {
 			return
 		}
@@ -196,7 +204,8 @@ func (g *Granter) Run(ctx context.Context) {
 	}
 }
 
-// Decide says what a renewal gets, apart from the proof of leadership.
+// Decide returns the stamp and duration of the lease for a renewal, or a denial. It does not verify
+// leadership.
 func (g *Granter) Decide(r Renewal) (link.Stamp, time.Duration, *Denial) {
 	rec, stamp, known := g.Member(r.Node)
 	no := func(c Code, format string, a ...any) (link.Stamp, time.Duration, *Denial) {
@@ -221,8 +230,8 @@ func (g *Granter) Decide(r Renewal) (link.Stamp, time.Duration, *Denial) {
 func (g *Granter) answer(w waiting, verr error) {
 	lead, us := g.Leader()
 	if us && errors.Is(verr, context.DeadlineExceeded) {
-		// Slow is not deposed. The next proof may come in time, and a new stream needs
-		// more round trips than that.
+		// A slow verification does not mean that this node was deposed, so send no denial. The next
+		// verification may finish in time, and a new stream would need more round trips.
 		return
 	}
 	if verr != nil || !us {
@@ -239,7 +248,7 @@ func (g *Granter) answer(w waiting, verr error) {
 		return
 	}
 	if !g.Heard(w.r) || crowded(w.on) {
-		return // its eviction is being committed; or grants that are on their way come first
+		return // its eviction is being committed, or earlier grants are still in flight
 	}
 	_ = w.conn.Send(tGrant, Grant{Seq: w.r.Seq, TTL: ttl, Stamp: stamp, Leader: lead.Name, Protocol: link.Protocol, Ask: g.Ask(w.r.Node), Logs: g.Logs()})
 }
@@ -251,14 +260,14 @@ func (g *Granter) screen(r Renewal) (pass bool, no *Denial) {
 	return g.Screen(r)
 }
 
-// Serve reads the renewals of one node until the connection ends. from is the
-// name in the certificate: nobody renews for another.
+// Serve reads the renewals of one node until the connection closes. from is the node name in the
+// peer's certificate. A node cannot renew the lease of another node.
 func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 	conn := link.NewConn(c)
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	defer conn.Close()
-	member := true // false while the stream may be that of a clone
+	member := true // false while the stream may belong to a clone
 	defer func() {
 		if member {
 			g.Lost(from)

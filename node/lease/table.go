@@ -12,29 +12,34 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Table is what the leader remembers of the members' renewals, with a lock
-// around the pure table.
+// Table is the leader's record of the members' renewals. It wraps the pure detect.Table with a
+// lock.
 type Table struct {
 	clock env.Clock
 	cfg   detect.Config
 	mu    sync.Mutex
 	t     *detect.Table
 	last  map[string]Renewal
-	// reports belong to last.
+	// reports indexes the volume reports in last, by node.
 	reports map[string]*reports
-	since   env.Boot            // we lead
-	hints   map[string]bool     // nodes of which something else than a missing renewal was heard
-	ask     map[string][]string // whom the others shall look for: suspects, and who looks
-	stays   map[string]env.Boot // when a node whose control was ending last asked for a lease, or for longer ones
-	asked   map[Life]env.Boot   // when the newest renewal of each life arrived, granted or not
-	gone    []detect.Lost       // by judge
-	// doomed are those whose eviction is being committed.
+	since   env.Boot            // when this node became the leader
+	hints   map[string]bool     // nodes suspected for a reason other than a missing renewal
+	ask     map[string][]string // maps each suspect to the nodes that should probe it
+	// stays records when a node whose control process was stopping last requested a lease or a
+	// lease extension.
+	stays map[string]env.Boot
+	// asked records when the newest renewal of each node incarnation arrived, whether or not it was
+	// granted.
+	asked map[Life]env.Boot
+	gone  []detect.Lost // result of the last Judge
+	// doomed holds the members whose eviction is being committed.
 	doomed map[Life]bool
-	// resigned is when a voter gave its vote back because it was ending.
+	// resigned records when a voter gave up its vote because it was stopping.
 	resigned map[string]env.Boot
 }
 
-// Life is a node as it was admitted. What the next kernel of its machine asks for says nothing of it.
+// Life identifies an admitted incarnation of a node. Renewals from the next boot of the same
+// machine do not count for it.
 type Life struct {
 	Node        string
 	Incarnation uint64
@@ -43,14 +48,14 @@ type Life struct {
 
 func lifeOf(m detect.Member) Life { return Life{m.Node, m.Incarnation, m.BootID} }
 
-// NewTable is of a node that does not lead yet.
+// NewTable returns the table of a node that is not yet the leader.
 func NewTable(cfg detect.Config, clock env.Clock) *Table {
 	return &Table{clock: clock, cfg: cfg, t: detect.New(cfg), last: map[string]Renewal{}, reports: map[string]*reports{}, hints: map[string]bool{},
 		stays: map[string]env.Boot{}, asked: map[Life]env.Boot{}, doomed: map[Life]bool{}, resigned: map[string]env.Boot{}}
 }
 
-// Heard notes a renewal that is being granted by the leader of term. It returns what
-// was said of the copies of volumes before. False: it must not be granted.
+// Heard records a renewal that the leader of term is about to grant. It returns the node's previous
+// replica reports. If ok is false, the renewal must not be granted.
 func (t *Table) Heard(r Renewal, term uint64, voters []string) (before []link.VolumeReport, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -59,7 +64,7 @@ func (t *Table) Heard(r Renewal, term uint64, voters []string) (before []link.Vo
 		return nil, false
 	}
 	if l := t.last[r.Node]; r.Sent != 0 && r.Sent < l.Sent && l.Incarnation == r.Incarnation && l.BootID == r.BootID {
-		return nil, false // it came late: the node has said since how it is, on another stream
+		return nil, false // a newer renewal has already arrived on another stream
 	}
 	t.t.Heard(r.Node, r.Incarnation, now)
 	if r.Term == term && r.Free > 0 {
@@ -77,14 +82,14 @@ func (t *Table) Heard(r Renewal, term uint64, voters []string) (before []link.Vo
 	return before, true
 }
 
-// Stay notes that a node is about to get longer leases.
+// Stay records that a node is about to get extended leases.
 func (t *Table) Stay(node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.stays[node] = t.clock.Now()
 }
 
-// Lead begins a leadership: what was heard before is old.
+// Lead starts a period of leadership and discards the outdated reports.
 func (t *Table) Lead() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,22 +103,22 @@ func (t *Table) Lead() {
 	clear(t.doomed)
 }
 
-// Asks notes a renewal that waits for our own proof of leadership.
+// Asks records a renewal that is waiting for this node to verify its leadership.
 func (t *Table) Asks(r Renewal) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.asked[Life{r.Node, r.Incarnation, r.BootID}] = t.clock.Now()
 }
 
-// Hint says that something is wrong with a node. It evicts nobody: the others look
-// for it at once instead of when half of its lease is over.
+// Hint marks a node as suspect. A hint never causes an eviction. It makes the other nodes probe the
+// suspect immediately, instead of when half of its lease has elapsed.
 func (t *Table) Hint(node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.hints[node] = true
 }
 
-// Suspect tells whether something is wrong with a node, as of the last call of lost.
+// Suspect reports whether a node was a suspect at the last call of Judge.
 func (t *Table) Suspect(node string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,7 +126,7 @@ func (t *Table) Suspect(node string) bool {
 	return ok
 }
 
-// LooksFor are the suspects that a node shall look for.
+// LooksFor returns the suspects that node should probe.
 func (t *Table) LooksFor(node string) (out []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +138,7 @@ func (t *Table) LooksFor(node string) (out []string) {
 	return out
 }
 
-// Words is what the others last found of a node, by who says it.
+// Words returns the latest results of probing node, keyed by the reporting node.
 func (t *Table) Words(node string) map[string]detect.Reach {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,36 +151,37 @@ func (t *Table) Words(node string) map[string]detect.Reach {
 	return out
 }
 
-// Led is how long we have led.
+// Led returns how long this node has been the leader.
 func (t *Table) Led() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.clock.Now().Sub(t.since)
 }
 
-// Tick notes that the leader listens, and gives by how much it is late.
+// Tick records that the leader is running, and returns how late the call is if the leader stalled.
 func (t *Table) Tick() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.t.Tick(t.clock.Now())
 }
 
-// Judge looks at the leases of the members: who is lost, and for whom the others shall look.
+// Judge checks the members' leases. It determines which members are lost and which members the
+// others should probe.
 func (t *Table) Judge(leader string, ms []detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.gone = t.lost(leader, ms)
 }
 
-// Accused are those who were lost when judge looked last.
+// Accused returns the members that were lost at the last call of Judge.
 func (t *Table) Accused() []detect.Lost {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.gone)
 }
 
-// Condemn begins the eviction of a lost member: from now on it gets no lease. False: it
-// has renewed meanwhile, or we cannot know whether it has.
+// Condemn starts the eviction of a lost member, which is granted no lease from then on. It returns
+// false if the member has renewed in the meantime, or if the leader cannot know whether it has.
 func (t *Table) Condemn(m detect.Member) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -187,14 +193,15 @@ func (t *Table) Condemn(m detect.Member) bool {
 	return true
 }
 
-// Pardon ends what condemn began, once the eviction is committed or can no longer be.
+// Pardon reverses Condemn. Call it once the eviction is committed or can no longer be committed.
 func (t *Table) Pardon(m detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.doomed, lifeOf(m))
 }
 
-// Evicted forgets what a life of a node said of itself: it may have ended since, and its lease runs on.
+// Evicted discards the reports of an evicted node incarnation. The node may have stopped since it
+// sent them, although its lease has not expired yet.
 func (t *Table) Evicted(m detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -204,7 +211,7 @@ func (t *Table) Evicted(m detect.Member) {
 	}
 }
 
-// lost is judge's work; the caller holds the lock.
+// lost implements Judge. The caller holds the lock.
 func (t *Table) lost(leader string, ms []detect.Member) []detect.Lost {
 	now := t.clock.Now()
 	if t.t.Stalled(now) {
@@ -224,16 +231,17 @@ func (t *Table) lost(leader string, ms []detect.Member) []detect.Lost {
 	return slices.DeleteFunc(t.t.Lost(ms, now), func(l detect.Lost) bool { return t.came(l.Member, now, t.cfg.TTL) })
 }
 
-// came tells whether a member asked within d: then it is not silent, but we are slow to
-// prove that we may answer. Only the life that was admitted counts: a machine that was
-// reset asks too, in vain. The caller holds the lock.
+// came reports whether a renewal from m arrived within the last d. If so, the member is not silent;
+// the leader is slow to verify its leadership. Only the admitted incarnation counts, because a node
+// that was reset also sends renewals, which are denied. The caller holds the lock.
 func (t *Table) came(m detect.Member, now env.Boot, d time.Duration) bool {
 	at, ok := t.asked[lifeOf(m)]
 	return ok && now.Sub(at) < d
 }
 
-// Deaf is detect.Deaf. Whose machine asks here, and is refused because another kernel was admitted, is
-// heard well: after a reboot of all machines that is everybody.
+// Deaf wraps detect.Deaf. A node whose renewals arrive but are denied because another boot was
+// admitted does not count as silent. After a reboot of the whole cluster, that applies to every
+// node.
 func (t *Table) Deaf(lost []detect.Lost, voters []string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,15 +257,15 @@ func (t *Table) Deaf(lost []detect.Lost, voters []string) bool {
 	return len(silent) > 0 && detect.Deaf(silent, voters)
 }
 
-// Left is how long the lease of a member still runs, and whether it has renewed at all.
+// Left returns the remaining time of a member's lease, and whether the member has renewed at all.
 func (t *Table) Left(m detect.Member) (time.Duration, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.t.Left(m, t.clock.Now()), t.t.Renewed(m)
 }
 
-// Overdue are those of the things that we wait for that have taken longer than limit,
-// although we listened. What is not among them is forgotten.
+// Overdue returns the keys in things that have been pending for longer than limit. Time during
+// which the leader was stalled does not count. Keys that are not in things are forgotten.
 func (t *Table) Overdue(things []string, limit time.Duration) (out []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -273,14 +281,14 @@ func (t *Table) Overdue(things []string, limit time.Duration) (out []string) {
 	return out
 }
 
-// Resign notes that a voter gave its vote back because it is about to end.
+// Resign records that a voter gave up its vote because it is about to stop.
 func (t *Table) Resign(node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.resigned[node] = t.clock.Now()
 }
 
-// MayVote is from when on a node's lease counts for a vote.
+// MayVote returns the time from which a node's lease counts toward making it a voter.
 func (t *Table) MayVote(node string) env.Boot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -291,14 +299,15 @@ func (t *Table) MayVote(node string) env.Boot {
 	return at.Add(t.cfg.TTL)
 }
 
-// Arbiter is which version of the arbiter's setting a member has on disk.
+// Arbiter returns the version of the arbiter setting that a member has on disk.
 func (t *Table) Arbiter(node string) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.last[node].Arbiter
 }
 
-// Applied is the FSM index that a member said it has, and whether it renews.
+// Applied returns the FSM index that a member last reported, and whether the member is renewing its
+// lease.
 func (t *Table) Applied(m detect.Member) (uint64, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -306,24 +315,24 @@ func (t *Table) Applied(m detect.Member) (uint64, bool) {
 	return r.Applied, ok && t.t.Renewed(m) && t.t.Left(m, t.clock.Now()) > 0
 }
 
-// Seen is what the leader knows of a member's lease.
+// Seen is the leader's view of a member's lease.
 type Seen struct {
-	Renewal               // the last one
-	Left    time.Duration // of the lease
-	Renewed bool          // at all, with this leader
+	Renewal               // the latest renewal
+	Left    time.Duration // remaining time of the lease
+	Renewed bool          // has renewed with this leader at least once
 	Suspect bool          // renewals are missing, or its stream broke
-	Words   string        // what others find then
+	Words   string        // what other nodes found when they probed the suspect
 
-	reports *reports // Volumes by uuid
+	reports *reports // index of Volumes by UUID
 }
 
-// reports finds what was said of each volume. It is made when somebody asks.
+// reports maps volume UUIDs to positions in Renewal.Volumes. The map is built on first use.
 type reports struct {
 	once sync.Once
 	at   map[string]int
 }
 
-// Report is what the node last said of its copy of a volume, nil if it has said nothing.
+// Report returns the node's latest report on its replica of a volume, or nil if there is none.
 func (s Seen) Report(id string) *link.VolumeReport {
 	i := -1
 	if s.reports == nil {
@@ -347,8 +356,9 @@ func (x *reports) find(vols []link.VolumeReport) map[string]int {
 	return x.at
 }
 
-// Leases gives what each node last said of itself: to be read, for others have it too. Left and
-// Renewed are the caller's to fill in, but Left is set for who renewed within its lease.
+// Leases returns the latest renewal of each node. The renewals are shared, so the caller must not
+// modify them. Left is positive for a node that has renewed within the lease period. A caller that
+// needs Left and Renewed for a specific member incarnation must fill them in itself.
 func (t *Table) Leases() map[string]Seen {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -360,8 +370,8 @@ func (t *Table) Leases() map[string]Seen {
 	return out
 }
 
-// Restarted tells whether m renews in the ordinary way again, and for so long that
-// no longer lease, whoever granted it, can still run.
+// Restarted reports whether m has been renewing normally for so long that no extended lease from
+// any leader can still be valid.
 func (t *Table) Restarted(m detect.Member) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -369,7 +379,8 @@ func (t *Table) Restarted(m detect.Member) bool {
 	return t.t.Renewed(m) && t.t.Left(m, now) > 0 && now.Sub(max(t.since, t.stays[m.Node])) > t.cfg.Patience(m)
 }
 
-// Format is which cluster format a member says that it knows; 0: it has said nothing yet.
+// Format returns the cluster format that a member reports it supports, or 0 if it has not reported
+// yet.
 func (t *Table) Format(r *members.Record) uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -379,7 +390,8 @@ func (t *Table) Format(r *members.Record) uint32 {
 	return 0
 }
 
-// Key names the key of a member's certificate, as it says; "": it has said nothing yet.
+// Key returns the ID of the certificate key that a member reports, or "" if it has not reported
+// yet.
 func (t *Table) Key(r *members.Record) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -389,7 +401,8 @@ func (t *Table) Key(r *members.Record) string {
 	return ""
 }
 
-// Addresses are what the members said with the renewals that were granted, by node.
+// Addresses returns the addresses that the members reported in their granted renewals, by node
+// incarnation.
 func (t *Table) Addresses() map[Life]members.Addresses {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -402,7 +415,7 @@ func (t *Table) Addresses() map[Life]members.Addresses {
 	return out
 }
 
-// Ended is detect.Table.Gone.
+// Ended wraps detect.Table.Gone.
 func (t *Table) Ended(m detect.Member, spoke env.Boot) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

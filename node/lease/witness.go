@@ -12,14 +12,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// Witness dials nodes whose leases run out, when the leader asks in its grants. The
-// next renewal tells what was found.
+// Witness probes nodes whose leases are running out, when the leader requests that in a grant. The
+// next renewal reports the results.
 type Witness struct {
 	Clock    env.Clock
 	Context  context.Context
-	Patience time.Duration // for an answer, and how long a finding is fresh
+	Patience time.Duration // dial timeout, and how long a result is reused
 	Dial     func(ctx context.Context, node string) error
-	Kick     func() // something was found: renew now
+	Kick     func() // triggers a renewal when there is a new result
 
 	wg    sync.WaitGroup
 	mu    sync.Mutex
@@ -28,11 +28,11 @@ type Witness struct {
 
 type finding struct {
 	busy  bool
-	reach detect.Reach // empty: none yet
+	reach detect.Reach // empty until the first result
 	at    env.Boot
 }
 
-// Look dials each of the nodes that it is not dialling and has not dialled just now.
+// Look dials each of the nodes, unless a dial is in progress or has finished recently.
 func (w *Witness) Look(nodes []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,10 +58,10 @@ func (w *Witness) Look(nodes []string) {
 	}
 }
 
-// Wait returns when no dial is under way any more; ctx has ended.
+// Wait returns when all dials have finished. Call it after Context is canceled.
 func (w *Witness) Wait() { w.wg.Wait() }
 
-// Fresh are the findings that are still worth telling.
+// Fresh returns the results that are recent enough to report.
 func (w *Witness) Fresh() map[string]detect.Reach {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,8 +78,8 @@ func (w *Witness) Fresh() map[string]detect.Reach {
 	return out
 }
 
-// reachOf reads a finding from the error of a dial. A refusal by the other end is an
-// answer of its control process.
+// reachOf converts the error of a dial into a probe result. A rejection by the peer counts as an
+// answer from its control process.
 func reachOf(err error) detect.Reach {
 	var refused *raftlog.RefusedError
 	switch {
