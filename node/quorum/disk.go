@@ -20,14 +20,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// Disk writes that this node lives, reads who else does, and runs the
-// heuristics. What it knows is text in reasons and in status; only a leader that is
-// not fit acts on it, and steps down.
+// Disk writes this node's heartbeat to the quorum disk, reads the heartbeats of the other nodes,
+// and runs the heuristics. The results appear only as text in eviction reasons and in status, with
+// one exception: a leader that fails its heuristics steps down.
 type Disk struct {
 	cfg   config.QDisk
 	clock env.Clock
 	log   *zap.Logger
-	entry func() (e qdisk.Entry, last int) // our own, without the score, and the highest index of all nodes
+	// entry returns this node's entry without the score, and the highest index of any node.
+	entry func() (e qdisk.Entry, last int)
 
 	mu struct {
 		sync.Mutex
@@ -36,9 +37,9 @@ type Disk struct {
 	}
 }
 
-// NewDisk makes that of a node whose kernel has the boot id boot.
+// NewDisk returns the Disk of a node whose kernel boot ID is boot.
 func NewDisk(b host.Base, boot string) *Disk {
-	id, _ := uuid.Parse(boot) // for people
+	id, _ := uuid.Parse(boot) // informational only
 	q := &Disk{cfg: b.Config.QDisk, clock: b.Clock, log: b.Log, entry: func() (qdisk.Entry, int) { return quorumEntry(&b, id) }}
 	var rules []qdisk.Heuristic
 	for _, h := range q.cfg.Heuristics {
@@ -48,7 +49,8 @@ func NewDisk(b host.Base, boot string) *Disk {
 	return q
 }
 
-// quorumEntry is what this node says on the disk.
+// quorumEntry returns the entry that this node writes to the disk, and the highest index of any
+// node.
 func quorumEntry(b *host.Base, boot uuid.UUID) (e qdisk.Entry, last int) {
 	id := b.Self()
 	e = qdisk.Entry{Node: id.Node, Incarnation: id.Incarnation, Leased: b.LeaseLeft() > 0, Boot: boot}
@@ -63,7 +65,7 @@ func quorumEntry(b *host.Base, boot uuid.UUID) (e qdisk.Entry, last int) {
 	return e, last
 }
 
-// Run goes on until ctx ends. A disk that hangs holds nobody else up.
+// Run uses the quorum disk until ctx is canceled. A disk that hangs blocks nothing else.
 func (q *Disk) Run(ctx context.Context, cluster string) {
 	if q.cfg.Device == "" {
 		return
@@ -86,7 +88,7 @@ func (q *Disk) Run(ctx context.Context, cluster string) {
 	}
 }
 
-// use writes and reads until that fails.
+// use opens the disk, and writes and reads it periodically until an error occurs.
 func (q *Disk) use(ctx context.Context, cluster uuid.UUID) (err error) {
 	d, err := qdisk.Open(q.cfg.Device, cluster, true)
 	if err != nil {
@@ -94,11 +96,11 @@ func (q *Disk) use(ctx context.Context, cluster uuid.UUID) (err error) {
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
 	q.log.Info("writing on the quorum disk", zap.String("device", q.cfg.Device))
-	for seq := uint64(q.clock.Now()); ; seq++ { // never one of a process before us
+	for seq := uint64(q.clock.Now()); ; seq++ { // never repeats a number of an earlier process
 		e, last := q.entry()
 		score, need, _ := q.Fit()
 		e.Seq, e.Score, e.MinScore = seq, uint32(score), uint32(need)
-		if e.Index > 0 { // else we do not know our place yet
+		if e.Index > 0 { // otherwise this node does not know its slot yet
 			if err := d.Write(e); err != nil {
 				return err
 			}
@@ -117,21 +119,21 @@ func (q *Disk) use(ctx context.Context, cluster uuid.UUID) (err error) {
 	}
 }
 
-// Fit tells how the heuristics judge this node.
+// Fit returns this node's heuristic score, the required score, and whether the node passes.
 func (q *Disk) Fit() (score, need int, fit bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.health.Score(), q.mu.health.Min(), q.mu.health.Fit()
 }
 
-// heuristic runs one program again and again.
+// heuristic runs one heuristic command periodically.
 func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 	every := cmp.Or(h.Interval.D(), 2*time.Second)
 	for {
 		began := q.clock.Now()
 		rctx, cancel := context.WithTimeout(ctx, every)
 		cmd := exec.CommandContext(rctx, "/bin/sh", "-c", h.Program)
-		// What the shell started goes with it.
+		// Kill the shell's children together with the shell.
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 		err := cmd.Run()
@@ -156,7 +158,7 @@ func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 	}
 }
 
-// Sight is what the disk tells of a member, nil without a disk.
+// Sight returns a member's state according to the quorum disk, or nil if there is no quorum disk.
 func (q *Disk) Sight(node string, incarnation uint64) *api.QuorumDisk {
 	if q.cfg.Device == "" {
 		return nil

@@ -9,21 +9,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/race"
 )
 
-// Half is the other one of two clusters that were one.
+// Half describes the other partition in a split brain.
 type Half struct {
-	Node    string    `json:"node"` // of it, which was met
+	Node    string    `json:"node"` // the node through which it was detected
 	Life    uint64    `json:"life"`
 	Term    uint64    `json:"term,omitempty"`
 	Index   uint64    `json:"index,omitempty"`
-	Changed time.Time `json:"changed,omitzero"` // when its log was last written to
+	Changed time.Time `json:"changed,omitzero"` // when its Raft log was last written
 	Members []string  `json:"members,omitempty"`
 	Met     time.Time `json:"met"`
-	Since   time.Time `json:"since,omitzero"` // standing.Since
-	// NewKeys reports that the other half has replaced the keys of this one. It does not stop.
+	Since   time.Time `json:"since,omitzero"` // see Standing.Since
+	// NewKeys reports that the other partition has replaced the keys of this one. Such a partition
+	// does not stop.
 	NewKeys bool `json:"new_keys,omitempty"`
 }
 
-// String names the half and how far it has come.
+// String returns the nodes of the partition and the position of its Raft log.
 func (h Half) String() string {
 	who := strings.Join(h.Members, ", ")
 	if who == "" {
@@ -39,13 +40,13 @@ func (h Half) String() string {
 	return s
 }
 
-// Half is what a log says of itself, as its others see it.
+// Half returns the partition that s reports, as seen from the other partition.
 func (s Log) Half(node string, met time.Time) Half {
 	return Half{Node: node, Life: s.Life, Term: s.Term, Index: s.Index, Changed: s.Changed, Members: s.Members,
 		Met: met.UTC(), Since: s.Since}
 }
 
-// Half is this node as package race sees it.
+// Half returns this node's partition in the form that package race uses.
 func (s *Standing) Half(lives bool) race.Half {
 	h := race.Half{Life: s.Incarnation, Lives: lives}
 	if s.Other != nil {
@@ -54,13 +55,13 @@ func (s *Standing) Half(lives bool) race.Half {
 	return h
 }
 
-// Race is the same of another node.
+// Race returns the reporting node's partition in the form that package race uses.
 func (s Log) Race() race.Half {
 	st := Standing{State: race.State{Incarnation: s.Life}, Other: s.Other}
 	return st.Half(s.Quorate)
 }
 
-// Apart is what status says in both halves.
+// Apart returns the problem that status reports in both partitions of a split brain.
 func Apart(other, own *Half) api.Problem {
 	if other.NewKeys {
 		return api.Problem{Severity: api.HealthNoQuorum, What: "the cluster continues in another history with newer keys: this node has stopped",
@@ -75,7 +76,7 @@ func Apart(other, own *Half) api.Problem {
 		"parted is missing on the other", other, own)
 	action := "choose the half whose data and settings stay, and run this on a node of it; the other half then gives up " +
 		"what is only there"
-	if other.Index > 0 && len(other.Members) == 0 { // a release that does not know of halves says no members
+	if other.Index > 0 && len(other.Members) == 0 { // a release without split-brain detection reports no members
 		what = halves + "this one has stopped"
 		action = "the program of " + other.Node + " is older and does not stop: switch that half off, and upgrade it " +
 			"before it starts again; then " + action
@@ -84,21 +85,22 @@ func Apart(other, own *Half) api.Problem {
 		Command: "clusteradm cluster force-quorum"}
 }
 
-// Log is how much the log of a node knows, and of which cluster it is.
+// Log is a node's report of its history: the position of its Raft log and the cluster incarnation
+// that the log belongs to.
 type Log struct {
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
 	Life    uint64 `json:"life"`
-	Racing  bool   `json:"racing"` // it takes no part in the log until a race is decided
+	Racing  bool   `json:"racing"` // the node has left Raft until a tiebreak is decided
 	Quorate bool   `json:"quorate"`
-	// Nodes of the first release do not say the following.
+	// Nodes of the first release do not report the following fields.
 	Changed time.Time `json:"changed,omitzero"`  // when the last entry was written
-	Members []string  `json:"members,omitempty"` // that are in
-	Other   *Half     `json:"other,omitempty"`   // it has met another cluster of the same nodes, and both stand still
-	Since   time.Time `json:"since,omitzero"`    // standing.Since
+	Members []string  `json:"members,omitempty"` // the active members
+	Other   *Half     `json:"other,omitempty"`   // set if a split brain has stopped both partitions
+	Since   time.Time `json:"since,omitzero"`    // see Standing.Since
 }
 
-// Newer tells whether s knows more than o.
+// Newer reports whether s is further ahead than o, by cluster incarnation, then term, then index.
 func (s Log) Newer(o Log) bool {
 	if s.Life != o.Life {
 		return s.Life > o.Life
@@ -109,14 +111,14 @@ func (s Log) Newer(o Log) bool {
 	return s.Index > o.Index
 }
 
-// ByForce tells whether the log for which this node's is set aside need not be its
-// continuation: only an arbiter grants that.
+// ByForce reports whether the Raft log that replaces this node's log may not be a continuation of
+// it. Only a tiebreak at an arbiter guarantees a continuation.
 func (s *Standing) ByForce() bool { return s.Next != s.Incarnation+1 || s.Arbiter.Address == "" }
 
-// Later is a member's word that the cluster is in a later incarnation.
+// Later is a node's report that the cluster is in a later incarnation.
 type Later struct {
 	Node string
 	Life uint64
-	// Believed reports that Node was asked and can be believed, even if it is not a member.
+	// Believed reports that Node was probed and can be trusted, even if it is not a member.
 	Believed bool
 }

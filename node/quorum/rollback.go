@@ -14,21 +14,24 @@ import (
 
 // This file has the rules that a forced quorum and a restore share (docs/design/rollback.md).
 
-// RollbackLife returns the incarnation of the cluster that a rollback at time now begins. It is
-// above life and rises with the clock, so it is also above those of earlier rollbacks that this node
-// does not know of. Its random part keeps two simultaneous rollbacks apart. It is never life+1,
-// which tells a returning node that an arbiter continued the log without a loss.
+// RollbackLife returns the cluster incarnation for a rollback at time now. The result is greater
+// than life and rises with the clock, so it also exceeds the incarnations of earlier rollbacks that
+// this node does not know about. A random component distinguishes two simultaneous rollbacks. The
+// result is never life+1, because a returning node takes that value to mean that the log was
+// continued without loss after a tiebreak.
 func RollbackLife(life uint64, now time.Time) uint64 {
 	return max(life+2, uint64(max(now.Unix(), 0))<<21) + rand.Uint64N(1<<20)
 }
 
-// RollbackOf returns how the cluster state is rolled back with the operator's choices. saved is true
-// for a restore. A saved state is usually hours old, so a restore revokes reservations by default.
+// RollbackOf returns the rollback of the cluster state that results from the operator's options.
+// saved is true for a restore. A saved state is usually hours old, so a restore revokes
+// reservations by default.
 func RollbackOf(o api.RollbackOptions, saved bool, now time.Time) machines.Rollback {
 	return machines.Rollback{Now: now, Saved: saved, RevokeReservations: o.Revokes(saved), DetachDisks: o.DetachDisks}
 }
 
-// Outdated returns api.ForcePlan.Outdated for a state that is to be rolled back without some nodes.
+// Outdated returns api.ForcePlan.Outdated for a state that is to be rolled back without the nodes
+// in absent.
 func Outdated(v machines.View, absent []string) (volumes []string) {
 	for _, x := range v.Storage.Shared().ListVolumes() {
 		on := x.Config.Members()
@@ -57,9 +60,9 @@ func HostAccess(v machines.View) (reserved, disks []string) {
 	return reserved, disks
 }
 
-// Settle completes the decision in s after the log has been rewritten or set aside. A node that
-// follows a rollback forgets its arbiter and learns it again from the new log, which may name
-// another one under the same version (SAFETY §6.18).
+// Settle completes the decision in s after the Raft log has been rewritten or set aside. A node
+// that follows a rollback forgets its arbiter and learns it again from the new log, because that
+// log may name a different arbiter under the same version (SAFETY §6.18).
 func (s *Standing) Settle() {
 	if s.Phase == race.Rejoin && s.ByForce() && !fault.Off(fault.RollbackForgetsArbiter) {
 		s.Arbiter, s.Version = arbiter.Spec{}, 0

@@ -16,52 +16,59 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// Standing is what this node must not forget about the cluster's incarnation and its
-// part in races, beside its identity: data_dir/standing.json. A missing file is a
-// cluster that never had a race.
+// Standing is this node's persistent quorum state: the cluster incarnation and the node's progress
+// in a tiebreak. It is stored in data_dir/standing.json, next to the node's identity. A missing
+// file means that the cluster has never had a tiebreak.
 type Standing struct {
 	race.State
-	// Arbiter as the log had it in Version of its setting. A race goes by what stands
-	// here and not by the log's state, which after a restart may be an old one.
+	// Arbiter is a copy of the arbiter setting from the Raft log, and Version is the version of
+	// that setting. A tiebreak uses this copy, because the cluster state may be outdated after a
+	// restart.
 	Arbiter arbiter.Spec `json:"arbiter"`
 	Version uint64       `json:"arbiter_version,omitempty"`
-	// Evict is what the leader of a recovered log commits before anything else: nobody
-	// in it gets a lease before.
+	// Evict lists the evictions that the leader of a recovered Raft log commits before anything
+	// else. The listed nodes get no lease until then.
 	Evict []Rival `json:"evict,omitempty"`
-	// Targets of the log that was set aside: their sessions may still be in our kernel.
+	// Targets lists the targets of the Raft log that was set aside. This node's kernel may still
+	// have sessions to them.
 	Targets []string `json:"targets,omitempty"`
-	// Other is another cluster of the same nodes that went on, as this one did: neither
-	// does anything before a person has chosen.
+	// Other is the other partition after a split brain was detected. Both partitions stay suspended
+	// until an operator has chosen one.
 	Other *Half `json:"other,omitempty"`
-	// Since is when a person made this incarnation; zero: an arbiter gave it, or nobody.
+	// Since is when an operator created this cluster incarnation. It is zero if the incarnation
+	// came from a tiebreak or is the original one.
 	Since time.Time `json:"since,omitzero"`
-	// Rollback has the operator's choices for a forced quorum, until the log has been rewritten.
+	// Rollback holds the operator's options for a forced quorum until the Raft log has been
+	// rewritten.
 	Rollback api.RollbackOptions `json:"rollback,omitzero"`
 }
 
-// Rival is a member that is out because a log was recovered without it.
+// Rival is a member that must be evicted because the Raft log was recovered without it.
 type Rival struct {
-	Node     string `json:"node"`
-	Reason   string `json:"reason"`
-	Operator string `json:"operator,omitempty"` // who says that it was reset; empty: it is to be fenced
+	Node   string `json:"node"`
+	Reason string `json:"reason"`
+	// Operator is the person who confirmed that the node was reset. If it is empty, the node must
+	// be fenced.
+	Operator string `json:"operator,omitempty"`
 }
 
-// File is the file.
+// File stores a Standing in standing.json.
 type File struct {
 	path    string
-	writing sync.Mutex // held over the disk, which leases must not wait for
-	// sealing reports that the file gets the arbiter's secret sealed. writing guards it.
+	writing sync.Mutex // held during disk writes, which must not block leases
+	// sealing reports that the arbiter's secret is written to the file sealed. It is guarded by
+	// writing.
 	sealing bool
 	mu      sync.Mutex
 	s       Standing
-	// later is a later incarnation of the cluster that this process heard of before it
-	// opened its log. Not on disk.
+	// later is a later cluster incarnation that was reported to this process before it opened its
+	// Raft log. It is not stored on disk.
 	later *Later
 }
 
 func standingPath(dataDir string) string { return filepath.Join(dataDir, "standing.json") }
 
-// Load reads the standing of the node whose data lies in dataDir.
+// Load reads the quorum state of the node whose data directory is dataDir.
 func Load(dataDir string) (*File, error) {
 	f := &File{path: standingPath(dataDir)}
 	b, err := os.ReadFile(f.path)
@@ -79,7 +86,7 @@ func Load(dataDir string) (*File, error) {
 	return f, nil
 }
 
-// Get is the standing as it is on disk.
+// Get returns the quorum state as it is stored on disk.
 func (f *File) Get() Standing {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,12 +95,12 @@ func (f *File) Get() Standing {
 	return s
 }
 
-// ErrDecided is a decision that came too late: something else was decided meanwhile.
+// ErrDecided is returned by Decide if another decision has changed the state in the meantime.
 var ErrDecided = errors.New("this node's part in the cluster was decided otherwise meanwhile")
 
-// Decide is Update if the node stands as was. Races, the word of an operator and what other
-// nodes say are judged beside each other, and take seconds: none may undo what another one
-// has written down.
+// Decide is like Update, but returns ErrDecided unless the state still equals was. Tiebreaks,
+// forced quorum and reports from other nodes are processed concurrently and take seconds. None of
+// them may undo what another has recorded.
 func (f *File) Decide(was race.State, fn func(*Standing)) error {
 	decided := false
 	err := f.Update(func(s *Standing) {
@@ -107,7 +114,8 @@ func (f *File) Decide(was race.State, fn func(*Standing)) error {
 	return err
 }
 
-// Update changes the file and then what get gives.
+// Update applies fn to the state and writes the file. Get returns the new state only after the
+// write.
 func (f *File) Update(fn func(*Standing)) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
@@ -135,28 +143,30 @@ func (f *File) write(s Standing) error {
 	return nil
 }
 
-// Rival tells whether node is to be evicted before it may get a lease.
+// Rival reports whether node must be evicted before it may get a lease.
 func (f *File) Rival(node string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.ContainsFunc(f.s.Evict, func(r Rival) bool { return r.Node == node })
 }
 
-// Hear notes a later incarnation of the cluster, or with nil that it is dealt with.
+// Hear records a report of a later cluster incarnation. A nil n clears the report once it has been
+// handled.
 func (f *File) Hear(n *Later) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.later = n
 }
 
-// Heard is what Hear noted last, nil for nothing.
+// Heard returns the report that Hear recorded last, or nil.
 func (f *File) Heard() *Later {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.later
 }
 
-// Forget is for a node that is no member any more; the file is gone already.
+// Forget clears the in-memory state of a node that is no longer a member. The file has already been
+// removed.
 func (f *File) Forget() {
 	f.writing.Lock()
 	defer f.writing.Unlock()

@@ -11,8 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
-// formatWithSealedStanding is the cluster format from which standing.json has the arbiter's secret
-// sealed. Until then the node may return to a release that reads it only in clear.
+// formatWithSealedStanding is the first cluster format in which the arbiter's secret is sealed in
+// standing.json. Before that format, the node may be downgraded to a release that can read the
+// secret only in plaintext.
 const formatWithSealedStanding = 3
 
 // storedStanding is the content of standing.json.
@@ -25,8 +26,9 @@ type storedStanding struct {
 	} `json:"arbiter"`
 }
 
-// keyPath returns the file with the key of the arbiter's secret. The key belongs to this node and
-// is never rotated, because a node must reach the arbiter even if it stopped during a key rotation.
+// keyPath returns the path of the key that seals the arbiter's secret. The key belongs to this node
+// and is never rotated, because a node must be able to reach the arbiter even if it stopped during
+// a key rotation.
 func (f *File) keyPath() string { return filepath.Join(filepath.Dir(f.path), "pki", "standing.key") }
 
 // encode returns the stored form of s. The caller holds f.writing.
@@ -49,7 +51,7 @@ func (f *File) encode(s Standing) (out storedStanding, err error) {
 	return out, err
 }
 
-// decode takes over the stored form. If the key is lost, the arbiter has no secret until
+// decode loads the stored form into f. If the key is lost, the arbiter has no secret until
 // Votes.Follow has read it from the cluster state again.
 func (f *File) decode(stored *storedStanding) {
 	f.s, f.sealing = stored.Standing, stored.Arbiter.Sealed != nil

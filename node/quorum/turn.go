@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// turn is a lock that is held while others are asked, and for which nobody waits longer
-// than for everything else: the wait ends with its context. The zero value is free.
+// turn is a mutex whose wait can be canceled through a context. It is meant to be held across
+// network requests. The zero value is unlocked.
 type turn struct {
 	once sync.Once
 	free chan struct{}
 }
 
-// take waits for the lock, or gives the error of ctx. end gives it back.
+// take waits for the lock, or returns the error of ctx. Calling end releases the lock.
 func (t *turn) take(ctx context.Context) (end func(), err error) {
 	t.once.Do(func() { t.free = make(chan struct{}, 1) })
 	select {

@@ -1,7 +1,8 @@
-// Package quorum is who may vote, and what a node must not forget of a cluster that parted:
-// its standing in races and halves. An arbiter decides where two vote.
+// Package quorum manages the Raft voters, the arbiter that breaks ties between two voters, and a
+// node's persistent state for tiebreaks and split brain.
 //
-// It does not open or close the log: control does, by what stands here.
+// The package does not open or close the Raft log. The control process does that, based on the
+// state kept here.
 package quorum
 
 import (
@@ -30,31 +31,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Votes is who may vote, and the arbiter that decides where two do. It implements leader.Votes.
+// Votes manages the voters and the arbiter that breaks ties between two voters. It implements
+// leader.Votes.
 type Votes struct {
 	host.Base
 	Raft     *raftlog.Node
 	Table    *lease.Table
 	Rules    detect.Config
 	Standing *File
-	// SealingKey is the one with an id; it may ask other nodes for it.
+	// SealingKey returns the sealing key with the given ID. It may fetch the key from other nodes.
 	SealingKey func(ctx context.Context, id string) (seal.Key, error)
-	Renew      func() // tells the leader now what it is told with each renewal
+	Renew      func() // sends a lease renewal, with this node's report, immediately
 
 	keeper keeper
 }
 
-// Settings of machine 8 that decide about votes.
+// Keys of the cluster settings (state machine 8) that control voting.
 const (
-	ArbiterSetting = "quorum.arbiter" // Arbiter; empty: none
-	VotersSetting  = "quorum.voters"  // how many are wanted
+	ArbiterSetting = "quorum.arbiter" // an Arbiter as JSON; empty if there is none
+	VotersSetting  = "quorum.voters"  // desired number of voters
 )
 
-// PathResign is where a voter gives its vote back. Not for users.
+// PathResign is the internal route on which a voter gives up its vote.
 const PathResign = "/v1/cluster/resign"
 
-// Close makes the arbiter decide for nobody. Who still goes by another arbiter must not meet
-// one who goes by this.
+// Close closes the record at the arbiter, so that no node can win a tiebreak there. Otherwise one
+// node could win at this arbiter while the other node still uses a different one.
 func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
 	id, st := vo.Self(), vo.Standing.Get()
 	end, err := vo.keeper.change.take(ctx)
@@ -65,23 +67,23 @@ func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
 	return vo.Sync(ctx, spec, race.Standing(id.Cluster, id.Node, st.Incarnation, 3, false))
 }
 
-// Pair tells whether two nodes may vote: the arbiter answers.
+// Pair reports whether two voters are allowed, which is the case while the arbiter responds.
 func (vo *Votes) Pair() bool { return vo.keeper.ready() }
 
-// Arbiter is the address of the arbiter as the log has it. Its secret is sealed.
+// Arbiter is the arbiter setting as stored in the Raft log. Its secret is sealed.
 type Arbiter struct {
 	Address string `json:"address"`
 	Sealed  []byte `json:"sealed,omitempty"`
-	Key     string `json:"key,omitempty"` // id of the sealing key
+	Key     string `json:"key,omitempty"` // ID of the sealing key
 }
 
-// Setting is a setting of machine 8, the zero value if it was never made.
+// Setting returns a cluster setting (state machine 8), or the zero value if it was never set.
 func Setting(v machines.View, key string) settings.Value {
 	x, _ := v.Settings.Get(key)
 	return x
 }
 
-// ArbiterKey is the id of the sealing key of the arbiter's secret.
+// ArbiterKey returns the ID of the key that seals the arbiter's secret.
 func ArbiterKey(v machines.View) string {
 	var s Arbiter
 	if x := Setting(v, ArbiterSetting); x.Value == "" || json.Unmarshal([]byte(x.Value), &s) != nil {
@@ -90,13 +92,13 @@ func ArbiterKey(v machines.View) string {
 	return s.Key
 }
 
-// Setting is a setting of the cluster, as this node knows it.
+// Setting returns a cluster setting from this node's copy of the cluster state.
 func (vo *Votes) Setting(key string) (x settings.Value) {
 	vo.Cluster().Read(func(v machines.View) { x = Setting(v, key) })
 	return x
 }
 
-// Wanted is what `quorum expected-votes` said; 0: nothing.
+// Wanted returns the value set with `quorum expected-votes`, or 0 if none is set.
 func (vo *Votes) Wanted() int {
 	n, err := strconv.Atoi(vo.Setting(VotersSetting).Value)
 	if err != nil {
@@ -105,8 +107,8 @@ func (vo *Votes) Wanted() int {
 	return n
 }
 
-// Follow keeps the arbiter's address on disk in step with the log, and tells the
-// leader with the next renewal.
+// Follow keeps the arbiter setting on disk in sync with the Raft log. The next lease renewal
+// reports the stored version to the leader.
 func (vo *Votes) Follow(ctx context.Context) {
 	for {
 		_, _, next := vo.Cluster().Changed()
@@ -172,16 +174,16 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 	return spec, nil
 }
 
-// keeper is the leader's memory of what stands at the arbiter.
+// keeper is the leader's cached view of the record at the arbiter.
 type keeper struct {
-	// change is held over a change of voters and over a change of the record: what stands
-	// at the arbiter must fit at every moment.
+	// change is held while the voters or the record are changed, because the record at the arbiter
+	// must be consistent with the voters at all times.
 	change turn
 	mu     sync.Mutex
-	known  bool // the arbiter answered last time
+	known  bool // the last request to the arbiter succeeded
 	rec    race.Record
 	err    string
-	solid  uint64 // index of the voters that a barrier of theirs has confirmed
+	solid  uint64 // index of the Raft configuration that a barrier has confirmed
 }
 
 func (k *keeper) note(rec race.Record, err error) {
@@ -195,7 +197,7 @@ func (k *keeper) note(rec race.Record, err error) {
 	k.rec = rec
 }
 
-// ready tells whether the arbiter can take a second voter.
+// ready reports whether the arbiter is available, so that a second voter can be added.
 func (k *keeper) ready() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -208,7 +210,7 @@ func (k *keeper) forget() {
 	k.known, k.rec, k.err = false, race.Record{}, ""
 }
 
-// Keep makes the record at the arbiter fit the voters, as long as this node leads.
+// Keep keeps the record at the arbiter consistent with the voters for as long as this node leads.
 func (vo *Votes) Keep(ctx context.Context) {
 	vo.keeper.forget()
 	var last race.Record
@@ -221,7 +223,7 @@ func (vo *Votes) Keep(ctx context.Context) {
 			last = race.Record{}
 			continue
 		}
-		// It is asked when something has changed, and from time to time whether it is there.
+		// Contact the arbiter after a change, and periodically to check that it is reachable.
 		want := vo.standingRecord(ctx, st)
 		if asked += pause; want == last && vo.keeper.ready() && asked < 4*time.Second {
 			continue
@@ -242,7 +244,7 @@ func (vo *Votes) Keep(ctx context.Context) {
 	}
 }
 
-// standingRecord is what should stand at the arbiter now.
+// standingRecord returns the record that the arbiter should currently have.
 func (vo *Votes) standingRecord(ctx context.Context, st Standing) race.Record {
 	cfg := vo.Raft.Configuration()
 	voters := cfg.Voters()
@@ -251,9 +253,9 @@ func (vo *Votes) standingRecord(ctx context.Context, st Standing) race.Record {
 	return race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)
 }
 
-// solid tells whether every voter of the configuration at index has the log up to it.
-// Raft counts a change of voters as committed by those before it, so that a second voter
-// may not have its own entry yet; an entry behind it needs both.
+// solid reports whether every voter of the configuration at index has the Raft log up to that
+// index. Raft commits a change of voters with the previous voters, so a second voter may not yet
+// have the entry that added it. A later entry, such as the barrier, needs both voters.
 func (vo *Votes) solid(ctx context.Context, index uint64) bool {
 	vo.keeper.mu.Lock()
 	done := vo.keeper.solid == index
@@ -272,8 +274,8 @@ func (vo *Votes) solid(ctx context.Context, index uint64) bool {
 	return true
 }
 
-// haveArbiter tells whether every voter has this version of the arbiter's setting on
-// disk: one that goes by another arbiter could win there.
+// haveArbiter reports whether every voter has at least this version of the arbiter setting on disk.
+// A voter that still uses another arbiter could win a tiebreak there.
 func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
 	return !slices.ContainsFunc(voters, func(v string) bool {
 		if v == vo.Self().Node {
@@ -283,7 +285,7 @@ func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
 	})
 }
 
-// Sync makes want stand at the arbiter.
+// Sync updates the record at the arbiter to match want.
 func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) (err error) {
 	var rec race.Record
 	defer func() { vo.keeper.note(rec, err) }()
@@ -305,14 +307,14 @@ func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) 
 			vo.Log.Info("the arbiter has a new record", zap.Stringer("record", rec))
 			return nil
 		}
-		err = aerr // lost or overtaken: read it back
+		err = aerr // the swap was lost or conflicted, so read the record again
 	}
 	return errors.Join(errors.New("its record does not hold still"), err)
 }
 
-// Change runs a step of PlanVoters. Where there are two voters, the one that is
-// not asked for a change could go on alone without knowing of it: the arbiter is closed
-// to it first.
+// Change applies one step of PlanVoters. When a cluster of two voters changes size, the voter that
+// has not seen the change could win a tiebreak and continue alone. So Change first updates the
+// arbiter to rule that out.
 func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	end, err := vo.keeper.change.take(ctx)
 	if err != nil {
@@ -344,8 +346,8 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	return vo.step(ctx, c)
 }
 
-// Resign gives the vote of one of two voters back before its control process ends, as
-// planned: the other goes on alone at once and needs no race.
+// Resign gives up this node's vote before a planned stop of its control process, if the node is one
+// of two voters. The other voter then continues alone immediately, without a tiebreak.
 func (vo *Votes) Resign(ctx context.Context) error {
 	me := vo.Self().Node
 	if v := vo.Raft.Configuration().Voters(); vo.Standing.Get().Arbiter.Address == "" || len(v) != 2 || !slices.Contains(v, me) {
@@ -354,7 +356,7 @@ func (vo *Votes) Resign(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	for {
-		// The other has only just been given the lead.
+		// Retry, because leadership has only just been transferred to the other voter.
 		err := vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node still leads") })
 		if err == nil || vo.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return err
@@ -362,7 +364,7 @@ func (vo *Votes) Resign(ctx context.Context) error {
 	}
 }
 
-// Status is the arbiter for status.
+// Status returns the state of the arbiter for status output, or nil if there is no arbiter.
 func (vo *Votes) Status(leads bool) *api.Arbiter {
 	var s Arbiter
 	if x := vo.Setting(ArbiterSetting); x.Value == "" || json.Unmarshal([]byte(x.Value), &s) != nil {
@@ -390,7 +392,7 @@ func (vo *Votes) Status(leads bool) *api.Arbiter {
 	return a
 }
 
-// Check tells why an arbiter is none for this cluster, as seen from here.
+// Check returns an error if this node cannot use the arbiter for this cluster.
 func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	a, err := vo.arbiterOf(spec)
 	if err != nil {
@@ -404,7 +406,8 @@ func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	if err != nil {
 		return api.Errorf(api.CodeRefused, "start it there, and look at the network between", "%s cannot use the arbiter: %v", me, err)
 	}
-	// The winner is without a lease until it has won; its own watchdog must let it live.
+	// The winner of a tiebreak has no lease until it has won, and its watchdog must not reset it
+	// during that time.
 	t := vo.Config.Times()
 	if need := t.TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second; vo.Config.Watchdog.Device != "" && t.TOrphan < need {
 		return api.Errorf(api.CodeRefused, fmt.Sprintf("lease.t_orphan = %q in the file of both nodes", need.Round(time.Second)),
@@ -465,7 +468,7 @@ func (vo *Votes) step(ctx context.Context, c raftlog.Change) error {
 	return fmt.Errorf("unknown step %q", c.Op)
 }
 
-// arbiterOf opens the arbiter at an address.
+// arbiterOf opens the arbiter that s specifies.
 func (vo *Votes) arbiterOf(s arbiter.Spec) (arbiter.Arbiter, error) {
 	id := vo.Self()
 	iqn := vo.Config.ISCSI.InitiatorName
@@ -475,7 +478,7 @@ func (vo *Votes) arbiterOf(s arbiter.Spec) (arbiter.Arbiter, error) {
 	return arbiter.Open(s, arbiter.Options{Cluster: id.Cluster, Initiator: iqn, Clock: vo.Clock})
 }
 
-// Ask reads the record, or with s changes it.
+// Ask returns the record at the arbiter. If s is not nil, it first applies that compare-and-swap.
 func (vo *Votes) Ask(ctx context.Context, spec arbiter.Spec, s *race.Swap) (*race.Record, error) {
 	a, err := vo.arbiterOf(spec)
 	if err != nil {
