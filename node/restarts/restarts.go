@@ -20,38 +20,39 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// PathExtend is where a node asks for longer leases; not for users.
+// PathExtend is the internal route on which a node requests extended leases.
 const PathExtend = "/v1/cluster/extend"
 
-// Restarts is a node's part in them, and the leader's.
+// Restarts implements both the node's and the leader's side of lease extensions for restarts.
 type Restarts struct {
 	part.Needs
-	Renew func() // the lease now
+	Renew func() // renews the lease immediately
 
 	staying atomic.Bool
 }
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists the node-to-node routes of this package.
 var NodeRoutes = []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItself, In: members.Extend{}, Out: api.Done{}}}
 
-// Part is what restarts are to the control process.
+// Part returns the routes and the leader task that this package adds to the control process.
 func (re *Restarts) Part() part.Part {
 	return part.Part{Nodes: NodeRoutes, Routes: func(mux *web.Router) { mux.Change("POST "+PathExtend, re.Extend) }, Duties: []leader.Duty{
 		{Name: "end the longer leases of restarts", Every: leader.Seldom, Limit: 5 * re.Config.Times().TTL, Run: re.endExtensions}}}
 }
 
-// Staying tells whether this process ends, and its workers go on.
+// Staying reports whether this process is stopping while its workers keep running.
 func (re *Restarts) Staying() bool { return re.staying.Load() }
 
-// Lease returns how long a lease runs over a restart of control: long enough for a
-// new program to be unpacked and started, and how long a death of the node within
-// that time stays unnoticed. Who lengthens the ordinary leases (ttl) has slow nodes.
+// Lease returns the duration of the extended lease for a restart of the control process. It is long
+// enough to unpack and start a new binary. It is also how long a failure of the node during the
+// restart goes undetected. The result grows with ttl, because a longer ordinary lease indicates
+// slow nodes.
 func Lease(ttl time.Duration) time.Duration {
 	return min(max(10*time.Second, 3*ttl), members.MaxLease)
 }
 
-// Stay gets a lease for the time in which no control process renews it. Without one
-// the next process has what is left of the ordinary lease.
+// Stay obtains an extended lease for the time during which no control process renews it. If that
+// fails, the next process has only the remainder of the ordinary lease.
 func (re *Restarts) Stay(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -68,17 +69,17 @@ func (re *Restarts) Stay(ctx context.Context) error {
 			return err
 		}
 	}
-	re.Renew() // once: a slow machine that is asked again and again answers ever later
+	re.Renew() // only once, because repeated requests slow a busy leader further
 	for re.LeaseLeft() < lease*9/10 {
 		if re.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return fmt.Errorf("the leader grants no longer lease: %w", ctx.Err())
 		}
 	}
-	// The workers must have it before nobody is there to tell them.
+	// Give the new lease time to reach the workers before this process exits.
 	return re.Clock.Sleep(ctx, 50*time.Millisecond)
 }
 
-// Extend is the leader's part.
+// Extend handles a request for extended leases on the leader.
 func (re *Restarts) Extend(r *http.Request) (any, error) {
 	q, err := web.Decode[members.Extend](r)
 	if err != nil {
@@ -94,13 +95,14 @@ func (re *Restarts) Extend(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }
 
-// grantStay lets a node have longer leases. They are not over before the first one was given.
+// grantStay allows a node to have extended leases. It calls Table.Stay first, so that the extension
+// does not count as finished before the first extended lease is granted.
 func (re *Restarts) grantStay(ctx context.Context, q members.Extend) (fsm.Result, error) {
 	re.Table.Stay(q.Node)
 	return re.Apply(ctx, q)
 }
 
-// endExtensions takes longer leases back once none can be running any more.
+// endExtensions removes a node's lease extension once no extended lease can still be valid.
 func (re *Restarts) endExtensions(ctx context.Context) {
 	var over []members.Record
 	re.Cluster().Read(func(v machines.View) {
