@@ -14,24 +14,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// SBDAgent is the built-in fence agent sbd: a message into the victim's mailbox on a
-// shared disk, and msgwait. The victim may be watched by clusterd or by sbd.
+// SBDAgent is the built-in fence agent "sbd". It writes a message to the victim's mailbox on a
+// shared disk and waits for msgwait. Either clusterd or sbd may be watching the mailbox on the
+// victim.
 type SBDAgent struct {
 	cfg   config.Config
 	node  string
 	clock env.Clock
 }
 
-// SBDName is what fence devices call it.
+// SBDName is the agent name that fence devices use for SBDAgent.
 const SBDName = "sbd"
 
-// NewSBDAgent makes the agent that runs on node.
+// NewSBDAgent returns the agent that runs on node.
 func NewSBDAgent(cfg config.Config, node string, clock env.Clock) *SBDAgent {
 	return &SBDAgent{cfg: cfg, node: node, clock: clock}
 }
 
-// It has no "on": what was ended comes back by itself, or an operator presses the
-// button.
+// sbdMetadata has no "on" action. A node that was reset restarts automatically, and a node that was
+// powered off must be powered on by an operator.
 const sbdMetadata = `<resource-agent name="sbd" shortdesc="Fence through a mailbox on a shared disk (built in)"><parameters>
 <parameter name="action" required="1"><content type="string" default="reboot"/></parameter>
 <parameter name="plug" obsoletes="port"><content type="string"/><shortdesc>Name of the node's slot</shortdesc></parameter>
@@ -42,7 +43,7 @@ const sbdMetadata = `<resource-agent name="sbd" shortdesc="Fence through a mailb
 func (s *SBDAgent) Metadata() *agent.Metadata {
 	m, err := agent.ParseMetadata([]byte(sbdMetadata))
 	if err != nil {
-		panic(err) // it is a constant
+		panic(err) // the metadata is a constant
 	}
 	return m
 }
@@ -102,14 +103,14 @@ func (s *SBDAgent) Do(ctx context.Context, a agent.Action, params map[string]str
 	return fmt.Errorf("sbd has no action %s", a)
 }
 
-// Limit is the time that fencing takes at least, with room for slow writes. 0: it
-// cannot be known here.
+// Limit returns the minimum time that fencing takes, plus a margin for slow writes. It returns 0 if
+// this node cannot determine the time.
 func (s *SBDAgent) Limit(params map[string]string) (t time.Duration) {
 	disks, err := s.devices(params)
 	if err != nil {
 		return 0
 	}
-	defer func() { _ = closeSBD(disks) }() // only read
+	defer func() { _ = closeSBD(disks) }() // nothing was written
 	for _, d := range disks {
 		h, err := d.Header()
 		if err != nil {

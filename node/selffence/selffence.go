@@ -1,5 +1,5 @@
-// Package selffence ends the machine that it runs on, when the cluster has to do without
-// it: by the watchdog, or because another node says so through a shared disk (sbd).
+// Package selffence resets or powers off the local machine when the cluster must continue without
+// it. The trigger is either the watchdog or a message from another node on a shared disk (sbd).
 package selffence
 
 import (
@@ -23,35 +23,34 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// leash decides whether the watchdog may be petted. It is pure, and all that it
-// knows is the node lease: whatever keeps this process from getting one, a cut
-// cable, a lock that nobody gives back or a busy machine, ends the petting too.
+// leash decides whether the watchdog may be petted. It is pure and depends only on the node lease.
+// So anything that keeps this process from getting a lease also stops the petting, such as a broken
+// cable, a deadlock or an overloaded machine.
 //
 //	lease end          last pet                       reset
 //	----|------------------|----------------------------|
 //	    t_orphan - timeout            timeout
 //
-// By the reset the workers have long stopped: locks and services at the end of the
-// lease, storage when t_orphan was over (SAFETY §2). Before that the machine is not
-// reset, because an election or a restart of control leaves healthy nodes without a
-// lease for a while, all of them at once.
+// The workers have stopped by the time of the reset: locks and services when the lease expires, and
+// storage after t_orphan (SAFETY §2). The machine is not reset earlier, because an election or a
+// restart of the control process can leave all healthy nodes without a lease for a while.
 type leash struct {
-	timeout time.Duration // of the watchdog
+	timeout time.Duration // watchdog timeout
 	orphan  time.Duration // T_orphan
-	every   time.Duration // between two pets
-	end     env.Boot      // of the node lease
+	every   time.Duration // interval between pets
+	end     env.Boot      // expiry of the node lease
 }
 
 func (l leash) spare() time.Duration {
 	if l.orphan <= l.timeout {
 		return 0
 	}
-	return l.orphan - l.timeout + l.every // the last pet may have been as long ago
+	return l.orphan - l.timeout + l.every // the last pet may be one interval old
 }
 
 func (l leash) pet(now env.Boot) bool { return now < l.end.Add(l.spare()) }
 
-// reset is the latest time at which the machine ends, if no other lease comes.
+// reset returns the latest time at which the machine is reset if no new lease is granted.
 func (l leash) reset() env.Boot { return l.end.Add(l.spare() + l.timeout) }
 
 // dog is a running watchdog.Dog.
@@ -64,47 +63,47 @@ type dog interface {
 	End(watchdog.Way) error
 }
 
-// Fence ends this machine when the cluster has to do without it: by the
-// watchdog when the node lease stays away, and by sbd when it is told to. It begins
-// with the first lease, so that a machine that boots into a cluster without quorum is
-// not reset for ever.
+// Fence self-fences this machine when the cluster must continue without it. The watchdog resets the
+// machine if the node lease is not renewed, and an sbd message resets it or powers it off. The
+// watchdog is armed only after the first lease, so a machine that boots into a cluster without
+// quorum does not enter a reset loop.
 type Fence struct {
 	cfg   config.Config
 	node  string
-	boot  string // kernel boot id
+	boot  string // kernel boot ID
 	clock env.Clock
 	log   *zap.Logger
 	open  func(path string, timeout time.Duration) (dog, error)
 
-	leased chan struct{} // closed with the first lease
+	leased chan struct{} // closed when the first lease is granted
 	cancel context.CancelFunc
-	ended  chan struct{} // run has returned: nobody pets any more
+	ended  chan struct{} // closed when run has returned and petting has stopped
 
 	mu struct {
 		sync.Mutex
 		leash leash
 		first bool // a lease was granted
 		dog   dog
-		said  bool // that the machine is about to be reset
-		told  bool // to end: nobody pets any more
+		said  bool // the imminent reset has been logged
+		told  bool // a fatal sbd message has arrived, so petting has stopped
 		state api.SelfFence
 	}
 	slotted atomic.Bool // this node may have a slot
-	mailbox atomic.Bool // somebody may write into it
-	// Of the goroutine of run, and of planned after it.
-	resumed bool // the watchdog was left running by a process before
+	mailbox atomic.Bool // another node may write to this node's mailbox
+	// The following fields belong to the goroutine of run, and to Planned after run has returned.
+	resumed bool // an earlier process left the watchdog running
 	disks   []*sbd.Disk
 	slots   []int
-	loop    time.Duration // between two looks into the mailbox
+	loop    time.Duration // interval between mailbox reads
 }
 
-// New makes that of a node whose kernel has the boot id boot.
+// New returns the Fence of a node whose kernel boot ID is boot.
 func New(cfg config.Config, node, boot string, clock env.Clock, log *zap.Logger) *Fence {
 	s := &Fence{cfg: cfg, node: node, boot: boot, clock: clock, log: log, leased: make(chan struct{}), ended: make(chan struct{}),
 		open: func(path string, timeout time.Duration) (dog, error) {
 			g, err := watchdog.Open(path, timeout)
 			if err != nil {
-				return nil, err // and not a *Dog in an interface
+				return nil, err // avoid a nil *Dog in a non-nil interface
 			}
 			return g, nil
 		}}
@@ -118,7 +117,7 @@ func New(cfg config.Config, node, boot string, clock env.Clock, log *zap.Logger)
 	return s
 }
 
-// Granted takes a node lease.
+// Granted records a node lease that expires at end.
 func (s *Fence) Granted(end env.Boot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,8 +128,8 @@ func (s *Fence) Granted(end env.Boot) {
 	}
 }
 
-// State is what status shows, and in how long the machine is reset if that has
-// begun.
+// State returns the self-fencing state for status output. If petting has stopped, it also returns
+// the time left until the reset.
 func (s *Fence) State() (st api.SelfFence, in time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +145,7 @@ func (s *Fence) set(change func(*api.SelfFence)) {
 	change(&s.mu.state)
 }
 
-// pet is the only place that does.
+// pet pets the watchdog if that is allowed. No other code pets it.
 func (s *Fence) pet() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,7 +165,8 @@ func (s *Fence) pet() {
 
 func (s *Fence) marker() string { return filepath.Join(s.cfg.DataDir, "watchdog") }
 
-// Start runs it until planned, or until ctx ends, which leaves the watchdog alone.
+// Start runs self-fencing in the background until Planned is called or ctx is canceled. Canceling
+// ctx leaves the watchdog running.
 func (s *Fence) Start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	go func() {
@@ -178,16 +178,16 @@ func (s *Fence) Start(ctx context.Context) {
 }
 
 func (s *Fence) run(ctx context.Context) {
-	// A process before this one may have left a running watchdog, and a mailbox that
-	// somebody has written into since.
+	// An earlier process may have left the watchdog running, and another node may have written to
+	// the mailbox since then.
 	b, err := os.ReadFile(s.marker())
 	s.resumed = err == nil && string(bytes.TrimSpace(b)) == s.boot
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	joined := make(chan struct{})
 	if len(s.cfg.SBD.Devices) > 0 {
-		// At once: what lies in the mailbox of a machine that has booted is old only as
-		// long as it is no member.
+		// Join immediately. After a boot, a message in the mailbox is known to be stale only until
+		// the node becomes a member.
 		wg.Go(func() {
 			if s.join(ctx) {
 				close(joined)
@@ -196,11 +196,11 @@ func (s *Fence) run(ctx context.Context) {
 	}
 	if s.resumed && len(s.cfg.SBD.Devices) == 0 {
 		s.mu.Lock()
-		s.mu.leash.end = max(s.mu.leash.end, s.clock.Now()) // time to get a lease
+		s.mu.leash.end = max(s.mu.leash.end, s.clock.Now()) // allow time to get a lease
 		s.mu.Unlock()
 	} else {
-		// The watchdog that runs is not petted before the mailbox has been read, unless
-		// there is a lease.
+		// Do not pet a running watchdog until the mailbox has been read or a lease has been
+		// granted.
 		readable := joined
 		if !s.resumed {
 			readable = nil
@@ -224,16 +224,17 @@ func (s *Fence) run(ctx context.Context) {
 	for {
 		select {
 		case <-joined:
-			// From here on the watcher pets, if it is content too.
+			// From here on the mailbox watcher pets the watchdog, provided that its own checks pass
+			// too.
 			if s.watch(ctx) != nil {
 				return
 			}
-			joined = nil        // told to watch no more
-			wg.Go(s.endMailbox) // beside this loop: a disk that hangs must not keep it from petting
+			joined = nil        // an sbd message has ended the watching
+			wg.Go(s.endMailbox) // concurrently, so that a hung disk cannot stop the petting
 		default:
 		}
-		// A message that nobody has read must not find a machine that lives on, so before
-		// the mailbox is watched only a lease counts.
+		// The machine must not survive an unread fence message. So while the mailbox is not being
+		// watched, the watchdog is petted only under a valid lease.
 		if !s.mailbox.Load() || s.vouched() {
 			s.pet()
 		}
@@ -243,7 +244,8 @@ func (s *Fence) run(ctx context.Context) {
 	}
 }
 
-// endMailbox makes it impossible to fence this node through sbd, while it lives on.
+// endMailbox releases this node's sbd slots while the node keeps running, so that it can no longer
+// be fenced through sbd.
 func (s *Fence) endMailbox() {
 	m, from, err := s.giveUpSlots()
 	switch {
@@ -262,11 +264,11 @@ func (s *Fence) vouched() bool {
 	return s.clock.Now() < s.mu.leash.end
 }
 
-// arm starts the watchdog, or takes it over.
+// arm starts the watchdog, or takes over a running one.
 func (s *Fence) arm(ctx context.Context) bool {
 	dev, timeout := s.cfg.Watchdog.Device, s.cfg.Watchdog.Timeout.D()
 	for said := ""; ; {
-		// The marker first: a watchdog that runs must not be forgotten.
+		// Write the marker first, so that the next process always knows about a running watchdog.
 		err := durable.WriteFile(s.marker(), []byte(s.boot+"\n"), 0o600)
 		var g dog
 		if err == nil {
@@ -294,8 +296,8 @@ func (s *Fence) arm(ctx context.Context) bool {
 	}
 }
 
-// join gets this node its slots, for as long as that takes, and tells whether it has
-// them.
+// join acquires this node's sbd slots, retrying until ctx is canceled. It reports whether it
+// succeeded.
 func (s *Fence) join(ctx context.Context) bool {
 	s.set(func(st *api.SelfFence) { st.SBD = api.SBDJoining })
 	for said := ""; ctx.Err() == nil; {
@@ -323,7 +325,7 @@ func (s *Fence) tryJoin(ctx context.Context) (err error) {
 			err = errors.Join(err, closeSBD(disks))
 		}
 	}()
-	loop := time.Second // a look a second also pets in time
+	loop := time.Second // one read per second also pets the watchdog in time
 	for _, d := range disks {
 		h, err := d.Header()
 		if err != nil {
@@ -340,8 +342,8 @@ func (s *Fence) tryJoin(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	// Nobody is told to end while it holds a lease, nor before its first one: then the
-	// message was for the kernel before this one.
+	// A node is never fenced while it holds a lease or before its first lease. A message that is
+	// found at such a time was meant for the previous boot.
 	s.mu.Lock()
 	old := !s.resumed && !s.mu.first || s.clock.Now() < s.mu.leash.end
 	s.mu.Unlock()
@@ -378,9 +380,10 @@ func closeSBD(disks []*sbd.Disk) (err error) {
 	return err
 }
 
-// watch obeys the mailbox. It returns nil when it was told to stop watching.
+// watch polls the mailbox and executes its messages. It returns nil after a message to stop
+// watching.
 func (s *Fence) watch(ctx context.Context) error {
-	// This machine's watchdog is the shorter one.
+	// Use this machine's watchdog timeout, which is no longer than the one in the disk headers.
 	t := sbd.Timeouts{Watchdog: s.cfg.Watchdog.Timeout.D(), Loop: s.loop, MsgWait: 2 * s.cfg.Watchdog.Timeout.D()}
 	s.set(func(st *api.SelfFence) { st.SBD = api.SBDWatching })
 	failed := map[string]string{}
@@ -415,7 +418,7 @@ func (s *Fence) watch(ctx context.Context) error {
 
 var errTold = errors.New("told to end this machine")
 
-// obey does what the mailbox says.
+// obey executes a message from the mailbox.
 func (s *Fence) obey(m sbd.Message, from string) {
 	way, deadly := map[sbd.Message]watchdog.Way{sbd.Reset: watchdog.Reset, sbd.Off: watchdog.Off, sbd.CrashDump: watchdog.Crash}[m]
 	if !deadly {
@@ -431,10 +434,10 @@ func (s *Fence) obey(m sbd.Message, from string) {
 	}
 }
 
-// giveUpSlots makes it impossible to fence this node through sbd. A deadly message
-// that came before is returned.
+// giveUpSlots releases this node's slots, so that it can no longer be fenced through sbd. If a
+// fatal message has already arrived, it returns that message and its sender.
 func (s *Fence) giveUpSlots() (sbd.Message, string, error) {
-	if s.disks == nil && s.slotted.Load() { // the join was broken off
+	if s.disks == nil && s.slotted.Load() { // the join was interrupted
 		d, err := openSBD(s.cfg.SBD.Devices)
 		if err != nil {
 			return sbd.Clear, "", err
@@ -459,7 +462,7 @@ func (s *Fence) giveUpSlots() (sbd.Message, string, error) {
 			errs = append(errs, err)
 		}
 	}
-	// Whoever fences needs more than half of the devices.
+	// Fencing needs more than half of the devices, so slots may remain on up to half of them.
 	if n := len(s.disks); 2*(n-left) > n {
 		return sbd.Clear, "", errors.Join(errs...)
 	}
@@ -469,12 +472,13 @@ func (s *Fence) giveUpSlots() (sbd.Message, string, error) {
 	return sbd.Clear, "", err
 }
 
-// Wait returns when start's ctx has ended and nobody pets the watchdog any more.
+// Wait returns when the context passed to Start has been canceled and petting has stopped.
 func (s *Fence) Wait() { <-s.ended }
 
-// Planned is the planned end: this node's workers have ended, nothing that the cluster
-// gave it is in use any more, and the machine runs on. Where that cannot be had the
-// watchdog goes on, and resets it.
+// Planned disarms self-fencing for a planned stop, after which the machine keeps running. It
+// requires that the workers have exited and that no cluster resource is still in use; workers is
+// the error from stopping them. If a safe stop is not possible, the watchdog stays armed and resets
+// the machine.
 func (s *Fence) Planned(workers error) {
 	if workers != nil && s.cfg.Watchdog.Device != "" {
 		s.log.Error("workers do not end, so the watchdog stays on and resets this machine", zap.Error(workers))
@@ -510,8 +514,8 @@ func (s *Fence) Planned(workers error) {
 	s.log.Info("the watchdog is stopped")
 }
 
-// Leave is for a member that this very process opens anew: it takes the running watchdog
-// and the mailbox over as another process would. run has returned.
+// Leave releases the watchdog and the mailbox, without disarming them, before this process reopens
+// the member. The reopened member takes them over as a new process would. run must have returned.
 func (s *Fence) Leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
