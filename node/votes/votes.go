@@ -1,4 +1,5 @@
-// Package votes answers for the vote: the arbiter of two voters, and how many are wanted.
+// Package votes handles the API requests that configure voting: the arbiter for two voters, and the
+// desired number of voters.
 package votes
 
 import (
@@ -29,10 +30,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// pathArbiterCheck is where the others are asked about an arbiter. Not for users.
+// pathArbiterCheck is the internal route on which a node checks whether it can use an arbiter.
 const pathArbiterCheck = "/v1/cluster/arbiter-check"
 
-// Votes answers for the vote.
+// Votes handles the API requests that configure voting.
 type Votes struct {
 	host.Base
 	Raft    *raftlog.Node
@@ -44,13 +45,13 @@ type Votes struct {
 	Picture func(ctx context.Context) status.Picture
 }
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists the node-to-node routes of this package.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: quorum.PathResign, Who: api.ForItself, Out: api.Done{}},
 	{Method: "POST", Path: pathArbiterCheck, Who: api.ForMembers, In: arbiter.Spec{}, Out: api.Done{}},
 }
 
-// resigned is the leader's part.
+// resigned handles quorum.PathResign on the leader. It demotes the calling voter.
 func (vo *Votes) resigned(r *http.Request) (any, error) {
 	node := web.CallerOf(r).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
@@ -73,7 +74,7 @@ func (vo *Votes) arbiterCheck(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version}, vo.Votes.Check(r.Context(), spec)
 }
 
-// arbiterSet sets up the vote of two nodes, or ends it.
+// arbiterSet configures or removes the arbiter for two voters.
 func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ArbiterSet](r)
 	if err != nil {
@@ -111,7 +112,7 @@ func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 			return nil, err
 		}
 	}
-	err = vo.Votes.Close(ctx, spec) // until both have noted it
+	err = vo.Votes.Close(ctx, spec) // closed until both voters have stored the setting
 	if err != nil {
 		return nil, api.Errorf(api.CodeConflict, "", "arbiter %s: %v", spec.Address, err)
 	}
@@ -137,7 +138,7 @@ func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " decides which of two voters goes on; clusteradm quorum show tells when both vote"}, nil
 }
 
-// expectedSet says how many voters are wanted.
+// expectedSet sets the desired number of voters.
 func (vo *Votes) expectedSet(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ExpectedVotes](r)
 	if err != nil {
@@ -169,7 +170,7 @@ func (vo *Votes) expectedSet(r *http.Request) (any, error) {
 	return web.Done(res, err, fmt.Sprintf("%d voters are wanted; the vote changes as nodes are up and in step", q.Votes))
 }
 
-// Routes are the handlers of what changes the vote.
+// Routes registers the handlers that show and change the voting configuration.
 func (vo *Votes) Routes(mux *web.Router) {
 	mux.Read(api.PathQuorum, func(r *http.Request) (any, error) { return admin.VotersIn(vo.Picture(r.Context())).Quorum, nil })
 	mux.Change("POST "+api.PathArbiter, vo.arbiterSet)
@@ -178,7 +179,8 @@ func (vo *Votes) Routes(mux *web.Router) {
 	mux.Handle("POST "+pathArbiterCheck, web.Handler(vo.arbiterCheck))
 }
 
-// StepDown hands leadership to a voter that is fit, if this node is not.
+// StepDown transfers leadership to a voter that passes its quorum disk heuristics, if this node
+// fails its own.
 func (vo *Votes) StepDown(context.Context) {
 	score, need, fit := vo.Disk.Fit()
 	if fit {
