@@ -1,19 +1,16 @@
-// Package fence is who must be stopped, and the proof that it was. An evicted
-// incarnation is fenced when evidence says that nothing it still does can reach
-// shared data; only then is anything recovered (SAFETY §3). What is open, which
-// attempts run and the history are facts of the replicated state
-// (membership/fsm/fencing); this tree holds the methods: manual now, the cut at
-// the target, ClusterLabs agents and sbd with their issues.
+// Package fence is the root of the fencing packages, which stop an evicted node and confirm that it
+// has stopped. An evicted node incarnation is fenced when evidence shows that it can no longer
+// reach shared data. Only then is anything recovered (SAFETY §3).
 //
-// It is not the decision to evict (membership) and not the order of recovery
-// (node/).
-//
-// Cluster row: node and cli may import it; it may import membership.
+// The open fences, the running attempts and the history are part of the replicated state
+// (membership/fsm/fencing). This tree holds the methods: manual confirmation, target-level fencing,
+// ClusterLabs agents and sbd. The decision to evict a node is made in membership, and the order of
+// recovery is determined in node/.
 package fence
 
 import "github.com/blockhouse-san/blockhouse/membership/fsm"
 
-// ErrNoOpenFence is the refusal to acknowledge or run a fence that is not open
-// (exit code 9): an acknowledgement given ahead of need would be used up by a
-// later failure that nobody has looked at.
+// ErrNoOpenFence is returned for a request to acknowledge or run a fence that is not open (exit
+// code 9). An acknowledgment given in advance would otherwise apply to a later failure that no
+// operator has examined.
 var ErrNoOpenFence error = fsm.ErrNoOpenFence
