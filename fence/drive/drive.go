@@ -1,22 +1,18 @@
-// Package drive decides what is next in fencing an evicted node. It is pure: the
-// leader gives it what the log says and what it sees, and carries out the one
-// thing that comes back. Everything that counts is in the log, so a new leader
-// goes on where the old one stopped, and an old one that does not know yet that it
-// is deposed can commit nothing.
+// Package drive decides the next step in fencing an evicted node. The package is pure: the leader
+// passes in the cluster state and its own observations, and executes the single action that is
+// returned. All essential state is in the Raft log. So a new leader continues where the old one
+// stopped, and a deposed leader that has not noticed yet cannot commit anything.
 //
-// The order of things (SAFETY §3):
+// Fencing proceeds as follows (SAFETY §3):
 //
-//   - The cut at the targets runs from the eviction on, by itself: targets see the
-//     open fence in their records. It is method 1 of every node.
-//   - Meanwhile the methods of the plan are tried, one attempt at a time, each
-//     committed before it acts. Whichever proof comes first closes the fence.
-//   - A victim that runs a service or serves foreign disks is the exception. If it has
-//     a method that switches power, only such a method closes its fence.
-//   - An attempt whose executor is gone is given up only when its deadline is over,
-//     because until then it may still act.
-//
-// Cluster row: node and the simulator import it; it imports fence/plan and the
-// types of membership/fsm/fencing.
+//   - Target-level fencing (the "cut") starts automatically with the eviction, because the targets
+//     see the open fence in their records. It is the first method of every node.
+//   - Meanwhile the methods of the plan are tried, one attempt at a time. Each attempt is committed
+//     before it acts. The first confirmation from any method closes the fence.
+//   - A victim that runs a service or serves foreign disks is an exception. If it has a power
+//     fencing method, only such a method closes its fence.
+//   - An attempt whose executor is gone is abandoned only after its deadline, because the attempt
+//     may still act until then.
 package drive
 
 import (
@@ -34,74 +30,74 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// Volume is a volume that the victim could reach.
+// Volume is a volume that the victim could access.
 type Volume struct {
 	UUID, Name string
 	Primary    string // node whose target serves it
-	// Silent: its target's node lease is over (the node is evicted, or has not
-	// renewed), since Since on the leader's clock.
+	// Silent reports that the target's node has no lease, because it was evicted or has not
+	// renewed. Since is when that began, on the leader's clock.
 	Silent bool
 	Since  env.Boot
-	// Pauses: the primary's machine may have been stopped without noticing (a
-	// virtual machine), so that time proves nothing about it.
+	// Pauses reports that the primary may have been paused without noticing, as a virtual machine
+	// can be. Elapsed time then does not prove that it has stopped.
 	Pauses bool
 }
 
-// Input is everything a decision is made of.
+// Input holds everything that a decision depends on.
 type Input struct {
 	Open    fencing.Open
-	Running []fencing.Attempt // of the victim, of any of its fences
-	History []fencing.Record  // of this fence, oldest first
+	Running []fencing.Attempt // attempts against the victim, from any of its fences
+	History []fencing.Record  // records of this fence, oldest first
 	Plan    plan.Plan
-	Members []plan.Candidate // that may execute: active, with a lease
+	Members []plan.Candidate // possible executors: active members with a lease
 	Volumes []Volume
-	// Beyond is what hosts share on disks that no target of the cluster serves, and to which the victim may write:
-	// that the targets have cut it off is no proof then. Empty: there is nothing.
+	// Beyond describes the shared data that the victim may write on disks that no target of the
+	// cluster serves. If it is not empty, target-level fencing is not sufficient.
 	Beyond string
-	// NeedsPower says why the victim must be powered off: "it runs service db". Plan then contains
-	// only methods that switch power, and no other evidence of this driver closes the fence.
-	// It is empty if the victim needs no power fence or has none.
+	// NeedsPower is the reason why the victim must be powered off, such as "it runs service db".
+	// Plan then contains only power fencing methods, and the driver closes the fence on no other
+	// evidence. NeedsPower is empty if the victim needs no power fencing or has no such method.
 	NeedsPower string
-	// Silence is how long after the end of its node lease a target can still serve:
-	// T_orphan and the margin for clock rates.
+	// Silence is how long a target can keep serving after its node lease has expired: T_orphan plus
+	// the margin for clock rates.
 	Silence time.Duration
-	TTL     time.Duration // of a node lease
-	Wall    time.Time     // for the log
-	Now     env.Boot      // for waiting
+	TTL     time.Duration // duration of a node lease
+	Wall    time.Time     // for timestamps in the Raft log
+	Now     env.Boot      // for measuring waits
 }
 
-// Act is what is to be done next. At most one field but Why is set; none means to
-// look again later.
+// Act is the next action. At most one of Start, End and Close is set. If none is set, the caller
+// checks again later.
 type Act struct {
 	Start *fencing.FenceStart
 	End   *fencing.FenceEnd
 	Close *fencing.Fenced
-	Why   string // one line for status: what is being waited for
+	Why   string // one line for status: what the fence is waiting for
 }
 
-// CutPatience is how long the fence waits for the targets alone before it tries
-// the first configured method beside them. With nothing else to try it waits on.
+// CutPatience is how long a fence waits for the targets alone before it also tries the first
+// configured method. If no method is configured, the fence keeps waiting.
 const CutPatience = 3 * time.Second
 
-// grace is added to an attempt's steps: the executor needs time to write its end.
+// grace is added to the time for an attempt's steps, so that the executor can commit the result.
 const grace = 5 * time.Second
 
-// Driver drives one fence. It holds only what may be lost: when to try again.
+// Driver drives one fence. It holds only retry timing, which is safe to lose.
 type Driver struct {
-	began env.Boot // when this leader saw the fence first
-	tried int      // ends of attempts seen
-	due   env.Boot // no try before
+	began env.Boot // when this leader first saw the fence
+	tried int      // number of finished attempts seen
+	due   env.Boot // earliest time of the next attempt
 	begun bool
 	runs  runs
 }
 
-// runs is since when this leader has seen each attempt running. An attempt may act
-// for as long as it was given at its start, wherever it runs: that time is measured
-// here, from no earlier than the start, on a clock that nobody sets. The time of day
-// of two leaders may differ by anything.
+// runs records when this leader first saw each attempt running. An attempt may act for the duration
+// that it was given at its start, on whichever node it runs. That duration is measured on this
+// leader's boot clock, from no earlier than the start, because the wall clocks of two leaders may
+// differ by any amount.
 type runs map[uint64]env.Boot
 
-// over tells whether the executor's time has passed.
+// over reports whether the executor's time for the attempt has elapsed.
 func (r runs) over(a *fencing.Attempt, now env.Boot) bool {
 	since, ok := r[a.ID]
 	if !ok {
@@ -110,17 +106,17 @@ func (r runs) over(a *fencing.Attempt, now env.Boot) bool {
 	return now.Sub(since) >= a.Deadline.Sub(a.Started) || fault.Off(fault.AttemptHasDeadline)
 }
 
-// giveUp ends an attempt whose executor did not.
+// giveUp returns the command that abandons an attempt whose executor reported no result.
 func giveUp(a *fencing.Attempt, wall time.Time) *fencing.FenceEnd {
 	if wall.Before(a.Deadline) {
-		wall = a.Deadline // by another's time of day
+		wall = a.Deadline // the deadline was set from another node's wall clock
 	}
 	return &fencing.FenceEnd{Now: wall, Attempt: a.ID, Outcome: fencing.Abandoned, ExitCode: -1,
 		Output: fmt.Sprintf("%s did not report by the deadline", a.Executor)}
 }
 
-// Next decides. It never returns the same Start twice for a position: the attempt
-// is running by then, or has ended.
+// Next returns the next action. It never returns the same Start twice for a position, because by
+// the next call the attempt is running or has finished.
 func (d *Driver) Next(in *Input) Act {
 	if !d.begun {
 		d.begun, d.began, d.runs = true, in.Now, runs{}
@@ -141,7 +137,7 @@ func (d *Driver) Next(in *Input) Act {
 	}
 	for _, a := range in.Running {
 		if a.Epoch != o.Epoch {
-			continue // of an older fence: Admit waits for it, we need not
+			continue // belongs to an older fence; only Admit has to wait for it
 		}
 		if !d.runs.over(&a, in.Now) {
 			return Act{Why: fmt.Sprintf("attempt %d: %s on %s, until %s", a.ID, a.Device, a.Executor, a.Deadline.UTC().Format(time.TimeOnly))}
@@ -180,9 +176,9 @@ func (d *Driver) Next(in *Input) Act {
 	}, Why: in.Plan.Describe(pos)}
 }
 
-// Budget is how long an attempt of a method may take: its steps one after another, a
-// lease, because an executor may be that late to hear of it, and a part for clocks
-// that run slower than ours.
+// Budget returns how long an attempt of a method may take. It is the sum of the steps, plus one
+// lease period because the executor may see the attempt that late, plus a margin for clocks that
+// run slower than the leader's.
 func Budget(m plan.Planned, ttl time.Duration) time.Duration {
 	var steps time.Duration
 	for _, s := range m.Steps {
@@ -191,14 +187,14 @@ func Budget(m plan.Planned, ttl time.Duration) time.Duration {
 	return steps + steps/10 + ttl + grace
 }
 
-// Executor is how much of an attempt's time its executor may use from when it hears
-// of the attempt. Afterwards a leader may give it up.
+// Executor returns how much time the executor may use, counted from when it sees the attempt. After
+// that a leader may abandon the attempt.
 func Executor(a *fencing.Attempt, ttl time.Duration) time.Duration {
 	given := a.Deadline.Sub(a.Started)
 	return given - ttl - given/20
 }
 
-// ended lists the ends of attempts of this fence, oldest first.
+// ended returns the end records of this fence's attempts, oldest first.
 func (in *Input) ended() []fencing.Record {
 	var out []fencing.Record
 	for _, r := range in.History {
@@ -209,15 +205,17 @@ func (in *Input) ended() []fencing.Record {
 	return out
 }
 
-// cutState sorts the volumes by what is known of the cut.
+// cutState groups the volumes by the state of target-level fencing.
 type cutState struct {
-	acks []string // nodes that acked
-	// silent are uuids of volumes whose target's time is over: it takes nothing any
-	// more. What it had given to its disk may land late, so they stay pending until
-	// their primary is back and says so; nobody else has them.
-	silent  []string
-	pending []string // uuids of those that nobody can speak for: suspended until their primary acks
-	waiting []Volume // volumes whose target lives and has not acked
+	acks []string // nodes that acknowledged
+	// silent holds the UUIDs of the volumes whose target must have stopped accepting I/O by now.
+	// Writes that the target had already submitted to its disk may still complete. So these volumes
+	// stay pending until their primary returns and acknowledges the cut. No other node has them.
+	silent []string
+	// pending holds the UUIDs of the volumes whose target is in an unknown state. They are
+	// suspended until their primary acknowledges the cut.
+	pending []string
+	waiting []Volume // volumes whose target may still be serving and has not acknowledged
 }
 
 func (in *Input) cut() (c cutState) {
@@ -241,7 +239,7 @@ func (in *Input) cut() (c cutState) {
 	return c
 }
 
-// names are the uuids of the volumes that have no ack.
+// names returns the UUIDs of the volumes in c.waiting.
 func (c *cutState) names() (out []string) {
 	for _, v := range c.waiting {
 		out = append(out, v.UUID)

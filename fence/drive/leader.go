@@ -14,41 +14,41 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Seen is what a leader knows beside the log.
+// Seen holds the leader's observations that are not in the Raft log.
 type Seen struct {
 	Leader string
-	// Alive tells whether a member in an incarnation holds a lease of this leader.
+	// Alive reports whether a member incarnation holds a lease from this leader.
 	Alive func(node string, incarnation uint64, bootID string) bool
-	// Silence is how long after the end of its node lease a target can still serve.
+	// Silence is how long a target can keep serving after its node lease has expired.
 	Silence time.Duration
-	TTL     time.Duration // of a node lease, the longest that a member may have
-	Lease   time.Duration // of an ordinary one; 0: as TTL
-	// NoPause tells that no machine can stop without noticing.
+	TTL     time.Duration // longest node lease that any member may have
+	Lease   time.Duration // ordinary node lease; 0 means TTL
+	// NoPause reports that no node can be paused without noticing.
 	NoPause bool
 	Now     env.Boot
 	Wall    time.Time
 }
 
-// Decision is the next act for one open fence.
+// Decision is the next action for one open fence.
 type Decision struct {
 	Open fencing.Open
 	Act  Act
 	Err  error // the configured methods cannot be used
-	New  bool  // Act.Why is not what it was
+	New  bool  // Act.Why has changed
 }
 
-// Leader drives all open fences. It holds nothing that another leader could not
-// find out; the zero value is a new leader.
+// Leader drives all open fences. It holds no state that another leader could not reconstruct. The
+// zero value represents a new leader.
 type Leader struct {
 	drivers map[uint64]*Driver  // by epoch of the eviction
-	silent  map[string]env.Boot // nodes without a lease, since when this leader sees that
-	looked  env.Boot            // the last Step
+	silent  map[string]env.Boot // when this leader first saw each node without a lease
+	looked  env.Boot            // time of the last Step
 	said    map[uint64]string
-	runs    runs // of attempts that have outlived their fence
+	runs    runs // attempts that have outlived their fence
 }
 
-// Step decides for every open fence. It is called inside machines.Cluster.Read and
-// keeps nothing of v.
+// Step returns a decision for every open fence. It is called inside machines.Cluster.Read and keeps
+// no reference to v.
 func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	if l.drivers == nil {
 		*l = Leader{drivers: map[uint64]*Driver{}, silent: map[string]env.Boot{}, said: map[uint64]string{}, runs: runs{}}
@@ -57,7 +57,9 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	running := v.Fencing.Running()
 	late := l.late(opens, running, s)
 	if s.Now.Sub(l.looked) >= cmp.Or(s.Lease, s.TTL) {
-		clear(l.silent) // a target may have had a lease meanwhile, and serve for T_orphan after it
+		// Since the last Step, a target may have held a lease, and may serve for T_orphan after
+		// that lease.
+		clear(l.silent)
 	}
 	l.looked = s.Now
 	if len(opens) == 0 {
@@ -124,8 +126,8 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	return append(out, late...)
 }
 
-// late gives up attempts whose fence was closed by other evidence and whose executor
-// is gone: the victim is not admitted before they have ended.
+// late abandons the attempts whose fence was closed by other evidence and whose executor is gone.
+// The victim cannot be admitted until those attempts have ended.
 func (l *Leader) late(opens []fencing.Open, running []fencing.Attempt, s Seen) (out []Decision) {
 	if len(running) == 0 {
 		clear(l.runs)
@@ -141,7 +143,7 @@ func (l *Leader) late(opens []fencing.Open, running []fencing.Attempt, s Seen) (
 	return out
 }
 
-// volumes are those that an initiator can have reached.
+// volumes returns the volumes that an initiator may have accessed.
 func (l *Leader) volumes(st *storage.State, alive map[string]bool, s Seen) (out []Volume) {
 	for _, v := range reachable(st) {
 		x := Volume{UUID: v.Config.UUID, Name: v.Name, Primary: v.Config.Primary}
@@ -153,10 +155,10 @@ func (l *Leader) volumes(st *storage.State, alive map[string]bool, s Seen) (out 
 	return out
 }
 
-// Pending are the volumes on which an evicted node may still have something in
-// flight: those that it can have reached and whose target has not acked its cut.
-// Evidence of any kind names them (SAFETY §3): power that is off, or a node that is
-// back, says nothing about what lies in a target.
+// Pending returns the volumes on which an evicted node may still have I/O in flight. These are the
+// volumes that the node may have accessed and whose target has not acknowledged the cut. Evidence
+// of every kind must list them (SAFETY §3), because powering off or rebooting the node does not
+// remove the I/O that is already queued in a target.
 func Pending(v machines.View, node string) (out []string) {
 	var cuts map[string]string
 	for _, o := range v.Fencing.OpenFences() {
@@ -172,13 +174,13 @@ func Pending(v machines.View, node string) (out []string) {
 	return out
 }
 
-// reachable are the volumes on which an initiator can have something in flight, by name.
+// reachable returns the volumes on which an initiator may have I/O in flight, sorted by name.
 func reachable(st *storage.State) []*storage.Volume {
 	luns := st.AllLUNs()
 	var out []*storage.Volume
 	for id, v := range st.Volumes {
-		// Without a LUN none has pointed to it yet, or its sessions were drained when the
-		// last one went.
+		// A volume without a LUN either never had one, or its sessions were drained when the last
+		// LUN was removed.
 		if v.State != storage.Creating && len(luns[id]) > 0 {
 			out = append(out, v)
 		}
@@ -187,8 +189,8 @@ func reachable(st *storage.State) []*storage.Volume {
 	return out
 }
 
-// PlanOf expands the configured methods of a node. Secrets are not needed for it:
-// the executor opens them.
+// PlanOf expands the configured methods of a node into a plan. It does not need the secrets, which
+// the executor decrypts.
 func PlanOf(w fencing.Ways, devices []fencing.Device) (plan.Plan, error) {
 	var ds []plan.Device
 	for _, d := range devices {

@@ -5,7 +5,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
-// TargetsCanFence reports whether the cluster has a volume at whose target a node can be fenced.
+// TargetsCanFence reports whether the cluster has a volume for which target-level fencing is
+// possible.
 func TargetsCanFence(v machines.View) bool { return len(reachable(v.Storage.Shared())) > 0 }
 
 // needsPower returns the reason why a target-level fence is not enough for node, or "" if it is
