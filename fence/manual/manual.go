@@ -1,9 +1,8 @@
-// Package manual is fencing by an operator: the node was reset by hand and
-// somebody says so. It holds the texts and rules as pure functions; cli prints
-// and reads, node/ commits the record.
+// Package manual implements manual fencing, in which an operator confirms that a node was reset by
+// hand. It provides the texts and rules as pure functions. Package cli does the terminal I/O, and
+// node/ commits the record.
 //
-// The texts are those of fence_ack_manual, because
-// operators and runbooks know them.
+// The texts match those of fence_ack_manual, because operators and runbooks rely on them.
 package manual
 
 import (
@@ -15,24 +14,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// Word is the only answer that proceeds.
+// Word is the only answer that confirms the fence.
 const Word = "absolutely"
 
 // Prompt is printed after Warning, without a newline.
 const Prompt = "Continue [NO/" + Word + "]? "
 
-// Warning is the text before the prompt: two lines and a blank one, as
+// Warning returns the text that precedes the prompt: two lines and a blank line, as
 // fence_ack_manual prints them.
 func Warning(node string) string {
 	return "About to override fencing for " + node + ".\nImproper use of this command can cause severe file system damage.\n\n"
 }
 
-// Accepted tells whether an answer proceeds: the word alone, as it is spelled,
-// with nothing but white space at its ends.
+// Accepted reports whether an answer confirms the fence. The answer must be exactly Word, apart
+// from surrounding white space.
 func Accepted(answer string) bool { return strings.TrimSpace(answer) == Word }
 
-// Confirmed tells whether --yes-i-reset-it names the node that is meant: the
-// flag repeats the name, so that a script's wrong variable is caught.
+// Confirmed returns an error unless the value of --yes-i-reset-it equals the node name. The flag
+// repeats the name in order to catch a wrong variable in a script.
 func Confirmed(node, flag string) error {
 	if flag == node && node != "" {
 		return nil
@@ -44,8 +43,7 @@ func Confirmed(node, flag string) error {
 	}
 }
 
-// Find gives the open fence of a node. Without one it is fence.ErrNoOpenFence:
-// the node is not waiting for anybody.
+// Find returns the open fence of a node, or fence.ErrNoOpenFence if the node has none.
 func Find(open []fencing.Open, node string) (fencing.Open, error) {
 	for _, o := range open {
 		if o.Node == node {
@@ -64,8 +62,8 @@ func Find(open []fencing.Open, node string) (fencing.Open, error) {
 	return fencing.Open{}, e
 }
 
-// Record is the command to commit once the operator has said the word. A
-// reason is asked for, because the history is read after the damage.
+// Record returns the command to commit after the operator has confirmed the fence. A reason is
+// required, because the history is what people consult after damage has occurred.
 func Record(o fencing.Open, operator, reason string, now time.Time) (fencing.Fenced, error) {
 	if operator = strings.TrimSpace(operator); operator == "" {
 		return fencing.Fenced{}, &fsm.Error{Kind: fsm.KindInvalid, Op: "fence_manual", Object: o.Node, Why: "operator is missing"}
