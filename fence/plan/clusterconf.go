@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// FromClusterConf gives the methods of a node of an imported cluster.conf, and
-// the devices of all. A method with a fence_manual device is the manual one. The
-// devices' Actions are the caller's to fill in: only the agent knows them.
+// FromClusterConf returns a node's fence methods and all fence devices from an imported
+// cluster.conf. A method with a fence_manual device becomes the manual method. The caller must fill
+// in the devices' Actions, because only the agent knows them.
 func FromClusterConf(c *clusterconf.Config, node string) ([]Method, []Device, error) {
 	n, ok := c.Node(node)
 	if !ok {
@@ -41,10 +41,10 @@ func FromClusterConf(c *clusterconf.Config, node string) ([]Method, []Device, er
 				a, _ = u.Args.Get("option")
 			}
 			x.Uses = append(x.Uses, Use{Device: u.Device, Params: u.Args.Map("action", "option", "nodename"), Action: agent.Action(a)})
-			// The plug tells two outlets of one device apart.
+			// The plug distinguishes the outlets of one device.
 			last := &x.Uses[len(x.Uses)-1]
 			if n, err := strconv.Atoi(last.Params["delay"]); err == nil && n > 0 && n <= 3600 {
-				last.Delay = time.Duration(n) * time.Second // before the first action, not before each
+				last.Delay = time.Duration(n) * time.Second // applies to the first action only
 				delete(last.Params, "delay")
 			}
 			for _, k := range []string{"plug", "port"} {

@@ -1,22 +1,19 @@
-// Package plan says what is to be done to fence a node: which steps a configured
-// method expands to, in which order methods are tried, on which node a step runs
-// and how long to wait before everything is tried again. It is pure: no clock, no
-// chance, no process. node/ commits each attempt and runs the steps with
-// fence/agent.
+// Package plan determines how a node is fenced: the steps to which a configured method expands, the
+// order in which methods are tried, the node on which a step runs, and the delay before all methods
+// are retried. The package is pure and uses no clock, randomness or process. The packages under
+// node/ commit each attempt and run its steps with fence/agent.
 //
-// The rules:
+// The rules are:
 //
-//   - Methods are tried in order; one that succeeds is enough (any-of).
-//   - Inside a method every device must succeed (all-of).
-//   - Two or more power devices in one method feed one node: all go off before the
-//     first goes on, or the node would never lose power.
-//   - The off part is the proof. That power did not come back is reported and
-//     fails nothing.
-//   - A failed method is tried again on another node, then the next method, and
-//     after the last one all begins anew, for ever, with growing pauses.
+//   - Methods are tried in order, and one successful method is enough (any-of).
+//   - Within a method, every device must succeed (all-of).
+//   - Several power devices in one method are redundant supplies of one node. All are switched off
+//     before any is switched on, because the node would otherwise never lose power.
+//   - Switching off is what confirms the fence. A failure to restore power is reported, but does
+//     not fail the method.
+//   - A failed method is retried on another node, and then the next method is tried. After the last
+//     method the sequence restarts, indefinitely and with increasing delays.
 //   - The victim never runs a step against itself.
-//
-// Cluster row: node and cli may import it; it imports fence/agent for its types.
 package plan
 
 import (
@@ -35,43 +32,43 @@ import (
 // Device is a fence device as configured.
 type Device struct {
 	Name   string
-	Agent  string // fence_ipmilan
+	Agent  string // for example fence_ipmilan
 	Params map[string]string
-	// Actions are what the agent's metadata advertises (agent.Metadata.Actions).
+	// Actions lists the actions that the agent's metadata advertises (agent.Metadata.Actions).
 	Actions []agent.Action
-	// Executors are the only nodes that reach the device; empty: all.
+	// Executors lists the nodes that can reach the device. An empty list means all nodes.
 	Executors []string
-	Timeout   time.Duration // of one action; 0: agent.DefaultTimeout
+	Timeout   time.Duration // per action; 0 means agent.DefaultTimeout
 }
 
 func (d *Device) has(a agent.Action) bool { return slices.Contains(d.Actions, a) }
 
-// power tells whether the device switches power: fabric agents have no reboot.
+// power reports whether the device switches power. Fabric agents have no reboot action.
 func (d *Device) power() bool { return d.has(agent.Off) && d.has(agent.On) && d.has(agent.Reboot) }
 
-// Use is a device in a method of a node.
+// Use is the use of one device in a node's fence method.
 type Use struct {
 	Device string
-	Plug   string            // how the device calls the node; empty: by its name
-	Params map[string]string // added to the device's, and stronger
-	// Action, where it was configured, is run as it stands: whoever writes off,
-	// off, on, on means that.
+	Plug   string            // the node's name on the device; defaults to the node name
+	Params map[string]string // added to the device's parameters, overriding them
+	// Action, if set, is run exactly as configured. So a configured sequence such as off, off, on,
+	// on is preserved.
 	Action agent.Action
 	Delay  time.Duration
 }
 
-// Method is a way to fence a node. Kind Agent has uses; the built-in kinds
-// (fencing.Target and others) have none.
+// Method is a way to fence a node. Only the kind fencing.Agent has Uses. The built-in kinds, such
+// as fencing.Target, have none.
 type Method struct {
 	Name string
 	Kind fencing.Method
 	Uses []Use
 }
 
-// Want is what is to become of the node.
+// Want is the desired outcome for the fenced node.
 type Want string
 
-// Reboot brings the node back by itself; Off leaves it to an operator.
+// Reboot restarts the node automatically. Off leaves it off until an operator starts it.
 const (
 	Reboot Want = "reboot"
 	Off    Want = "off"
@@ -86,34 +83,34 @@ type Step struct {
 	Params  map[string]string
 	Delay   time.Duration
 	Timeout time.Duration
-	// Required: without its success the method has failed. Steps that only bring
-	// power back are not.
+	// Required reports that the method fails if this step fails. Steps that only restore power are
+	// not required.
 	Required  bool
-	Executors []string // the device's
+	Executors []string // copied from the device
 	// Secrets are the values of the device's sealed options. The node that runs the step sets them.
 	Secrets []string
 }
 
-// Request is the step as the agent runner takes it.
+// Request converts the step to a request for the agent runner.
 func (s Step) Request(victim string) agent.Request {
 	return agent.Request{Agent: s.Agent, Action: s.Action, Target: victim, Plug: s.Plug, Params: maps.Clone(s.Params),
 		Secrets: s.Secrets, Delay: s.Delay, Timeout: s.Timeout}
 }
 
-// Wait is how long the step lies still before it acts: its own delay, or the option of
-// that name, which agents take.
+// Wait returns how long the step waits before it acts. That is Delay if set, and otherwise the
+// agent option "delay".
 func (s Step) Wait() time.Duration {
 	if s.Delay > 0 {
 		return s.Delay
 	}
 	n, err := strconv.ParseFloat(s.Params["delay"], 64)
-	if err != nil || n < 0 || n > 3600 { // the runner refuses such a one
+	if err != nil || n < 0 || n > 3600 { // the runner rejects such a value
 		return 0
 	}
 	return time.Duration(n * float64(time.Second))
 }
 
-// String is one line: "off pdu1:3".
+// String returns a one-line description, such as "off pdu1:3".
 func (s Step) String() string {
 	t := string(s.Action) + " " + s.Device
 	if s.Plug != "" {
@@ -125,7 +122,7 @@ func (s Step) String() string {
 	return t
 }
 
-// Plan is everything that may be tried to fence one node.
+// Plan holds all methods that may be tried to fence one node.
 type Plan struct {
 	Victim  string
 	Methods []Planned
@@ -138,12 +135,12 @@ type Planned struct {
 	Steps []Step
 }
 
-// ErrConfig is a method that cannot fence.
+// ErrConfig is returned for a method whose configuration cannot fence a node.
 var ErrConfig = errors.New("bad fence method")
 
-// New expands the methods of a node. Every method must be able to prove
-// something: one that never switches the node off is an error here, and not in the
-// night in which it is needed.
+// New expands the methods of a node into a plan. Every method must be able to confirm a fence. A
+// method that never switches the node off is rejected here, so that the mistake does not surface
+// during an outage.
 func New(victim string, methods []Method, devices []Device, want Want) (Plan, error) {
 	byName := map[string]*Device{}
 	for i := range devices {
@@ -211,7 +208,7 @@ func expand(uses []Use, devices map[string]*Device, want Want) ([]Step, error) {
 		switch {
 		case u.Action != "":
 			s.Action = u.Action
-			// "on" after the node was stopped only brings it back.
+			// An "on" after the node was stopped only restores power.
 			s.Required = u.Action != agent.On || !stops
 		case want == Reboot && d.power() && supplies > 1:
 			s.Action = agent.Off
@@ -234,9 +231,9 @@ func expand(uses []Use, devices map[string]*Device, want Want) ([]Step, error) {
 	return append(first, last...), nil
 }
 
-// Outcome of the steps of a method, in order; steps that were not run are absent.
-// The method has succeeded when every required step has, and has failed for good
-// when one of them failed.
+// Outcome evaluates the results of a method's steps. ok holds the results in order, and omits the
+// steps that were not run. The method has succeeded when every required step has succeeded, and has
+// failed as soon as one of them has failed.
 func (m Planned) Outcome(ok []bool) (done, succeeded bool) {
 	for i, s := range m.Steps {
 		if !s.Required {
@@ -252,33 +249,33 @@ func (m Planned) Outcome(ok []bool) (done, succeeded bool) {
 	return true, true
 }
 
-// Fenced tells whether the steps run so far prove that the node is stopped,
-// although steps that bring power back may follow.
+// Fenced reports whether the steps run so far prove that the node is stopped. Steps that restore
+// power may still follow.
 func (m Planned) Fenced(ok []bool) bool { _, s := m.Outcome(ok); return s && len(m.Steps) > 0 }
 
-// Position is how far the fencing of a node has come. The zero value is the
-// beginning.
+// Position is the progress of fencing a node through its plan. The zero value is the start.
 type Position struct {
-	Round  int // times that all methods failed
-	Method int // index
-	Try    int // of this method in this round
+	Round  int // number of times that all methods have failed
+	Method int // index into Plan.Methods
+	Try    int // try number for this method in this round
 }
 
-// Pauses between rounds: short, because the device may only have been busy, and
-// longer from then on, because whatever is broken is mended by people.
+// These constants bound the delay between rounds. The first delay is short, because the device may
+// only have been busy. Later delays are longer, because a real fault needs an operator to fix it.
 const (
 	FirstPause = 3 * time.Second
 	LastPause  = 60 * time.Second
 )
 
-// automatic tells whether a method is run by us. Only an operator ends a manual one.
+// automatic reports whether the cluster runs the method itself. Only an operator can complete a
+// manual method.
 func (m Planned) automatic() bool { return m.Kind != fencing.Manual }
 
-// Automatic tells whether there is anything to try without an operator.
+// Automatic reports whether the plan has any method that needs no operator.
 func (p Plan) Automatic() bool { return slices.ContainsFunc(p.Methods, Planned.automatic) }
 
-// Start is the first position. Without an automatic method ok is false: the fence
-// waits for an operator.
+// Start returns the first position. ok is false if there is no automatic method, in which case the
+// fence waits for an operator.
 func (p Plan) Start() (pos Position, ok bool) {
 	for pos.Method < len(p.Methods) && !p.Methods[pos.Method].automatic() {
 		pos.Method++
@@ -286,9 +283,9 @@ func (p Plan) Start() (pos Position, ok bool) {
 	return pos, pos.Method < len(p.Methods)
 }
 
-// Failed is the position after a failed try, and the pause before it. Executors
-// is how many nodes could run the method: with more than one it is tried on a
-// second node before the next method.
+// Failed returns the position after a failed try, and the delay before the next try. executors is
+// the number of nodes that can run the method. If there are several, the method is retried on a
+// second node before the next method is tried.
 func (p Plan) Failed(pos Position, executors int) (Position, time.Duration) {
 	if pos.Try == 0 && executors > 1 && len(p.Methods[pos.Method].Steps) > 0 {
 		pos.Try++
@@ -310,7 +307,7 @@ func (p Plan) Failed(pos Position, executors int) (Position, time.Duration) {
 	return pos, pause
 }
 
-// Describe is a line for status: "method power (2 of 3), on another node, round 4".
+// Describe returns a line for status, such as "method power (2 of 3), on another node, round 4".
 func (p Plan) Describe(pos Position) string {
 	if pos.Method >= len(p.Methods) {
 		return "no automatic method: waits for an operator"
@@ -331,12 +328,12 @@ type Candidate struct {
 	Leader bool
 }
 
-// ErrNoExecutor is that no node may run a method.
+// ErrNoExecutor is returned if no node may run a method.
 var ErrNoExecutor = errors.New("no node can run the fence method")
 
-// Executors lists the nodes that may run all steps of a method, the best first:
-// never the victim; only those from which all its devices are reached; the leader
-// first, because it needs no message, and then by name.
+// Executors returns the nodes that may run all steps of a method, in order of preference. It
+// excludes the victim and the nodes that cannot reach all of the method's devices. The leader comes
+// first, because it needs no network message, and the other nodes follow by name.
 func (m Planned) Executors(victim string, members []Candidate) []string {
 	var l []Candidate
 	for _, c := range members {
@@ -367,14 +364,13 @@ func (m Planned) Executors(victim string, members []Candidate) []string {
 	return out
 }
 
-// Executor chooses the node for a try: each failure moves on to the next node,
-// also from round to round, so that a node that cannot reach the device does not
-// try for ever.
+// Executor chooses the node for a try. Each failure moves on to the next node, even across rounds,
+// so that a node that cannot reach the device does not retry indefinitely.
 func (p Plan) Executor(pos Position, members []Candidate) (string, error) {
 	l := p.Methods[pos.Method].Executors(p.Victim, members)
 	if len(l) == 0 {
 		return "", fmt.Errorf("fence %s: %s: %w", p.Victim, p.Describe(pos), ErrNoExecutor)
 	}
-	// Without the remainder of a second try each round begins two nodes further.
+	// A round has up to two tries per method, so each round starts two nodes further on.
 	return l[(2*pos.Round+pos.Try)%len(l)], nil
 }
