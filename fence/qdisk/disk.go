@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/rawdev"
 )
 
-// file is the device.
+// file is the underlying device.
 type file interface {
 	io.ReaderAt
 	io.WriterAt
@@ -26,7 +26,8 @@ type Disk struct {
 	Cluster uuid.UUID
 }
 
-// Open opens the quorum disk of a cluster; uuid.Nil takes any.
+// Open opens the quorum disk of a cluster. If cluster is uuid.Nil, it accepts the disk of any
+// cluster.
 func Open(path string, cluster uuid.UUID, write bool) (*Disk, error) {
 	f, _, err := rawdev.Open(path, write)
 	if err != nil {
@@ -46,8 +47,8 @@ func Open(path string, cluster uuid.UUID, write bool) (*Disk, error) {
 	return d, nil
 }
 
-// Create makes a quorum disk. What was on the device is lost, so one whose first
-// Size bytes are not zero needs overwrite. The header is written last.
+// Create formats a quorum disk. This destroys the device's contents, so overwrite is required
+// unless the first Size bytes are zero. The header is written last.
 func Create(path string, cluster uuid.UUID, overwrite bool) error {
 	f, _, err := rawdev.Open(path, true)
 	if err != nil {
@@ -86,7 +87,7 @@ func (d *Disk) read(n int, b []byte) error {
 	return err
 }
 
-// Write writes a node's block. It is durable when it returns.
+// Write writes a node's block. The block is durable when Write returns.
 func (d *Disk) Write(e Entry) error {
 	b := block.Alloc(blockSize)
 	if err := e.encode(b, d.Cluster); err != nil {
@@ -98,7 +99,7 @@ func (d *Disk) Write(e Entry) error {
 	return nil
 }
 
-// Read reads the blocks of the nodes up to an index.
+// Read returns the valid entries of the nodes with an index up to last.
 func (d *Disk) Read(last int) ([]Entry, error) {
 	last = min(max(last, 1), MaxNodes)
 	b := block.Alloc(last * blockSize)

@@ -1,13 +1,13 @@
-// Package qdisk is the quorum disk: a shared disk on which every node writes, four
-// times a second, that it lives and how it is. The leader reads it. A node that is
-// silent on the network and writes here has lost its network; one that is silent on
-// both is dead, or has lost everything.
+// Package qdisk implements the quorum disk, a shared disk to which every node writes a heartbeat
+// and its status four times a second. The leader reads the disk. A node that is silent on the
+// network but still writes to the disk has lost its network. A node that is silent on both is dead
+// or has lost all connectivity.
 //
-// It is evidence for people, in reasons and in status, and never a vote: nobody is
-// evicted, spared, fenced or counted because of it. qdiskd's votes, master and
-// reboots are not here, and neither is its format.
+// The disk only provides information for operators, in eviction reasons and in status. It is never
+// a vote, and no node is evicted, spared, fenced or counted because of it. This package implements
+// neither the votes, master election and reboots of qdiskd, nor its on-disk format.
 //
-// The disk is a row of blocks of 4096 bytes, all numbers big-endian:
+// The disk is a sequence of 4096-byte blocks. All numbers are big-endian:
 //
 //	block 0: header                      block n: node of index n, 1 to 255
 //	   0  8  "BHQDISK\x00"                  0  8  "BHQNODE\x00"
@@ -23,11 +23,8 @@
 //	                                       73 63  name
 //	                                     4092  4  CRC-32C of bytes 0 to 4091
 //
-// A block has one writer, its node, so there are no locks. A block that was never
-// written, or that is torn, has no valid checksum and says nothing.
-//
-// Cluster row: node and cli may import it; it imports package block (for memory) and
-// internal leaves.
+// Each block is written only by its own node, so no locks are needed. A block that was never
+// written or is torn has no valid checksum and is ignored.
 package qdisk
 
 import (
@@ -48,9 +45,9 @@ const (
 	maxName     = 63
 	flagLease   = 1
 
-	// MaxNodes is the highest index of a node.
+	// MaxNodes is the highest possible node index.
 	MaxNodes = 255
-	// Size is how large a device must be, in bytes.
+	// Size is the minimum size of a device, in bytes.
 	Size = (1 + MaxNodes) * blockSize
 )
 
@@ -62,14 +59,14 @@ var (
 	ErrEntry   = errors.New("bad entry")
 )
 
-// Entry is what a node says of itself.
+// Entry is the status that a node writes to its block.
 type Entry struct {
 	Index       int       `json:"index"`
 	Node        string    `json:"node"`
 	Incarnation uint64    `json:"incarnation"`
 	Boot        uuid.UUID `json:"boot_id"`
 	Seq         uint64    `json:"seq"`
-	Leased      bool      `json:"leased"` // it holds a node lease, so it reaches the leader
+	Leased      bool      `json:"leased"` // the node holds a lease, so it can reach the leader
 	Score       uint32    `json:"score"`
 	MinScore    uint32    `json:"min_score"`
 }
@@ -127,8 +124,8 @@ func (e *Entry) encode(b []byte, cluster uuid.UUID) error {
 	return nil
 }
 
-// parseEntry reads the block of the node of an index. What is not sound, or of
-// another cluster or version, says nothing.
+// parseEntry parses the block of the node with the given index. It returns false if the block is
+// corrupt, or belongs to another cluster or format version.
 func parseEntry(b []byte, index int, cluster uuid.UUID) (Entry, bool) {
 	be := binary.BigEndian
 	if !sound(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 || b[72] > maxName {

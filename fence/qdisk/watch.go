@@ -6,50 +6,51 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Interval is how often a node writes its block, and the leader reads all.
+// Interval is how often a node writes its block and the leader reads all blocks.
 const Interval = 250 * time.Millisecond
 
-// fresh is how old a block may be of a node that lives: three writes. A node that
-// died is older when the shortest node lease is over, and nobody calls it alive.
+// fresh is the maximum age of a live node's block: three write intervals. The block of a dead node
+// is older than that by the time the shortest node lease expires, so the node is then not reported
+// as alive.
 const fresh = 3 * Interval
 
-// away is a pause between two readings after which nothing is known.
+// away is the gap between two reads after which the earlier observations are discarded.
 const away = 10 * Interval
 
-// State is what the disk tells of a node.
+// State is a node's state according to the quorum disk.
 type State string
 
 // The states.
 const (
-	Alive   State = "alive"   // it writes
-	Silent  State = "silent"  // it wrote, and has stopped
-	Unknown State = "unknown" // nobody can tell: it never wrote, or we have not read for long enough
+	Alive   State = "alive"   // the node is writing
+	Silent  State = "silent"  // the node has stopped writing
+	Unknown State = "unknown" // the node never wrote, or has not been observed long enough
 )
 
-// Sight is a node on the disk.
+// Sight is the observed state of a node on the disk.
 type Sight struct {
 	Entry
 	State State
-	Age   time.Duration // since its block changed, at most, on the reader's clock
+	Age   time.Duration // upper bound of the time since its block changed, on the reader's clock
 }
 
-// Watcher turns readings into states. It is pure. Only change counts: the clocks of
-// the writers are not on the disk.
+// Watcher derives node states from reads of the disk. It is pure. It relies only on whether a block
+// has changed, because the disk holds no timestamps from the writers.
 type Watcher struct {
-	read env.Boot // begin of the last successful reading
+	read env.Boot // start of the last successful read
 	seen map[string]sight
 }
 
 type sight struct {
 	e       Entry
 	changed env.Boot
-	moved   bool // it has changed since we saw it first
+	moved   bool // the block has changed since it was first seen
 }
 
-// Read takes a successful reading that was begun at the given time.
+// Read records a successful read that started at the given time.
 func (w *Watcher) Read(begun env.Boot, entries []Entry) {
 	if w.seen == nil || begun.Sub(w.read) > away {
-		w.seen = map[string]sight{} // we were away, and cannot say when what changed
+		w.seen = map[string]sight{} // after a gap, the times of changes are unknown
 		w.read = begun
 	}
 	before := w.read
@@ -60,7 +61,7 @@ func (w *Watcher) Read(begun env.Boot, entries []Entry) {
 		case !ok:
 			s = sight{changed: begun}
 		case s.e != e:
-			// It was written after the reading before, and perhaps at once.
+			// The block was written after the previous read, possibly immediately after it.
 			s.changed, s.moved = before, true
 		}
 		s.e = e
@@ -68,7 +69,7 @@ func (w *Watcher) Read(begun env.Boot, entries []Entry) {
 	}
 }
 
-// Node tells how a node is. An entry of an older incarnation is not of this node.
+// Node returns the state of a node. An entry from another incarnation of the node is ignored.
 func (w *Watcher) Node(node string, incarnation uint64, now env.Boot) Sight {
 	s, ok := w.seen[node]
 	if !ok || s.e.Incarnation != incarnation || now.Sub(w.read) > fresh {
@@ -84,21 +85,22 @@ func (w *Watcher) Node(node string, incarnation uint64, now env.Boot) Sight {
 	return out
 }
 
-// Heuristic is how a test of the node's health counts.
+// Heuristic defines how one health check contributes to the node's score.
 type Heuristic struct {
 	Score int
-	TKO   int // failures in a row that take the score away
+	TKO   int // consecutive failures after which the score is lost
 }
 
-// Health adds the scores of a node's heuristics up. It is pure. A heuristic counts
-// as good until it has failed TKO times.
+// Health sums the scores of a node's heuristics. It is pure. A heuristic counts as passing until it
+// has failed TKO times in a row.
 type Health struct {
 	rules  []Heuristic
 	failed []int
 	min    int
 }
 
-// NewHealth takes the heuristics and the score that is needed, 0 for half of all.
+// NewHealth returns a Health for the given heuristics and required score. If need is 0, half of the
+// total score is required.
 func NewHealth(rules []Heuristic, need int) *Health {
 	h := &Health{rules: rules, failed: make([]int, len(rules)), min: need}
 	if need == 0 {
@@ -107,7 +109,7 @@ func NewHealth(rules []Heuristic, need int) *Health {
 	return h
 }
 
-// Result takes the outcome of heuristic i.
+// Result records the outcome of heuristic i.
 func (h *Health) Result(i int, ok bool) {
 	if ok {
 		h.failed[i] = 0
@@ -116,7 +118,7 @@ func (h *Health) Result(i int, ok bool) {
 	}
 }
 
-// Score is the sum of those that are good.
+// Score returns the sum of the scores of the passing heuristics.
 func (h *Health) Score() (sum int) {
 	for i, r := range h.rules {
 		if h.failed[i] < r.TKO {
@@ -126,8 +128,8 @@ func (h *Health) Score() (sum int) {
 	return sum
 }
 
-// Min is the score that is needed.
+// Min returns the required score.
 func (h *Health) Min() int { return h.min }
 
-// Fit tells whether the node has it.
+// Fit reports whether the node has the required score.
 func (h *Health) Fit() bool { return h.Score() >= h.min }
