@@ -2,30 +2,34 @@ package race
 
 import "github.com/blockhouse-san/blockhouse/internal/fault"
 
-// Half is how a node stands in the cluster's history when it hears another. A quorum by
-// force begins a new incarnation on a person's word that the lost nodes are off. Where that
-// is wrong, and a majority of them goes on, there are two clusters that were one.
+// Half describes a node's partition at the time when it contacts another node. A forced quorum
+// starts a new cluster incarnation on an operator's confirmation that the lost nodes are powered
+// off. If that is wrong and a majority of those nodes keeps running, the result is split brain.
 type Half struct {
-	Life  uint64 // incarnation of the cluster that its log is of
-	Lives bool   // its cluster has a quorum, is between two leaders, or stands still as one that is Apart
-	// Apart: it has met the other half, of incarnation Other, and does nothing any more.
+	Life uint64 // cluster incarnation of the node's Raft log
+	// Lives reports that the partition has a quorum, is electing a leader, or has stopped because
+	// of split brain (see Apart).
+	Lives bool
+	// Apart reports that the node has detected the other partition, whose cluster incarnation is
+	// Other, and has stopped.
 	Apart bool
 	Other uint64
 }
 
-// Meeting is what a node does about another that it hears.
+// Meeting is a node's reaction to the history that another node reports.
 type Meeting int
 
-// The meetings.
+// The possible reactions.
 const (
-	GoOn   Meeting = iota // nothing
-	Follow                // the cluster went on in the other's log: set ours aside
-	Part                  // both went on: stop until a person has chosen
+	GoOn   Meeting = iota // do nothing
+	Follow                // the cluster continued with the other node's log; set ours aside
+	Part                  // split brain; stop until an operator has chosen a partition
 )
 
-// Meet says what a node does when it hears other. Two halves that live both stop, because
-// neither knows what hosts wrote through the other. Only an incarnation that is later than
-// both can have been chosen by somebody who knew of them.
+// Meet returns how a node in partition own reacts to a node in partition other. If both partitions
+// are running, both stop, because neither knows what hosts wrote through the other. They then
+// follow only an incarnation that is later than both, because only that can have been chosen by an
+// operator who knew of both.
 func (own Half) Meet(other Half) Meeting {
 	if fault.Off(fault.HalvesStop) {
 		if other.Life > own.Life && !own.Lives {
@@ -33,7 +37,7 @@ func (own Half) Meet(other Half) Meeting {
 		}
 		return GoOn
 	}
-	knows := other.Apart && other.Other == own.Life // it stands still because of us
+	knows := other.Apart && other.Other == own.Life // the other partition has stopped because of ours
 	switch {
 	case own.Apart && (other.Life <= own.Life || other.Life <= own.Other):
 		return GoOn
@@ -44,7 +48,7 @@ func (own Half) Meet(other Half) Meeting {
 	case other.Life > own.Life:
 		return Follow
 	case other.Life == own.Life && other.Apart:
-		return Part // one of ours has met them
+		return Part // a node of our partition has detected the split brain
 	case other.Life < own.Life && (other.Lives || knows):
 		return Part
 	}

@@ -1,25 +1,23 @@
-// Package race decides which of two voters goes on when they lose each other. Each
-// alone is half of the votes, so neither may act; one compare-and-set at an arbiter
-// outside of both tells who may (SAFETY §6).
+// Package race implements the tiebreak that decides which of two voters continues when they lose
+// contact. Each voter has only half of the votes, so neither may act alone. A single
+// compare-and-set at an external arbiter selects the winner (SAFETY §6).
 //
-// It is pure: a Racer is told what its node sees and answers with the one thing to
-// do next. node/control does it. The order is what makes it safe:
+// The package is pure: a Racer takes its node's observations and returns the next action, which
+// node/halves executes. Safety depends on the order of these steps:
 //
-//  1. The race is written down, and the node's part in Raft is shut for good under
-//     this incarnation of the cluster: no vote and no entry, also after a restart. An
-//     entry needs both voters, so nothing is committed any more.
-//  2. Every lease that was given before has to be over.
-//  3. Compare-and-set at the arbiter, incarnation k → k+1, "I am alone". An answer
-//     that was lost is read back.
-//  4. The winner makes a cluster of one voter from its log, in incarnation k+1, and
-//     evicts the other. Whoever did not win stays shut and only reads.
-//  5. The other comes back with an empty log. Its vote is committed first, on both,
-//     and then recorded at the arbiter; only then may either claim again.
+//  1. The node saves the start of the tiebreak and permanently leaves Raft in this cluster
+//     incarnation. It casts no vote and accepts no entry, even after a restart. An entry needs
+//     both voters, so nothing more can be committed.
+//  2. The node waits until every earlier lease has expired.
+//  3. The node claims the cluster with a compare-and-set at the arbiter, which raises the
+//     incarnation from k to k+1 and marks the node as alone. If the response is lost, the node
+//     reads the record again.
+//  4. The winner turns its log into that of a one-voter cluster in incarnation k+1, and evicts
+//     the other voter. A node that has not won stays out of Raft and only reads.
+//  5. The other node rejoins with an empty log. Its vote is first committed on both nodes and
+//     then recorded at the arbiter. Only then may either node claim again.
 //
-// Every acknowledged entry was on both voters, so the winner's log has it.
-//
-// Cluster row: node and the tests import it; it imports internal/env and
-// internal/fault only.
+// Every acknowledged entry was on both voters, so the winner's log contains it.
 package race
 
 import (
@@ -30,19 +28,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Record is all that an arbiter holds for a cluster. It changes by compare-and-set
-// only. The zero Record is "none": nobody can claim what was never set up, or was
-// lost by the arbiter.
+// Record is the arbiter's entire state for a cluster. It changes only by compare-and-set. The zero
+// Record means "no record". No node can claim a record that was never created or that the arbiter
+// has lost.
 type Record struct {
-	Cluster     string `json:"cluster"`     // uuid
-	Incarnation uint64 `json:"incarnation"` // of the cluster: +1 with each race that was won
-	// Alone is the only node that may claim the next incarnation. Empty: either voter
-	// may, because both have every acknowledged entry.
+	Cluster     string `json:"cluster"`     // UUID
+	Incarnation uint64 `json:"incarnation"` // cluster incarnation; +1 with each tiebreak that is won
+	// Alone is the only node that may claim the next incarnation. If it is empty, either voter may,
+	// because both have every acknowledged entry.
 	Alone string `json:"alone,omitempty"`
-	// Closed: nobody may. Other nodes vote, or the voters do not know this arbiter yet.
+	// Closed reports that no node may claim. Either the set of voters is different, or the voters
+	// do not know this arbiter yet.
 	Closed bool `json:"closed,omitempty"`
-	// Serial rises with every change, so that a swap which comes late never finds by
-	// chance what it was to replace.
+	// Serial rises with every change, so that a delayed swap can never match the record by
+	// coincidence.
 	Serial uint64 `json:"serial"`
 }
 
@@ -63,13 +62,13 @@ type Verdict int
 
 // The verdicts.
 const (
-	Blocked Verdict = iota // nobody may claim, or only the other
-	Free                   // we may claim
-	Ours                   // we have won
-	Theirs                 // the other has won
+	Blocked Verdict = iota // no node may claim, or only the other voter
+	Free                   // this node may claim
+	Ours                   // this node has won
+	Theirs                 // the other voter has won
 )
 
-// Judge reads a record for node me, whose log is of incarnation k.
+// Judge returns what the record means for node me, whose Raft log belongs to cluster incarnation k.
 func (r Record) Judge(cluster, me string, k uint64) Verdict {
 	switch {
 	case r.Cluster != cluster:
@@ -84,12 +83,12 @@ func (r Record) Judge(cluster, me string, k uint64) Verdict {
 	return Free
 }
 
-// Claim is the record that makes me the winner over r.
+// Claim returns the successor of r that makes me the winner.
 func (r Record) Claim(me string) Record {
 	return Record{Cluster: r.Cluster, Incarnation: r.Incarnation + 1, Alone: me, Serial: r.Serial + 1}
 }
 
-// Change gives want as the successor of r, and whether there is anything to change.
+// Change returns want as the successor of r, and reports whether it differs from r.
 func (r Record) Change(want Record) (Record, bool) {
 	want.Serial = r.Serial
 	if want == r {
@@ -99,9 +98,9 @@ func (r Record) Change(want Record) (Record, bool) {
 	return want, true
 }
 
-// Standing is the record that fits a cluster in incarnation k with these voters.
-// settled tells that the last change of voters is committed by all of them and that
-// each has this arbiter on disk; before that two voters are Closed. me leads.
+// Standing returns the record for a cluster in incarnation k with the given number of voters and
+// the leader me. settled reports that all voters have committed the last change of voters and have
+// stored this arbiter on disk. Until then, the record for two voters is Closed.
 func Standing(cluster, me string, k uint64, voters int, settled bool) Record {
 	r := Record{Cluster: cluster, Incarnation: k}
 	switch {
@@ -113,78 +112,80 @@ func Standing(cluster, me string, k uint64, voters int, settled bool) Record {
 	return r
 }
 
-// Phase is how far a node is in a race.
+// Phase is a node's progress in a tiebreak.
 type Phase string
 
 // The phases.
 const (
-	Voting Phase = ""       // takes part in the log
-	Racing Phase = "racing" // shut for good under Incarnation
-	Won    Phase = "won"    // its log is to become that of incarnation Next
-	Rejoin Phase = "rejoin" // another's log is the cluster's: ours is to be set aside for incarnation Next
+	Voting Phase = ""       // participates in Raft
+	Racing Phase = "racing" // has permanently left Raft in cluster incarnation Incarnation
+	Won    Phase = "won"    // its log will become the log of incarnation Next
+	Rejoin Phase = "rejoin" // its log will be set aside for another node's log, in incarnation Next
 )
 
-// State is what a node must not forget: it is on disk before it is acted on.
+// State is a node's persistent tiebreak state. It must be on disk before the node acts on it.
 type State struct {
-	Incarnation uint64 `json:"incarnation"` // of the cluster, as of the log here
+	Incarnation uint64 `json:"incarnation"` // cluster incarnation of the local Raft log
 	Phase       Phase  `json:"phase,omitempty"`
 	Next        uint64 `json:"next,omitempty"`
 }
 
-// Config is what a Racer is made of.
+// Config configures a Racer.
 type Config struct {
-	Cluster  string // uuid
+	Cluster  string // UUID
 	Me       string
-	Patience time.Duration // without a quorum before the arbiter is asked at all
+	Patience time.Duration // time without a quorum before the arbiter is contacted
 }
 
-// Seen is what a node sees at one moment.
+// Seen holds a node's observations at one moment.
 type Seen struct {
 	Now     env.Boot
-	Pair    bool     // the log's newest configuration has two voters, and we are one
-	Quorate bool     // we hold a node lease: a leader proved that a majority follows
-	Touch   bool     // the other voter answered lately, or we were not listening ourselves
-	Shut    env.Boot // since when our part in Raft is shut; 0: it is open
-	// Leases is how long after Shut a lease that was given before can still run, with the
-	// margin for clock rates.
+	Pair    bool     // the newest Raft configuration has two voters, including this node
+	Quorate bool     // this node holds a lease, so a leader has verified its majority
+	Touch   bool     // the other voter responded recently, or this node was stalled
+	Shut    env.Boot // when this node left Raft; 0 if it still participates
+	// Leases is how long after Shut an earlier lease can remain valid, including the margin for
+	// clock rates.
 	Leases time.Duration
-	// Answer is what the arbiter answered to the last Read or Swap, once; nil: nothing.
+	// Answer is the arbiter's response to the last Read or Swap, or nil if there is none. Each
+	// response is passed only once.
 	Answer *Record
 }
 
-// Act is what to do next; at most one of the first four is set. None means to look
-// again later.
+// Act is the next action. At most one of the first four fields is set. If none is set, the caller
+// checks again later.
 type Act struct {
-	Save *State // write this down; then Step again
-	Shut bool   // shut our part in Raft: no vote, no entry, and nothing of ours is sent
-	Read bool   // ask the arbiter for its record
+	Save *State // persist this state, then call Step again
+	Shut bool   // leave Raft: cast no vote, accept no entry, send nothing
+	Read bool   // read the record from the arbiter
 	Swap *Swap  // compare-and-set at the arbiter
 	Why  string // one line for status
 }
 
-// Swap is a compare-and-set: New takes the place of Old. The arbiter answers with
-// what stands then.
+// Swap is a compare-and-set that replaces Old with New. The arbiter responds with the resulting
+// record.
 type Swap struct{ Old, New Record }
 
-// Racer is one node's part in the race.
+// Racer is one node's state machine for the tiebreak.
 type Racer struct {
 	cfg   Config
 	state State
-	// met: we held a lease since this process began. Who starts without ever meeting the
-	// other may go on alone only if the arbiter says that it was alone before: after a
-	// power cut of both each would put the other out.
+	// met reports that this node has held a lease since the process started. A node that has not
+	// reached the other voter since its start may continue alone only if the arbiter shows that it
+	// was alone before. Otherwise, after a power failure of both nodes, each would try to evict the
+	// other.
 	met   bool
-	lost  env.Boot // since when we hold no lease
+	lost  env.Boot // since when this node has had no lease
 	alone bool     // lost is set
 }
 
-// New makes a Racer that goes on from what was written down.
+// New returns a Racer that resumes from the saved state s.
 func New(cfg Config, s State) *Racer { return &Racer{cfg: cfg, state: s} }
 
-// State is what was last to be written down.
+// State returns the state that Step last requested to be saved, or else the initial state.
 func (r *Racer) State() State { return r.state }
 
-// Step says what to do next.
+// Step returns the next action.
 func (r *Racer) Step(in Seen) Act {
 	switch r.state.Phase {
 	case Voting:
@@ -208,8 +209,8 @@ func (r *Racer) vote(in Seen) Act {
 	if in.Now.Sub(r.lost) < r.cfg.Patience {
 		return Act{Why: "the other voter does not answer"}
 	}
-	// The arbiter is asked before the race is entered: as long as it is silent too, the
-	// two can still find each other again and go on as if nothing had been.
+	// Read the arbiter before entering the tiebreak. While the arbiter is unreachable too, the two
+	// voters can still reconnect and continue as if nothing had happened.
 	if in.Answer == nil {
 		return Act{Read: true, Why: "neither the other voter nor the arbiter answers"}
 	}
@@ -242,8 +243,8 @@ func (r *Racer) race(in Seen) Act {
 	a := *in.Answer
 	switch a.Judge(r.cfg.Cluster, r.cfg.Me, r.state.Incarnation) {
 	case Free:
-		// A claim whose answer was lost is first read back; it is repeated only while the
-		// record stands as it was, so it can win no more than once.
+		// If the response to a claim is lost, the record is read again first. The claim is repeated
+		// only if the record is unchanged, so it can win at most once.
 		return Act{Swap: &Swap{a, a.Claim(r.cfg.Me)}, Why: "racing for the arbiter"}
 	case Ours:
 		r.state.Phase, r.state.Next = Won, a.Incarnation
