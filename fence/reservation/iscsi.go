@@ -12,11 +12,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// nexus is the initiator.Config.Path of our own sessions: with that of a program on
-// this node, a login would end the program's session (RFC 7143 §6.3.5).
+// nexus is the initiator.Config.Path of the agent's own sessions. If the agent used the same path
+// as an application on this node, its login would terminate the application's session (RFC 7143
+// §6.3.5).
 const nexus = 0xF5
 
-// check tells whether a disk's name can be used, without touching it.
+// check validates the name of a disk without accessing the disk.
 func (a *Agent) check(name string, params map[string]string) error {
 	if strings.HasPrefix(name, "iscsi://") {
 		_, _, err := a.login(name, params)
@@ -44,8 +45,9 @@ func (a *Agent) open(ctx context.Context, name string, params map[string]string)
 		return nil, err
 	}
 	d := &disk{name: name, paths: []path{session{s, u.LUN}}}
-	// Programs of this node that write over sessions of their own are another nexus.
-	// Theirs is registered only if it is not: the login ends a session that they have.
+	// Applications on this node that write through their own sessions use another nexus. Register
+	// that nexus only if it is not registered yet, because the login terminates their current
+	// session.
 	own := scsi.TransportID{Name: iscsi.NormalizeName(a.cfg.Initiator), ISID: initiator.FixedISID(a.cfg.Initiator, u.Target, 0), HasISID: true}
 	d.others = func(ctx context.Context, register func(path) error) error {
 		b, err := d.readIn(ctx, scsi.SAReadFullStatus)
@@ -65,7 +67,7 @@ func (a *Agent) open(ctx context.Context, name string, params map[string]string)
 	return d, nil
 }
 
-// login is where and as whom a URL is logged in to.
+// login returns the parsed URL and the initiator configuration for logging in to it.
 func (a *Agent) login(name string, params map[string]string) (*initiator.URL, initiator.Config, error) {
 	cfg := initiator.Config{InitiatorName: a.cfg.Initiator, Path: nexus}
 	u, err := initiator.ParseURL(name)

@@ -1,18 +1,16 @@
-// Package reservation is the built-in fence agent scsi: it fences with SCSI
-// persistent reservations in the manner of fence_scsi, without
-// a program. Every node registers a key of its own with a disk, one of them reserves
-// it for registrants only, and who is to be fenced loses its key.
+// Package reservation implements the built-in fence agent "scsi". Like fence_scsi, it fences with
+// SCSI persistent reservations, but it needs no external program. Every node registers its own key
+// with a disk, one node reserves the disk for registrants only, and fencing removes the victim's
+// key.
 //
-// Keys are those of fence_scsi with key_value=hash, so one disk may be fenced by both.
-// What differs: a node whose own key is gone fences nobody, because it was fenced
-// itself; a disk through dm-multipath is registered over each of its paths; and disks
-// may be iscsi:// URLs, for nodes whose kernel does not have them.
+// The keys match those of fence_scsi with key_value=hash, so both agents can be used on the same
+// disk. There are three differences. A node whose own key is missing refuses to fence, because it
+// has been fenced itself. A dm-multipath disk is registered through each of its paths. A disk may
+// be an iscsi:// URL, for nodes whose kernel does not have the disk attached.
 //
-// The limit of this kind of fence lies in the standard: a REGISTER of the victim that
-// is still on its way when the key is removed gives the key back. So nodes register
-// only under their lease, and the cut at the targets stays the first method.
-//
-// Cluster row: node puts it into fence/agent; it imports that and the initiator.
+// This kind of fencing has a limitation that follows from the standard. If a REGISTER from the
+// victim is still in flight when its key is removed, the REGISTER restores the key. So nodes
+// register only while they hold a lease, and target-level fencing remains the first method.
 package reservation
 
 import (
@@ -32,17 +30,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Name of the agent in a fence device.
+// Name is the agent name that fence devices use.
 const Name = "scsi"
 
-// Config says for whom the agent acts.
+// Config identifies the node for which the agent acts.
 type Config struct {
-	Cluster   string // its name is half of every key
-	Node      string // this node, whose key acts
-	Initiator string // this node's name at iSCSI targets; only iscsi:// needs it
+	Cluster   string // cluster name, which determines half of every key
+	Node      string // this node, whose key is used for commands
+	Initiator string // this node's initiator name; needed only for iscsi:// disks
 }
 
-// Agent implements agent.Builtin. It may be used by many goroutines.
+// Agent implements agent.Builtin. It is safe for concurrent use.
 type Agent struct {
 	cfg  Config
 	meta *agent.Metadata
@@ -57,7 +55,7 @@ const metadata = `<resource-agent name="scsi" shortdesc="SCSI persistent reserva
 <parameter name="plug" obsoletes="port"><content type="string"/><shortdesc>the node</shortdesc></parameter>
 </parameters><actions><action name="on" on_target="1" automatic="1"/><action name="off"/><action name="status"/><action name="monitor"/><action name="metadata"/><action name="validate-all"/></actions></resource-agent>`
 
-// New makes the agent. It opens nothing.
+// New returns the agent. It opens no disk.
 func New(cfg Config) (*Agent, error) {
 	m, err := agent.ParseMetadata([]byte(metadata))
 	if err != nil {
@@ -69,8 +67,8 @@ func New(cfg Config) (*Agent, error) {
 // Metadata implements agent.Builtin.
 func (a *Agent) Metadata() *agent.Metadata { return a.meta }
 
-// Key is a node's reservation key: the first four hexadecimal digits of the MD5 of the
-// cluster's name, then four of the node's.
+// Key returns a node's reservation key: the first four hexadecimal digits of the MD5 hash of the
+// cluster name, followed by the first four of the hash of the node name.
 func Key(cluster, node string) uint64 {
 	half := func(s string) string {
 		h := md5.Sum([]byte(s)) //nolint:gosec // see the import
@@ -98,7 +96,7 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 		return fmt.Errorf("%s has this node's own key %#x", node, key)
 	}
 	var errs []error
-	with := 0 // disks that have the node's key
+	with := 0 // number of disks that have the node's key
 	for _, name := range names {
 		if act == agent.ValidateAll {
 			errs = append(errs, a.check(name, params))
@@ -118,7 +116,8 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 				return err
 			}
 		})
-		// The others are cut off all the same: the less a lost node reaches the better.
+		// Continue with the other disks, because a lost node should reach as few of them as
+		// possible.
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
@@ -143,15 +142,15 @@ func (a *Agent) each(ctx context.Context, name string, params map[string]string,
 // disk is one logical unit.
 type disk struct {
 	name string
-	// paths are its I_T nexuses of this node; every one has a registration of its own.
+	// paths are this node's I_T nexuses to the disk. Each has its own registration.
 	paths []path
-	// others registers the key for further nexuses of this node, where there are any.
+	// others, if not nil, registers the key for this node's additional nexuses.
 	others func(ctx context.Context, register func(path) error) error
 }
 
-// path is one I_T nexus. exec returns the bytes read; a status other than GOOD is an
-// *initiator.StatusError, every other error means that nobody knows what became of the
-// command.
+// path is one I_T nexus. exec returns the number of bytes read. A status other than GOOD is
+// returned as an *initiator.StatusError. Any other error means that the outcome of the command is
+// unknown.
 type path interface {
 	exec(ctx context.Context, c *scsi.CDB, out, in []byte) (int, error)
 	close() error
@@ -165,8 +164,8 @@ func (d *disk) close() error {
 	return errors.Join(errs...)
 }
 
-// admit registers the key of this node over all paths, and reserves the disk for
-// registrants if nobody has.
+// admit registers this node's key through all paths. If the disk has no reservation, it reserves
+// the disk for registrants only.
 func (d *disk) admit(ctx context.Context, key uint64, aptpl string, out io.Writer) error {
 	register := func(p path) error { return register(ctx, p, key, aptpl) }
 	for _, p := range d.paths {
@@ -182,7 +181,7 @@ func (d *disk) admit(ctx context.Context, key uint64, aptpl string, out io.Write
 	typ, err := d.reserved(ctx)
 	if err == nil && typ == 0 {
 		err = reserveOut(ctx, d.paths[0], scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, &scsi.PROut{Key: key})
-		if err == nil || errors.Is(err, initiator.ErrReservation) { // another node was quicker
+		if err == nil || errors.Is(err, initiator.ErrReservation) { // another node may have reserved it first
 			typ, err = d.reserved(ctx)
 		}
 	}
@@ -202,7 +201,7 @@ func (d *disk) admit(ctx context.Context, key uint64, aptpl string, out io.Write
 	return err
 }
 
-// fence removes the victim's key and aborts what it has in flight.
+// fence removes the victim's key and aborts the victim's in-flight commands.
 func (d *disk) fence(ctx context.Context, mine, victim uint64, aptpl string, out io.Writer) error {
 	keys, err := d.keys(ctx)
 	if err != nil {
@@ -211,9 +210,9 @@ func (d *disk) fence(ctx context.Context, mine, victim uint64, aptpl string, out
 	if !slices.Contains(keys, mine) {
 		return fmt.Errorf("this node's own key %#x is not registered: it was fenced itself, or never unfenced (clusteradm fence unfence)", mine)
 	}
-	// The path may have another nexus than at the unfencing. And this command waits for
-	// what an earlier PREEMPT AND ABORT whose answer was lost still has to abort: a disk
-	// does one PERSISTENT RESERVE OUT after the other.
+	// Register again, because the path may have a different nexus than during unfencing. The
+	// command also waits until an earlier PREEMPT AND ABORT whose response was lost has finished
+	// aborting, because a disk processes PERSISTENT RESERVE OUT commands one at a time.
 	if err := register(ctx, d.paths[0], mine, aptpl); err != nil {
 		return err
 	}
@@ -254,7 +253,7 @@ func reserveOut(ctx context.Context, p path, sa int, typ scsi.PRType, list *scsi
 	return err
 }
 
-// readIn runs a PERSISTENT RESERVE IN over the first path that answers.
+// readIn runs a PERSISTENT RESERVE IN through the first path that responds.
 func (d *disk) readIn(ctx context.Context, sa int) (b []byte, err error) {
 	for _, p := range d.paths {
 		buf := make([]byte, 32<<10)
@@ -279,7 +278,7 @@ func (d *disk) keys(ctx context.Context) ([]uint64, error) {
 	return keys, err
 }
 
-// reserved is the type of the reservation, 0 without one.
+// reserved returns the type of the reservation, or 0 if there is none.
 func (d *disk) reserved(ctx context.Context) (scsi.PRType, error) {
 	b, err := d.readIn(ctx, scsi.SAReadReservation)
 	if err != nil {
@@ -289,7 +288,8 @@ func (d *disk) reserved(ctx context.Context) (scsi.PRType, error) {
 	return typ, err
 }
 
-// do runs a command and repeats it as long as the disk says that it did not do it.
+// do runs a command, and retries while the disk reports a temporary condition under which it did
+// not execute the command.
 func do(ctx context.Context, p path, c *scsi.CDB, out, in []byte) (int, error) {
 	for attentions := 0; ; {
 		n, err := p.exec(ctx, c, out, in)

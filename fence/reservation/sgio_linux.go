@@ -16,10 +16,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// sgTimeout bounds one command: the kernel then aborts it, and the call returns.
+// sgTimeout limits one command. After the timeout the kernel aborts the command and the call
+// returns.
 const sgTimeout = 10 * time.Second
 
-// kernel is a disk of this host's kernel over one path.
+// kernel is one path to a disk that is attached to this node's kernel.
 type kernel struct{ f *os.File }
 
 func openKernel(name string) (*disk, error) {
@@ -42,8 +43,8 @@ func openKernel(name string) (*disk, error) {
 	return d, nil
 }
 
-// under lists the disks below a device mapper's one, which for dm-multipath are the
-// paths; another disk is its own.
+// under returns the disks beneath a device-mapper device, which for dm-multipath are its paths. For
+// any other device it returns the device itself.
 func under(sys, dev string) ([]string, error) {
 	if !strings.HasPrefix(dev, "dm-") {
 		return []string{dev}, nil
