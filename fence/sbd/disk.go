@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/rawdev"
 )
 
-// File is what a disk is read from and written to. Reads and writes are of whole
-// sectors in memory aligned to 4096; a write is durable when it returns.
+// File is the storage behind a Disk. Reads and writes cover whole sectors and use buffers that are
+// aligned to 4096 bytes. A write is durable when it returns.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
@@ -32,8 +32,8 @@ type Disk struct {
 	sector int
 }
 
-// Open opens a block device past the page cache, so that two nodes see each
-// other's writes, or, for tests and tools, a regular file.
+// Open opens a block device, bypassing the page cache so that nodes see each other's writes. For
+// tests and tools it also accepts a regular file.
 func Open(path string, write bool) (*Disk, error) {
 	f, sector, err := rawdev.Open(path, write)
 	if errors.Is(err, rawdev.ErrKind) {
@@ -44,7 +44,7 @@ func Open(path string, write bool) (*Disk, error) {
 	}
 	if sector == 0 {
 		sector = 512
-		// An image of a device has the sectors of that device.
+		// An image file has the sector size of the device that it came from.
 		b := make([]byte, headerSize)
 		if _, err := f.ReadAt(b, 0); err == nil {
 			if h, err := ParseHeader(b); err == nil {
@@ -55,10 +55,10 @@ func Open(path string, write bool) (*Disk, error) {
 	return NewDisk(f, path, sector), nil
 }
 
-// NewDisk takes an open file with the given sector size. path is for messages.
+// NewDisk returns a Disk for an open file with the given sector size. path is used in messages.
 func NewDisk(f File, path string, sector int) *Disk { return &Disk{f, path, sector} }
 
-// Path is the name that the disk was opened with.
+// Path returns the name that the disk was opened with.
 func (d *Disk) Path() string { return d.path }
 
 // Close closes the file.
@@ -82,8 +82,8 @@ func (d *Disk) write(sector int, b []byte) error {
 	return nil
 }
 
-// put writes a sector and reads it back, as sbd does: a message that is not there
-// would be taken for a death.
+// put writes a sector and reads it back, as sbd does. If a message were silently lost, its
+// recipient would wrongly count as dead.
 func (d *Disk) put(sector int, b []byte) error {
 	if err := d.write(sector, b); err != nil {
 		return err
@@ -114,9 +114,9 @@ func (d *Disk) Header() (Header, error) {
 	return h, nil
 }
 
-// Create makes the header and empty slots. Whatever was on the device is lost, so
-// a device whose first sectors are not zero needs overwrite. The header is written
-// last: before it there is no sbd device.
+// Create writes the header and empty slots. This destroys the device's contents, so overwrite is
+// required unless the first sectors are zero. The header is written last, so the disk is not a
+// valid sbd device until it is complete.
 func (d *Disk) Create(t Timeouts, id uuid.UUID, overwrite bool) (Header, error) {
 	if err := t.Validate(); err != nil {
 		return Header{}, fmt.Errorf("create sbd device %s: %w", d.path, err)
@@ -152,7 +152,7 @@ func (d *Disk) Create(t Timeouts, id uuid.UUID, overwrite bool) (Header, error) 
 func slotSector(n int) int { return 1 + 2*n }
 func boxSector(n int) int  { return 2 + 2*n }
 
-// List reads all slots that belong to nodes.
+// List returns all allocated slots.
 func (d *Disk) List() ([]Slot, error) {
 	h, err := d.Header()
 	if err != nil {
@@ -177,7 +177,7 @@ func (d *Disk) List() ([]Slot, error) {
 	return out, nil
 }
 
-// Mailbox reads the mailbox of a slot.
+// Mailbox returns the message in a slot's mailbox and its sender.
 func (d *Disk) Mailbox(slot int) (Message, string, error) {
 	b, err := d.read(boxSector(slot))
 	if err != nil {
@@ -187,7 +187,7 @@ func (d *Disk) Mailbox(slot int) (Message, string, error) {
 	return Message(int8(r.tag)), r.name, nil
 }
 
-// Lookup gives the slot of a node. Names are compared as sbd does, without case.
+// Lookup returns the slot of a node. Like sbd, it compares names case-insensitively.
 func (d *Disk) Lookup(node string) (int, error) {
 	l, err := d.List()
 	if err != nil {
@@ -201,9 +201,9 @@ func (d *Disk) Lookup(node string) (int, error) {
 	return 0, fmt.Errorf("%s on %s: %w", node, d.path, ErrNoSlot)
 }
 
-// Allocate gives the node a slot, or finds the one it has. A fresh slot counts
-// after the allocation timeout, when it is still ours: another node may have
-// written the same slot at the same time.
+// Allocate returns the node's slot, allocating one if necessary. A new slot counts only if it still
+// belongs to the node after the allocation timeout, because another node may have written the same
+// slot concurrently.
 func (d *Disk) Allocate(ctx context.Context, clock env.Clock, node string) (int, error) {
 	if err := CheckName(node); err != nil {
 		return 0, fmt.Errorf("allocate slot on %s: %w", d.path, err)
@@ -230,7 +230,7 @@ func (d *Disk) Allocate(ctx context.Context, clock env.Clock, node string) (int,
 		if free < 0 {
 			return 0, fmt.Errorf("allocate slot for %s on %s: %w", node, d.path, ErrFull)
 		}
-		// An old message in a new slot would end its new owner.
+		// Clear the mailbox first, because a stale message would kill the slot's new owner.
 		if err := d.put(boxSector(free), block.Alloc(d.sector)); err != nil {
 			return 0, err
 		}
@@ -242,14 +242,14 @@ func (d *Disk) Allocate(ctx context.Context, clock env.Clock, node string) (int,
 		if err := clock.Sleep(ctx, h.Timeouts.Allocate); err != nil {
 			return 0, fmt.Errorf("allocate slot for %s on %s: %w", node, d.path, err)
 		}
-		// Lost to another node: the search begins anew and finds another slot.
+		// If another node took the slot, the next iteration finds a different one.
 	}
 }
 
-// Join gets the node a slot on each disk before it becomes a member. With fresh,
-// that is after a boot, what lies in its mailboxes is older than this kernel and is
-// cleared; a process that was only restarted must leave it, for it may be its end.
-// It returns the slot numbers and the messages that were found, by disk.
+// Join allocates a slot for the node on each disk before the node becomes a member. Set fresh after
+// a boot. Any message in the mailboxes then predates this kernel and is cleared. A process that was
+// only restarted must keep the messages, because one of them may be fencing the node. Join returns
+// the slot number and the message found for each disk.
 func Join(ctx context.Context, clock env.Clock, disks []*Disk, node string, fresh bool) (slots []int, found []Message, err error) {
 	for _, d := range disks {
 		n, err := d.Allocate(ctx, clock, node)
@@ -270,11 +270,13 @@ func Join(ctx context.Context, clock env.Clock, disks []*Disk, node string, fres
 	return slots, found, nil
 }
 
-// Leave gives the node's slots up, before its watchdog is stopped: without a watch a
-// message proves nothing, and without a slot nobody can send one. A deadly message
-// that came before is returned, and then the watchdog must not be stopped: whoever
-// sent it counts this node dead after msgwait. The sender looks at the slot after it
-// wrote (Fence), we read the mailbox after the slot is free: one of us sees the other.
+// Leave releases the node's slots, and must be called before its watchdog is stopped. A message to
+// an unwatched mailbox proves nothing, and without a slot no message can be sent.
+//
+// If a fatal message has already arrived, Leave returns it. The watchdog must then keep running,
+// because the sender counts this node as dead after msgwait. The sender checks the slot after
+// writing the message (Fence), and Leave reads the mailbox after giving up the slot, so at least
+// one of them sees the other's write.
 func Leave(disks []*Disk, slots []int, node string) (Message, string, error) {
 	var ours []int
 	for i, d := range disks {
@@ -285,7 +287,7 @@ func Leave(disks []*Disk, slots []int, node string) (Message, string, error) {
 		if r := parseRecord(b); r.tag == 0 || !strings.EqualFold(r.name, node) {
 			continue
 		}
-		// Not free yet: who allocates a free slot clears its mailbox.
+		// Do not free the slot yet, because a node that allocates a free slot clears its mailbox.
 		b = block.Alloc(d.sector)
 		record{1, leaving}.encode(b)
 		if err := d.put(slotSector(slots[i]), b); err != nil {
@@ -310,11 +312,11 @@ func Leave(disks []*Disk, slots []int, node string) (Message, string, error) {
 	return Clear, "", nil
 }
 
-// leaving is the owner of a slot that is being given up. No node is called so.
+// leaving is the owner name of a slot that is being released. It is not a valid node name.
 const leaving = "-"
 
-// Send writes a message into a node's mailbox and returns when it is durable.
-// That is no proof of anything: see Fence.
+// Send writes a message to a node's mailbox and returns when the message is durable. That alone
+// does not confirm a fence; see Fence.
 func (d *Disk) Send(node, from string, m Message) error {
 	if m < Clear || m > CrashDump {
 		return fmt.Errorf("send to %s on %s: %w: message %d", node, d.path, ErrParam, m)
@@ -335,10 +337,12 @@ func (d *Disk) setMailbox(slot int, from string, m Message) error {
 	return d.put(boxSector(slot), b)
 }
 
-// Fence sends a deadly message through one to three devices and waits until it is
-// proof: the longest msgwait of the devices. More than half of them must take it;
-// the victim needs as many to stay alive. A victim without a slot does not watch. The end of ctx before the proof is an
-// error, and so is a device whose msgwait proves nothing.
+// Fence sends a fatal message through one to three devices, and then waits for the longest msgwait
+// of the devices, after which the victim counts as fenced. More than half of the devices must
+// accept the message, so that it is on at least one device that the victim needs to stay alive. A
+// device counts as failed if the victim has no slot there, which means that it is not watching, or
+// if the device's msgwait is too short. Fence also returns an error if ctx is canceled before
+// msgwait has elapsed.
 func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from string, m Message) error {
 	if !m.Kills() {
 		return fmt.Errorf("fence %s: %w: message %s does not end a node", victim, ErrParam, m)
@@ -353,7 +357,7 @@ func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from str
 		wait time.Duration
 		err  error
 	}
-	// Side by side: a device that hangs must not keep the message from the others.
+	// Write concurrently, so that a hung device does not keep the message from the other devices.
 	ch := make(chan outcome, len(disks))
 	for _, d := range disks {
 		go func() {
@@ -365,7 +369,8 @@ func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from str
 				err = d.Send(victim, from, m)
 			}
 			if err == nil {
-				// Whoever left meanwhile (Leave) may not have seen the message.
+				// A victim that released its slot in the meantime (Leave) may have missed the
+				// message.
 				_, err = d.Lookup(victim)
 			}
 			ch <- outcome{h.Timeouts.MsgWait, err}
@@ -375,8 +380,8 @@ func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from str
 	var errs []error
 	taken := 0
 	for range disks {
-		// Every writer is waited for: a message written after we gave up would end a
-		// healthy node.
+		// Wait for every writer, because a message that is written after Fence has given up could
+		// kill a healthy node.
 		o := <-ch
 		if o.err != nil {
 			errs = append(errs, o.err)

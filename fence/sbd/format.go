@@ -1,14 +1,14 @@
-// Package sbd is fencing by a message through a shared disk, in the on-disk format
-// of ClusterLabs' sbd, so that a node can be stopped by either stack: sbd reads
-// what we write and the other way round. It needs no network, only a LUN.
+// Package sbd implements fencing by a message on a shared disk. It uses the on-disk format of
+// ClusterLabs sbd, so either stack can fence a node: sbd reads what this package writes, and vice
+// versa. The method needs only a shared LUN and no network.
 //
-// The disk is a row of sectors of the device's own sector size S (512 or 4096):
+// The disk is a sequence of sectors of the device's sector size S (512 or 4096):
 //
 //	sector 0          header
-//	sector 1 + 2n     slot n: who it belongs to
-//	sector 2 + 2n     mailbox of slot n: what its owner is told
+//	sector 1 + 2n     slot n: name of its owner
+//	sector 2 + 2n     mailbox of slot n: message to its owner
 //
-// header, numbers big-endian (measured):
+// The header has this layout, with big-endian numbers (as measured):
 //
 //	 0  8  "SBD_SBD_"
 //	 8  1  version, 2
@@ -21,18 +21,17 @@
 //	32  1  minor version, 1
 //	33 16  UUID
 //
-// slot:    0 1 in use; 1 64 name, zero-terminated
-// mailbox: 0 1 message; 1 64 sender's name, zero-terminated
+// Slots and mailboxes have this layout:
 //
-// The format is frozen: others read it.
+//	slot:     0  1  in use;   1 64  name, zero-terminated
+//	mailbox:  0  1  message;  1 64  sender's name, zero-terminated
 //
-// A message is proof only together with time. The victim reads its mailbox every
-// loop timeout and ends, or it cannot read it and its watchdog ends it; both have
-// happened after msgwait, which must be at least twice the watchdog timeout
-// (sbd(8)). There is no acknowledgement.
+// The format must not change, because other programs read it.
 //
-// Cluster row: node and cli may import it; it imports package block (for memory) and
-// internal leaves.
+// A message confirms a fence only after enough time has passed, and there is no acknowledgment. The
+// victim reads its mailbox once per loop timeout and then stops itself. If it cannot read the
+// mailbox, its watchdog resets it. One of the two has happened after msgwait, which must be at
+// least twice the watchdog timeout (sbd(8)).
 package sbd
 
 import (
@@ -58,7 +57,7 @@ const (
 	headerSize = 49
 )
 
-// Errors. ErrFormat is a disk that holds no header, or another version.
+// Errors. ErrFormat means that the disk has no sbd header, or a header of another version.
 var (
 	ErrFormat  = errors.New("no sbd header")
 	ErrInUse   = errors.New("the device is not empty")
@@ -70,7 +69,7 @@ var (
 	ErrMsgWait = errors.New("msgwait must be at least twice the watchdog timeout")
 )
 
-// Message is what a mailbox holds. The numbers are sbd's and frozen.
+// Message is the content of a mailbox. The numbers are defined by sbd and must not change.
 type Message int8
 
 // The messages.
@@ -85,7 +84,7 @@ const (
 
 var messages = [...]string{"clear", "test", "reset", "off", "exit", "crashdump"}
 
-// String is sbd's word for the message.
+// String returns sbd's name for the message.
 func (m Message) String() string {
 	if m < 0 || int(m) >= len(messages) {
 		return fmt.Sprintf("undefined (%d)", int8(m))
@@ -93,7 +92,7 @@ func (m Message) String() string {
 	return messages[m]
 }
 
-// ParseMessage reads sbd's word for a message.
+// ParseMessage returns the message with the given sbd name.
 func ParseMessage(s string) (Message, error) {
 	for i, w := range messages {
 		if w == s {
@@ -103,21 +102,21 @@ func ParseMessage(s string) (Message, error) {
 	return 0, fmt.Errorf("%w: message %q: use test, reset, off, crashdump, clear or exit", ErrParam, s)
 }
 
-// Kills tells whether the message ends the node that reads it.
+// Kills reports whether the message is fatal to the node that reads it.
 func (m Message) Kills() bool { return m == Reset || m == Off || m == CrashDump }
 
-// Timeouts of a device, in whole seconds on disk.
+// Timeouts holds the timeouts of a device. They are stored on disk in whole seconds.
 type Timeouts struct {
-	Watchdog time.Duration // a node whose watchdog is not petted so long is reset by it
-	Allocate time.Duration // wait before a fresh slot counts as ours
-	Loop     time.Duration // between two reads of the own mailbox
-	MsgWait  time.Duration // after which a delivered message is proof
+	Watchdog time.Duration // the watchdog resets a node that has not petted it for this long
+	Allocate time.Duration // wait before a newly allocated slot counts as owned
+	Loop     time.Duration // interval at which a node reads its mailbox
+	MsgWait  time.Duration // time after delivery until the victim counts as fenced
 }
 
-// DefaultTimeouts are sbd's.
+// DefaultTimeouts are the defaults of sbd.
 var DefaultTimeouts = Timeouts{Watchdog: 5 * time.Second, Allocate: 2 * time.Second, Loop: time.Second, MsgWait: 10 * time.Second}
 
-// Validate checks what the proof rests on.
+// Validate checks the constraints on which the fencing guarantee depends.
 func (t Timeouts) Validate() error {
 	for _, x := range []struct {
 		name string
@@ -178,7 +177,7 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// Dump is the text of "sbd -d DEVICE dump".
+// Dump returns the output of "sbd -d DEVICE dump".
 func (h Header) Dump(device string) string {
 	s := func(d time.Duration) int64 { return int64(d / time.Second) }
 	return fmt.Sprintf("==Dumping header on disk %s\nHeader version     : %d.%d\nUUID               : %s\nNumber of slots    : %d\nSector size        : %d\n"+
@@ -194,7 +193,7 @@ type Slot struct {
 	From    string
 }
 
-// ListText is the text of "sbd -d DEVICE list".
+// ListText returns the output of "sbd -d DEVICE list".
 func ListText(slots []Slot) string {
 	var b strings.Builder
 	for _, s := range slots {
@@ -222,8 +221,8 @@ func parseRecord(b []byte) record {
 	return record{b[0], string(name)}
 }
 
-// CheckName tells whether a node's name can be written into a slot. sbd would cut
-// a longer one and two nodes could share a mailbox.
+// CheckName returns an error unless a node name can be stored in a slot. sbd would truncate a
+// longer name, and two nodes could then share a mailbox.
 func CheckName(s string) error {
 	if s == "" || len(s) > maxName || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 		return fmt.Errorf("%w: node name %q: 1 to %d bytes without white space are needed", ErrParam, s, maxName)

@@ -11,10 +11,11 @@ import (
 
 // Verdict is what a node does at a tick.
 type Verdict struct {
-	// Pet: reset the watchdog's countdown. Without it the watchdog ends the node.
+	// Pet reports that the node should restart the watchdog's countdown. Otherwise the watchdog
+	// resets the node.
 	Pet bool
-	// Do, if not Clear, is what this node was told: Reset, Off, CrashDump or Exit.
-	// It is final.
+	// Do, if not Clear, is the message that this node must execute: Reset, Off, CrashDump or Exit.
+	// The decision is final.
 	Do   Message
 	From string
 	// Tests are the senders of test messages seen since the last tick.
@@ -22,21 +23,22 @@ type Verdict struct {
 	Why   string // why the watchdog is not petted
 }
 
-// Watcher decides for one node that watches its mailbox on 1 to 3 devices. It is
-// pure: readings and ticks in, verdicts out.
+// Watcher makes the decisions for one node that watches its mailbox on one to three devices. It is
+// pure: it takes read results and ticks, and returns verdicts.
 //
-// A device is good while its last successful reading is not older than 3/5 of the
-// watchdog timeout. So the watchdog fires at the latest 8/5 of its timeout after a
-// message that could not be read, which is before msgwait. With one or two devices
-// one good one is enough, with three two are (sbd(8)); Fence reaches so many that
-// one good device has the message. A node that lost them still pets while it is
-// vouched for, that is while its node lease holds: nobody is evicted, and so
-// fenced by us, before that lease is over. (An operator's own "sbd message" to a
-// node that sees no device waits for the lease too.)
+// A device is good while its last successful read is no older than 3/5 of the watchdog timeout. So
+// the watchdog fires at most 8/5 of its timeout after a message that could not be read, which is
+// before msgwait elapses. With one or two devices one good device is enough, and with three devices
+// two are needed (sbd(8)). Fence writes to enough devices that at least one good device has the
+// message.
 //
-// Mailboxes are not cleared after a test, as sbd does: between the reading and the
-// clearing somebody may have written the message that ends this node, and would
-// take its silence for its death.
+// A node without enough good devices keeps petting the watchdog while it is vouched for, that is,
+// while its node lease is valid. This is safe because the cluster does not evict or fence a node
+// before its lease has expired. An operator's manual "sbd message" to a node that cannot read any
+// device also takes effect only after the lease.
+//
+// Unlike sbd, the watcher does not clear a mailbox after a test message. Another node may write a
+// fatal message between the read and the clearing, and would then wrongly count this node as dead.
 type Watcher struct {
 	t     Timeouts
 	dev   []device
@@ -46,11 +48,11 @@ type Watcher struct {
 }
 
 type device struct {
-	good env.Boot // when the last successful reading was begun
-	test string   // sender of the test message that lies there
+	good env.Boot // start of the last successful read
+	test string   // sender of the test message in the mailbox
 }
 
-// NewWatcher makes a watcher for n devices, all of which count as good now.
+// NewWatcher returns a watcher for n devices, all of which initially count as good.
 func NewWatcher(t Timeouts, n int, now env.Boot) *Watcher {
 	w := &Watcher{t: t, dev: make([]device, n)}
 	for i := range w.dev {
@@ -59,9 +61,8 @@ func NewWatcher(t Timeouts, n int, now env.Boot) *Watcher {
 	return w
 }
 
-// Read takes a successful reading of device i that was begun at the given time. (A
-// failed or unfinished one is no reading.) Messages that sbd does not define are
-// ignored.
+// Read records a successful read of device i that started at the given time. Do not call it for a
+// failed or unfinished read. Messages that sbd does not define are ignored.
 func (w *Watcher) Read(i int, begun env.Boot, m Message, from string) {
 	d := &w.dev[i]
 	d.good = max(d.good, begun)
@@ -76,7 +77,7 @@ func (w *Watcher) Read(i int, begun env.Boot, m Message, from string) {
 	}
 }
 
-// Tick gives the verdict. vouched: this node holds its node lease.
+// Tick returns the current verdict. vouched reports that this node holds its node lease.
 func (w *Watcher) Tick(now env.Boot, vouched bool) Verdict {
 	v := Verdict{Do: w.do, From: w.from, Tests: w.tests}
 	w.tests = nil
@@ -101,21 +102,21 @@ func (w *Watcher) Tick(now env.Boot, vouched bool) Verdict {
 	return v
 }
 
-// Hooks are the hands of Watch. They are called from one goroutine, and all are
-// needed.
+// Hooks are the callbacks through which Watch acts. They are called from one goroutine, and all
+// must be set.
 type Hooks struct {
-	Pet     func()                         // the watchdog
-	Do      func(m Message, from string)   // reset, power off or crash this machine; Exit: stop watching
-	Test    func(from string)              // somebody tests the way
-	Vouched func() bool                    // the node lease holds
-	Failed  func(device string, err error) // a reading failed
-	Silent  func(why string)               // the watchdog is not petted
+	Pet     func()                         // pets the watchdog
+	Do      func(m Message, from string)   // resets, powers off or crashes this machine; Exit stops watching
+	Test    func(from string)              // a test message has arrived
+	Vouched func() bool                    // reports whether the node lease is valid
+	Failed  func(device string, err error) // a read failed
+	Silent  func(why string)               // the watchdog is not being petted
 }
 
-// Watch watches the node's mailboxes until it is told to stop, by Exit or by ctx,
-// or to end. slots are the node's slot numbers on the disks (Join). It returns nil
-// after Exit or a deadly message was handed to Do, else ctx's error. It returns
-// when its readers have, and those hang as long as their device does.
+// Watch polls the node's mailboxes until it receives Exit or a fatal message, or ctx is canceled.
+// slots are the node's slot numbers on the disks (see Join). Watch returns nil after it has passed
+// Exit or a fatal message to Do, and otherwise the error of ctx. It waits for its reader
+// goroutines, so it blocks for as long as a device hangs.
 func Watch(ctx context.Context, clock env.Clock, t Timeouts, disks []*Disk, slots []int, h Hooks) error {
 	if len(disks) < 1 || len(disks) > 3 || len(slots) != len(disks) {
 		return fmt.Errorf("watch sbd: %w: %d devices, %d slots", ErrParam, len(disks), len(slots))
@@ -152,7 +153,7 @@ func Watch(ctx context.Context, clock env.Clock, t Timeouts, disks []*Disk, slot
 			}
 		})
 	}
-	// A device that hangs sends nothing; the verdict must come all the same.
+	// A hung device produces no reads, so a ticker ensures that verdicts are still made.
 	ticks := make(chan struct{})
 	wg.Go(func() {
 		for clock.Sleep(ctx, min(loop, t.Watchdog/5)) == nil {
