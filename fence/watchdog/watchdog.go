@@ -1,13 +1,12 @@
-// Package watchdog holds the machine's watchdog: a counter in hardware, or in the
-// kernel (softdog), that resets the machine when nobody has petted it for its
-// timeout. Whoever hangs, starves or dies stops petting; that is the point.
+// Package watchdog drives the machine's watchdog. A watchdog is a timer in hardware or in the
+// kernel (softdog) that resets the machine unless it is petted within its timeout. So a process
+// that hangs, starves or dies causes a reset.
 //
-// The kernel lets one process have the device. When that process dies the counter
-// goes on, and a successor that opens the device in time takes it over. Only Stop
-// ends it.
+// The kernel allows only one process to open the device. If that process dies, the timer keeps
+// running, and a successor that opens the device in time takes it over. Only Stop disarms the
+// watchdog.
 //
-// What decides when to pet is node/control. Cluster row: node may import it; it
-// imports nothing of ours.
+// Package node/selffence decides when to pet.
 package watchdog
 
 import (
@@ -22,8 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Errors. ErrNoWayOut: the driver was loaded with nowayout, and nothing but a
-// reset ends the watchdog.
+// Errors. ErrNoWayOut means that the driver was loaded with nowayout, so only a reset stops the
+// watchdog.
 var (
 	ErrDevice   = errors.New("no watchdog device")
 	ErrTimeout  = errors.New("the driver does not take the timeout")
@@ -36,10 +35,10 @@ type info struct {
 	identity          [32]byte
 }
 
-// What a driver says of itself in info.options.
+// Capability flags that a driver reports in info.options.
 const (
-	magicClose uint32 = 0x0100 // only a close behind the letter V stops it
-	alarmOnly  uint32 = 0x0400 // it tells a management board and resets nothing
+	magicClose uint32 = 0x0100 // the watchdog stops only if "V" is written before the close
+	alarmOnly  uint32 = 0x0400 // only notifies a management controller and does not reset
 )
 
 // The options of WDIOC_SETOPTIONS.
@@ -48,19 +47,19 @@ const (
 	enable  int32 = 2
 )
 
-// Dog is the open, running watchdog. Its methods must not overlap.
+// Dog is an open, running watchdog. Its methods must not be called concurrently.
 type Dog struct {
 	f        *os.File
 	identity string
 	timeout  time.Duration
 	noWayOut bool
-	trigger  string // where the kernel takes magic keys
+	trigger  string // path of the SysRq trigger file
 }
 
 const sysrq = "/proc/sysrq-trigger"
 
-// Open starts the watchdog, or takes a running one over, and gives it a timeout of
-// whole seconds. From here on the machine is reset unless Pet is called in time.
+// Open starts the watchdog or takes over a running one, and sets its timeout, which must be in
+// whole seconds. From then on the machine is reset unless Pet is called in time.
 func Open(path string, timeout time.Duration) (*Dog, error) {
 	st, err := os.Stat(path)
 	if err != nil {
@@ -78,7 +77,7 @@ func Open(path string, timeout time.Duration) (*Dog, error) {
 	}
 	d := &Dog{f: f, timeout: timeout, trigger: sysrq}
 	if err := d.start(timeout); err != nil {
-		// It runs since it was opened, and nobody will pet it.
+		// Opening the device has started the watchdog, and no caller will pet it, so stop it.
 		return nil, errors.Join(fmt.Errorf("start watchdog %s: %w", path, err), d.Stop())
 	}
 	return d, nil
@@ -101,13 +100,14 @@ func (d *Dog) start(timeout time.Duration) error {
 	if got != want {
 		return fmt.Errorf("%w: %v: it makes %d s of them", ErrTimeout, timeout, got)
 	}
-	// Some drivers panic the machine this long before the timeout (hpwdt: 9 s), at any hiccup.
-	// Who has no pretimeout refuses, and is fine.
+	// Disable the pretimeout. Some drivers panic the machine that long before the timeout (9 s for
+	// hpwdt), so any short delay would trigger it. A driver without a pretimeout returns an error,
+	// which is harmless.
 	var none int32
 	_ = d.ioctl(unix.WDIOC_SETPRETIMEOUT, unsafe.Pointer(&none))
 
-	// There is no way to ask for nowayout that every driver has: most refuse to be disabled, and
-	// some do what they are told and fire all the same when the device is closed.
+	// No single way to detect nowayout works with every driver. Most drivers refuse to be disabled,
+	// but some accept that and still fire when the device is closed.
 	opt := disable
 	d.noWayOut = errors.Is(d.ioctl(unix.WDIOC_SETOPTIONS, unsafe.Pointer(&opt)), unix.EBUSY) || noWayOut("/sys", d.identity)
 	opt = enable
@@ -117,7 +117,7 @@ func (d *Dog) start(timeout time.Duration) error {
 	return d.Pet()
 }
 
-// fit tells why a driver cannot end a machine whose clusterd has died; nil: it can.
+// fit returns an error if the driver cannot reset a machine whose clusterd has died.
 func fit(options uint32) error {
 	switch {
 	case options&alarmOnly != 0:
@@ -128,8 +128,8 @@ func fit(options uint32) error {
 	return nil
 }
 
-// noWayOut looks for the setting in sysfs, where the driver has it for the watchdog core or as a
-// parameter of its module.
+// noWayOut reports whether nowayout is set in sysfs, either as an attribute of the watchdog core or
+// as a parameter of the driver's module.
 func noWayOut(sys, identity string) bool {
 	set := func(path string) bool {
 		b, err := os.ReadFile(path)
@@ -156,14 +156,14 @@ func (d *Dog) ioctl(request uintptr, arg unsafe.Pointer) error {
 	return nil
 }
 
-// Identity is how the driver calls itself.
+// Identity returns the name that the driver reports.
 func (d *Dog) Identity() string { return d.identity }
 
-// NoWayOut tells that Stop will fail: a planned end of the process resets the
-// machine too.
+// NoWayOut reports whether Stop will fail. If so, even a planned exit of the process resets the
+// machine.
 func (d *Dog) NoWayOut() bool { return d.noWayOut }
 
-// Pet begins the timeout anew.
+// Pet restarts the timeout.
 func (d *Dog) Pet() error {
 	var unused int32
 	if err := d.ioctl(unix.WDIOC_KEEPALIVE, unsafe.Pointer(&unused)); err != nil {
@@ -172,12 +172,12 @@ func (d *Dog) Pet() error {
 	return nil
 }
 
-// Leave closes the device and leaves the watchdog running, for who opens it next within
-// the timeout.
+// Leave closes the device but leaves the watchdog running. The next user must open it within the
+// timeout.
 func (d *Dog) Leave() error { return d.f.Close() }
 
-// Stop ends the watchdog and closes the device: a planned end, after which the
-// machine runs on. With ErrNoWayOut the counter goes on.
+// Stop disarms the watchdog and closes the device, for a planned stop after which the machine keeps
+// running. If Stop returns ErrNoWayOut, the timer is still running.
 func (d *Dog) Stop() error {
 	_, err := d.f.Write([]byte("V")) // the magic close
 	err = errors.Join(err, d.f.Close())
@@ -190,23 +190,23 @@ func (d *Dog) Stop() error {
 	return nil
 }
 
-// Way is how a machine ends.
+// Way selects how End stops the machine.
 type Way byte
 
-// The ways, as the kernel's magic keys (Documentation/admin-guide/sysrq.rst).
+// The ways to stop the machine, as magic SysRq keys (Documentation/admin-guide/sysrq.rst).
 const (
-	Reset Way = 'b' // at once, nothing is written back
+	Reset Way = 'b' // immediately, without syncing
 	Off   Way = 'o'
-	Crash Way = 'c' // a crash dump, where one is set up
+	Crash Way = 'c' // with a crash dump, if one is configured
 )
 
-// End ends this machine without writing anything back. It returns only when the kernel
-// refuses, and then the watchdog does it, because nobody may pet it after End. That is why it
-// is a method: who has no running watchdog cannot promise an end.
+// End stops this machine without syncing anything to disk. It returns only if the kernel refuses.
+// The watchdog then resets the machine, because the caller must not pet it after End. That is why
+// End is a method of Dog: without a running watchdog, the stop cannot be guaranteed.
 //
-// A machine that is told to switch itself off first asks its devices to stop. Newer kernels
-// stop the watchdog, too, before they wait for a disk that may never answer, and programs go on
-// meanwhile. So whoever is still there after the watchdog's timeout is reset.
+// To power off, the kernel first shuts down its devices. Newer kernels also stop the watchdog
+// before they wait for a disk that may never respond, and processes keep running in the meantime.
+// So if the machine is still running after the watchdog's timeout, End resets it.
 func (d *Dog) End(w Way) error {
 	if err := d.press(w); err != nil {
 		return err
