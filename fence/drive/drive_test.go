@@ -30,7 +30,7 @@ func powerPlan(t testing.TB) plan.Plan {
 	return p
 }
 
-// world carries acts out as the log would.
+// world applies actions as the Raft log would.
 type world struct {
 	in Input
 	id uint64
@@ -45,7 +45,7 @@ func newWorld(p plan.Plan, volumes ...Volume) *world {
 
 func (w *world) pass(d time.Duration) { w.in.Wall, w.in.Now = w.in.Wall.Add(d), w.in.Now.Add(d) }
 
-// do carries an act out and tells whether the fence is closed.
+// do applies an action and reports whether the fence is closed.
 func (w *world) do(a Act) bool {
 	switch {
 	case a.Start != nil:
@@ -67,8 +67,8 @@ func (w *world) end(id uint64, o fencing.Outcome) {
 	w.in.History = append(w.in.History, fencing.Record{Event: fencing.EventEnd, Node: a.Node, Epoch: a.Epoch, Attempt: id, Method: a.Method, Outcome: o, Text: "said"})
 }
 
-// TestCutClosesByItself: all acks close the fence at once, and no agent is asked
-// before the targets had their time.
+// TestCutClosesByItself checks that the fence closes as soon as all targets have acknowledged, and
+// that no agent runs before CutPatience has elapsed.
 func TestCutClosesByItself(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t), Volume{UUID: "u1", Name: "v1", Primary: "n1"}, Volume{UUID: "u2", Name: "v2", Primary: "n3"})
@@ -91,8 +91,8 @@ func TestCutClosesByItself(t *testing.T) {
 	}
 }
 
-// TestSilentTargets: time speaks for a target whose lease is over only where the
-// machine cannot have been paused, and never before T_orphan and the margin.
+// TestSilentTargets checks that a target without a lease counts as stopped only if its machine
+// cannot have been paused, and never before T_orphan and the margin have elapsed.
 func TestSilentTargets(t *testing.T) {
 	t.Parallel()
 	for _, pauses := range []bool{false, true} {
@@ -116,7 +116,8 @@ func TestSilentTargets(t *testing.T) {
 	}
 }
 
-// TestNothingToSpeakForIt: without volumes and methods only an operator closes it.
+// TestNothingToSpeakForIt checks that only an operator can close a fence if there are no volumes
+// and no methods.
 func TestNothingToSpeakForIt(t *testing.T) {
 	t.Parallel()
 	for _, w := range []*world{newWorld(plan.Plan{Victim: "n2"}), newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u", Name: "v", Primary: "n2", Silent: true, Pauses: true})} {
@@ -133,7 +134,8 @@ func TestNothingToSpeakForIt(t *testing.T) {
 	}
 }
 
-// TestOrder: second node, next method, then again with pauses.
+// TestOrder checks the order of retries: a second node, then the next method, then new rounds with
+// delays.
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t))
@@ -166,7 +168,7 @@ func TestOrder(t *testing.T) {
 	if p := at[8] - at[7]; p < 2*plan.FirstPause {
 		t.Errorf("third round after %v", p)
 	}
-	// A new leader knows the position from the log, and begins with the pause.
+	// A new leader derives the position from the log, and starts with the delay.
 	w.in.History = w.in.History[:8]
 	var d2 Driver
 	if a := d2.Next(&w.in); a.Start != nil {
@@ -174,7 +176,8 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestBudget: the leader gives an attempt up only after all that its steps may take.
+// TestBudget checks that the leader abandons an attempt only after the maximum time of all its
+// steps.
 func TestBudget(t *testing.T) {
 	t.Parallel()
 	m := plan.Planned{Steps: []plan.Step{{Timeout: 20 * time.Second, Delay: 5 * time.Second, Params: map[string]string{"delay": "7"}}, {Params: map[string]string{"delay": "7"}}}}
@@ -188,7 +191,7 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// TestExecutorIsGone: nothing else is begun until its deadline.
+// TestExecutorIsGone checks that no other attempt starts before the deadline of the running one.
 func TestExecutorIsGone(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t))
@@ -213,8 +216,8 @@ func TestExecutorIsGone(t *testing.T) {
 	}
 }
 
-// TestAgentProof: an agent's success closes the fence, and names the volumes that
-// have no word of their target.
+// TestAgentProof checks that an agent's success closes the fence, and that the evidence lists the
+// volumes whose target has not acknowledged.
 func TestAgentProof(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t), Volume{UUID: "u1", Name: "v1", Primary: "n1"})
@@ -232,8 +235,8 @@ func TestAgentProof(t *testing.T) {
 	}
 }
 
-// TestDriver: whatever happens, one attempt at a time, never by the victim, and a
-// close only with proof.
+// TestDriver checks under random events that only one attempt runs at a time, that the victim is
+// never the executor, and that a fence closes only with evidence.
 func TestDriver(t *testing.T) {
 	t.Parallel()
 	p := powerPlan(t)
@@ -306,8 +309,8 @@ func TestDriver(t *testing.T) {
 	})
 }
 
-// TestTimeOfDay: whatever a new leader takes the time of day for, an attempt has the
-// time that it was given, and no more.
+// TestTimeOfDay checks that an attempt gets exactly its allotted time, regardless of a new leader's
+// wall clock.
 func TestTimeOfDay(t *testing.T) {
 	t.Parallel()
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
@@ -331,7 +334,8 @@ func TestTimeOfDay(t *testing.T) {
 	}
 }
 
-// Targets cut a node off from their own disks. One that may write to others is fenced by a device, or by an operator.
+// Targets block a node only from their own disks. A node that may write to other disks must be
+// fenced by a device or by an operator.
 func TestACutIsNoFenceOfOtherDisks(t *testing.T) {
 	t.Parallel()
 	for _, p := range []plan.Plan{{Victim: "n2"}, powerPlan(t)} {

@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// newState gives an empty cluster, and what applies commands to it.
+// newState returns an empty cluster and a function that applies commands to it.
 func newState(t *testing.T) (*machines.Cluster, func(fsm.Command) fsm.Result) {
 	c, err := machines.New(zap.NewNop())
 	if err != nil {
@@ -39,9 +39,9 @@ func newState(t *testing.T) (*machines.Cluster, func(fsm.Command) fsm.Result) {
 	}
 }
 
-// TestAnAttemptOutlivesItsFence: the node is back by itself and its fence is closed,
-// but an executor that died had begun an attempt. Its time has to pass, and then
-// somebody has to end it: until then the node is not admitted.
+// TestAnAttemptOutlivesItsFence covers a node that has returned and whose fence is closed, while an
+// attempt by a dead executor is still running. The node is not admitted until the attempt's time
+// has elapsed and the leader has abandoned it.
 func TestAnAttemptOutlivesItsFence(t *testing.T) {
 	t.Parallel()
 	c, apply := newState(t)
@@ -90,8 +90,8 @@ func TestAnAttemptOutlivesItsFence(t *testing.T) {
 	}
 }
 
-// TestReachableGrowsWithTheVolumes and not with their square: it is asked for under the lock of
-// the state while a fence is open.
+// TestReachableGrowsWithTheVolumes checks that the cost of reachable is not quadratic in the number
+// of volumes, because it is called under the state lock while a fence is open.
 func TestReachableGrowsWithTheVolumes(t *testing.T) {
 	cost := func(n int) time.Duration {
 		st := &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{}}
@@ -113,8 +113,8 @@ func TestReachableGrowsWithTheVolumes(t *testing.T) {
 	}
 }
 
-// The leader waits for a slow log, and looks again when much time has passed. Meanwhile a
-// target that was silent may have got a lease and lost it: it still serves the victim.
+// The leader waits for a slow Raft log and checks again much later. In the meantime a silent target
+// may have obtained a lease and lost it again, so it may still be serving the victim.
 func TestSilenceIsCountedWhileSomebodyListens(t *testing.T) {
 	t.Parallel()
 	c, apply := newState(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// n2 has a method that only removes its reservation keys, and a power switch after that. The keys
-// are enough for an idle node, but they stop no service.
+// n2 has a method that only removes its reservation keys, followed by a power switch. Removing the
+// keys is enough for an idle node, but it does not stop a service.
 func TestOnlyPowerFencesTheOwnerOfAService(t *testing.T) {
 	t.Parallel()
 	for owns, want := range map[bool]string{false: "keys", true: "power"} {
