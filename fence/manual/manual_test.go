@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// The texts of fence_ack_manual, to the letter.
+// The texts must match those of fence_ack_manual exactly.
 func TestTexts(t *testing.T) {
 	t.Parallel()
 	if got := Warning("n3"); got != "About to override fencing for n3.\nImproper use of this command can cause severe file system damage.\n\n" {
@@ -50,7 +50,7 @@ func TestConfirmed(t *testing.T) {
 	}
 }
 
-// Facts §8 I9: an acknowledgement without an open fence is refused, exit 9.
+// An acknowledgment without an open fence is refused with exit code 9.
 func TestFind(t *testing.T) {
 	t.Parallel()
 	open := []fencing.Open{{Node: "n2", Epoch: 7}, {Node: "n3", Epoch: 8}}
