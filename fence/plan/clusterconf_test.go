@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 )
 
-// The off, off, on, on of an old file stays what it is.
+// The sequence off, off, on, on in an imported file is preserved.
 func TestFromClusterConf(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../config/clusterconf/testdata/full.conf")

@@ -54,7 +54,7 @@ func TestExpand(t *testing.T) {
 		name    string
 		want    Want
 		methods []Method
-		text    string // the plan, or after "error: " a part of the error
+		text    string // the plan, or "error: " followed by part of the error
 	}{
 		{"one power device", Reboot, []Method{ag("power", use("ipmi", ""))}, "power agent\n  reboot ipmi\n"},
 		{"one power device, off", Off, []Method{ag("power", use("ipmi", ""))}, "power agent\n  off ipmi\n"},
@@ -100,7 +100,7 @@ func TestExpand(t *testing.T) {
 	}
 }
 
-// What a step hands to the agent.
+// TestRequest checks the request that a step passes to the agent.
 func TestRequest(t *testing.T) {
 	t.Parallel()
 	p, err := New("n3", []Method{ag("power", Use{Device: "pdu1", Plug: "3", Params: map[string]string{"login": "b"}, Delay: time.Second}, use("pdu2", "4"))}, devices, Reboot)
@@ -122,7 +122,7 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-// All-of inside a method; the off part is the proof.
+// Within a method all required steps must succeed, and the off steps confirm the fence.
 func TestOutcome(t *testing.T) {
 	t.Parallel()
 	p, err := New("n3", []Method{ag("power", use("pdu1", "3"), use("pdu2", "4"))}, devices, Reboot)
@@ -146,8 +146,8 @@ func TestOutcome(t *testing.T) {
 	}
 }
 
-// Methods in order, each on a second node too, then anew with growing pauses,
-// never the manual one.
+// Methods are tried in order, each also on a second node, and then again with increasing delays.
+// The manual method is never tried.
 func TestCycle(t *testing.T) {
 	t.Parallel()
 	p, err := New("n3", []Method{{"hand", fencing.Manual, nil}, {"cut", fencing.Target, nil}, ag("power", use("ipmi", "")), ag("san", use("san", ""))}, devices, Reboot)
@@ -198,8 +198,8 @@ func TestCycle(t *testing.T) {
 	}
 }
 
-// Whatever is configured and fails: the victim runs nothing, every automatic
-// method and every node that can run it get their turn, and pauses stay bounded.
+// For any configuration and any failures, the victim runs nothing, every automatic method is tried
+// on every node that can run it, and the delays stay bounded.
 func TestCycleProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -270,7 +270,7 @@ func TestExecutors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// ipmi is reached from n1 and n2 only, and n1 is the victim.
+	// Only n1 and n2 can reach ipmi, and n1 is the victim.
 	if got := p.Methods[0].Executors("n1", []Candidate{{"n1", true}, {"n2", false}, {"n3", false}}); len(got) != 1 || got[0] != "n2" {
 		t.Errorf("%v", got)
 	}
