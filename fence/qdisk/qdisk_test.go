@@ -25,7 +25,7 @@ func image(t *testing.T) string {
 	return p
 }
 
-// The layout is frozen: these bytes are what docs/formats/qdisk.md says.
+// The layout must not change. These bytes are specified in docs/formats/qdisk.md.
 func TestBytes(t *testing.T) {
 	t.Parallel()
 	b := make([]byte, blockSize)
@@ -81,7 +81,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if len(b) == blockSize { // a random checksum hides the rest
+		if len(b) == blockSize { // a wrong checksum would skip the rest of the parser
 			seal(b)
 		}
 		if e, ok := parseEntry(b, 1, cluster); ok {
@@ -146,7 +146,7 @@ func TestWatcher(t *testing.T) {
 	var w Watcher
 	now := env.Boot(time.Hour)
 	seq := map[string]uint64{}
-	// read lets time pass in which some nodes write.
+	// read advances the time while the given nodes write.
 	read := func(times int, writing ...string) {
 		for range times {
 			now = now.Add(Interval)
@@ -201,7 +201,7 @@ func TestHealth(t *testing.T) {
 	}
 	step(0, true, 4, true)
 	step(0, false, 3, true)
-	step(1, false, 3, true) // one failure is none
+	step(1, false, 3, true) // a single failure does not count
 	step(1, false, 0, false)
 	step(0, true, 1, false)
 	step(1, true, 4, true)
