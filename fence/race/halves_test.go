@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// halves is a world of nodes of which some were left behind by a quorum by force.
+// halves models a cluster in which a forced quorum has left some nodes behind.
 type halves struct {
 	nodes  []Half
-	voters int // of the log that was left behind: all nodes
+	voters int // voters of the old log, which are all nodes
 }
 
 func (w *halves) lives(i int) bool {
@@ -23,7 +23,7 @@ func (w *halves) lives(i int) bool {
 		return false
 	}
 	if n.Life > 0 {
-		return true // who forced is the only voter
+		return true // the node that forced quorum is the only voter
 	}
 	up := 0
 	for _, o := range w.nodes {
@@ -34,12 +34,12 @@ func (w *halves) lives(i int) bool {
 	return up > w.voters/2
 }
 
-// ask is one node hearing another.
+// ask lets node i probe node j.
 func (w *halves) ask(i, j int) {
 	own, other := w.nodes[i], w.nodes[j]
 	own.Lives, other.Lives = w.lives(i), w.lives(j)
 	for _, n := range w.nodes {
-		own.Lives = own.Lives || n.Life == own.Life && n.Apart // it asks its own, too
+		own.Lives = own.Lives || n.Life == own.Life && n.Apart // it also probes the nodes of its own partition
 	}
 	switch own.Meet(other) {
 	case Follow:
@@ -54,7 +54,7 @@ func (w *halves) ask(i, j int) {
 	}
 }
 
-// round has everybody hear everybody, in any order.
+// round lets every node probe every other node, in random order.
 func (w *halves) round(r *rand.Rand) {
 	n := len(w.nodes)
 	for _, k := range r.Perm(n * n) {
@@ -64,7 +64,7 @@ func (w *halves) round(r *rand.Rand) {
 	}
 }
 
-// serving are the incarnations in which somebody serves.
+// serving returns the cluster incarnations in which some node serves.
 func (w *halves) serving() map[uint64]bool {
 	out := map[uint64]bool{}
 	for i, n := range w.nodes {
@@ -75,12 +75,12 @@ func (w *halves) serving() map[uint64]bool {
 	return out
 }
 
-// runHalves plays one seed and says what broke.
+// runHalves runs one seed and returns a description of the violation, if any.
 func runHalves(seed uint64) string {
 	r := rand.New(rand.NewPCG(seed, 1))
 	w := halves{nodes: make([]Half, 2+r.IntN(6))}
 	w.voters = len(w.nodes)
-	w.nodes[0].Life = 7 // by force, while the others were thought to be off
+	w.nodes[0].Life = 7 // forced while the other nodes were believed to be off
 	was := w.lives(1)
 	for range 3 {
 		w.round(r)
@@ -115,8 +115,8 @@ func runHalves(seed uint64) string {
 	return ""
 }
 
-// However the halves of a cluster come to hear each other, none goes on by itself, and all
-// follow the one that a person chooses.
+// In whatever order the partitions of a split brain detect each other, neither continues
+// automatically, and all nodes follow the partition that an operator chooses.
 func TestHalves(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {

@@ -12,21 +12,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// The whole world of two nodes and an arbiter, small enough to look at every order of
-// events: crashes between any two steps, links that are cut, claims and answers that
-// are lost or come late, leases that are renewed for one node and not for the other.
-// Time is in ticks; ages stop counting where no rule looks any more.
+// This file models two nodes and an arbiter. The model is small enough to explore every order of
+// events: crashes between any two steps, broken links, claims and responses that are lost or
+// delayed, and leases that are renewed for only one node. Time is measured in ticks, and each age
+// is capped at the value beyond which no rule depends on it.
 
 const (
-	ticksTTL      = 1 // a node lease
+	ticksTTL      = 1 // duration of a node lease
 	ticksPatience = 0
-	maxInc        = 2 // two races, one after the other
+	maxInc        = 2 // allows two consecutive tiebreaks
 	now           = env.Boot(1000)
 )
 
 var names = [2]string{"a", "b"}
 
-// rec is Record in a few bytes. alone: 0 none, 1 a, 2 b.
+// rec is a compact form of Record. alone is 0 for no node, 1 for a and 2 for b.
 type rec struct {
 	inc, alone uint8
 	closed     bool
@@ -62,20 +62,20 @@ type flight struct {
 
 type side struct {
 	up bool
-	// On disk.
+	// State on disk.
 	inc, next uint8
-	phase     uint8 // index of phases
+	phase     uint8 // index into phases
 	conf      uint8 // voters in the log's newest configuration: bit 0 a, bit 1 b; 0: empty log
 	full      bool  // the log has every acknowledged entry
-	// Of the process.
+	// State of the process.
 	met, alone bool
-	quorate    bool // it knows of its lease
-	lost, shut int8 // ages; shut -1: open
+	quorate    bool // the process knows that it has a lease
+	lost, shut int8 // ages; shut is -1 while Raft is open
 	answer     maybe
-	// Of the workers, which outlive it.
+	// State of the workers, which outlive the process.
 	lease    int8  // ticks left
-	leaseInc uint8 // of the cluster that gave it
-	// In the network, whatever becomes of the sender.
+	leaseInc uint8 // cluster incarnation that granted the lease
+	// State in the network, which outlives the sender.
 	fly flight
 }
 
@@ -86,17 +86,17 @@ type world struct {
 	link   bool
 	arb    rec
 	faults uint8
-	late   bool // messages to the arbiter may be late
+	late   bool // messages to the arbiter may be delayed
 }
 
 func (w *world) voting(i int) bool { return w.n[i].up && w.n[i].phase == 0 && w.n[i].shut < 0 }
 
-// pair tells whether the two form a quorum.
+// pair reports whether the two nodes form a quorum.
 func (w *world) pair() bool {
 	return w.link && w.voting(0) && w.voting(1) && w.n[0].inc == w.n[1].inc && w.n[0].conf == 3 && w.n[1].conf == 3
 }
 
-// solo tells whether i is a cluster of one that acts.
+// solo reports whether node i is running as a one-voter cluster.
 func (w *world) solo(i int) bool { return w.voting(i) && w.n[i].conf == 1<<i }
 
 func (s *side) restart() {
@@ -109,7 +109,7 @@ type next struct {
 	fault bool // not needed for progress
 }
 
-// mirror exchanges the two nodes: what holds for one order of names holds for the other.
+// mirror swaps the two nodes. The model is symmetric in the node names.
 func (w world) mirror() world {
 	w.n[0], w.n[1] = w.n[1], w.n[0]
 	flip := func(r *rec) {
@@ -128,8 +128,8 @@ func (w world) mirror() world {
 	return w
 }
 
-// key is the same for a world and its mirror image; so the names may change places in
-// the ways that explore tells.
+// key returns the same value for a world and its mirror image. So the node names may be swapped
+// within the traces that explore reports.
 func (w world) key() world {
 	if m := w.mirror(); m.n[0].less(&w.n[0]) {
 		return m
@@ -173,14 +173,15 @@ func successors(w world) (out []next) {
 	if !w.link {
 		add(false, "link heals", func(x *world) { x.link = true })
 	}
-	// A tick, with each lease renewed or not where it may be.
+	// Advance one tick, in every combination of the leases that can be renewed.
 	for mask := range 4 {
 		ok := true
 		x := w
 		for i := range x.n {
 			s := &x.n[i]
 			may := w.pair() || w.solo(i)
-			// A nonvoter of a cluster of one holds a lease too, after it was fenced and admitted.
+			// A non-voter in a one-voter cluster also holds a lease, after it was fenced and
+			// admitted.
 			switch renew := mask>>i&1 == 1; {
 			case renew && !may:
 				ok = false
@@ -208,7 +209,7 @@ func successors(w world) (out []next) {
 				x.n[i].up = true
 				x.n[i].restart()
 				if phases[s.phase] == Racing {
-					x.n[i].shut = 0 // opened shut
+					x.n[i].shut = 0 // Raft is opened read-only
 				}
 			})
 			continue
@@ -227,7 +228,7 @@ func successors(w world) (out []next) {
 				n := &x.n[i]
 				n.inc, n.next, n.phase, n.conf = n.next, 0, 0, 1<<i
 				n.restart()
-				x.n[1-i].full = false // from now on it acknowledges alone
+				x.n[1-i].full = false // from now on the winner acknowledges entries alone
 			})
 			continue
 		case w.link && o.inc > s.inc && w.voting(1-i):
@@ -252,7 +253,7 @@ func successors(w world) (out []next) {
 	return out
 }
 
-// step is one Step of the node's Racer and what comes of it.
+// step returns the worlds that can result from one Step of the node's Racer.
 func step(w world, i int) (out []next) {
 	s := w.n[i]
 	r := Racer{cfg: Config{Cluster: "c", Me: names[i], Patience: ticksPatience},
@@ -311,7 +312,7 @@ func step(w world, i int) (out []next) {
 
 func dur(ticks int8) time.Duration { return time.Duration(ticks) }
 
-// bad says which promise a world breaks.
+// bad returns the invariant that a world violates, or "".
 func bad(w world) string {
 	for i := range w.n {
 		o := w.n[1-i]
@@ -333,8 +334,8 @@ func bad(w world) string {
 	return ""
 }
 
-// explore walks through every world that can come about. It returns the shortest way
-// to a broken promise, or a world from which nobody ever goes on again.
+// explore visits every reachable world. It returns the shortest trace to a violated invariant, or
+// to a world in which no node can ever make progress again.
 func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 	start := world{link: true, faults: faults, late: late}
 	for i := range start.n {
@@ -347,7 +348,7 @@ func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 	ids := map[world]int{start: 0}
 	all := []world{start}
 	how := []via{{-1, "start"}}
-	back := [][]int32{nil} // without faults
+	back := [][]int32{nil} // reverse edges, excluding faults
 	trace := func(i int) string {
 		var s []string
 		for ; i >= 0; i = how[i].from {
@@ -384,7 +385,7 @@ func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 	alive := make([]bool, len(all))
 	var queue []int32
 	for i, w := range all {
-		// Where the search ends a race may have been about to.
+		// At the bound of the search, a tiebreak may have been about to succeed.
 		if w.solo(0) || w.solo(1) || w.pair() || w.n[0].inc == maxInc || w.n[1].inc == maxInc || w.arb.inc == maxInc {
 			alive[i] = true
 			queue = append(queue, int32(i))
@@ -408,8 +409,8 @@ func explore(faults uint8, late bool) (worlds, wins int, violation string) {
 	return len(all), wins, ""
 }
 
-// TestEveryOrder looks at every order of events with two crashes or cut links beside lost
-// messages; with BLOCKHOUSE_PROVE also with messages that come late.
+// TestEveryOrder explores every order of events with lost messages and two crashes or broken links.
+// With BLOCKHOUSE_PROVE it also includes delayed messages.
 func TestEveryOrder(t *testing.T) {
 	testproc.AllRulesOn(t)
 	worlds, wins, v := explore(2, testproc.Count(t, 1) > 1)
@@ -422,9 +423,9 @@ func TestEveryOrder(t *testing.T) {
 	t.Logf("PROOF %d worlds, in %d of them one goes on alone; never two, nothing lost, none stuck", worlds, wins)
 }
 
-// TestMutation: without the wait for the leases of before the search must find the
-// old leader at work beside the winner. Rules can be switched off only in a build with
-// the tag mutations.
+// TestMutation disables the wait for earlier leases. The search must then find the old leader
+// running concurrently with the winner. Rules can be disabled only in a build with the tag
+// mutations.
 func TestMutation(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {
