@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const iqn = "iqn.2026-01.org.example:disks"
 
-// serve starts a target with two disks and gives their URLs.
+// serve starts a target with two disks and returns their URLs.
 func serve(t *testing.T) (portal string, urls []string) {
 	t.Helper()
 	s, err := target.New(target.Options{})
@@ -57,7 +57,7 @@ func serve(t *testing.T) (portal string, urls []string) {
 
 func initiatorName(node string) string { return "iqn.2026-01.org.example:node." + node }
 
-// node is a runner with the agent of one node.
+// node returns a runner with the agent of one node.
 func node(t *testing.T, name string) *agent.Runner {
 	t.Helper()
 	a, err := New(Config{Cluster: "demo", Node: name, Initiator: initiatorName(name)})
@@ -83,7 +83,7 @@ func ok(t *testing.T, res agent.Result) {
 	}
 }
 
-// failed wants a failure that says why.
+// failed checks that res is a failure whose reason contains why.
 func failed(t *testing.T, res agent.Result, why string) {
 	t.Helper()
 	if res.OK() || res.ExitCode != 1 || !strings.Contains(res.Why, why) {
@@ -91,8 +91,9 @@ func failed(t *testing.T, res agent.Result, why string) {
 	}
 }
 
-// The formula of fence_scsi with key_value=hash: md5("demo") begins with fe01, that of "n1"
-// with c825. The scenario in test/lab compares it with the program's own key.
+// TestKey checks the formula of fence_scsi with key_value=hash. md5("demo") begins with fe01, and
+// md5("n1") with c825. The scenario in test/lab compares the result with the key of the real
+// fence_scsi.
 func TestKey(t *testing.T) {
 	t.Parallel()
 	if k := Key("demo", "n1"); k != 0xfe01c825 {
@@ -100,8 +101,8 @@ func TestKey(t *testing.T) {
 	}
 }
 
-// The life of a disk: unfence both, fence one, what it writes is refused, the other
-// writes on, and after unfencing the first writes again.
+// TestFenceAndUnfence unfences two nodes and then fences one. The fenced node's writes are rejected
+// while the other node keeps writing. After unfencing, the first node can write again.
 func TestFenceAndUnfence(t *testing.T) {
 	t.Parallel()
 	portal, disks := serve(t)
@@ -146,22 +147,22 @@ func TestFenceAndUnfence(t *testing.T) {
 	ok(t, run(t, n1, agent.Off, "n2", disks...))
 	may("n1", true)
 	may("n2", false)
-	ok(t, run(t, n1, agent.Off, "n2", disks...)) // again, as after a lost answer
+	ok(t, run(t, n1, agent.Off, "n2", disks...)) // repeated, as after a lost response
 	if res := run(t, n1, agent.Status, "n2", disks...); !res.OK() || res.Power != agent.PowerOff {
 		t.Errorf("%+v", res)
 	}
-	// Who was fenced fences nobody: of two that shoot at each other one is left.
+	// A fenced node cannot fence, so one of two nodes that fence each other survives.
 	failed(t, run(t, n2, agent.Off, "n1", disks...), "fenced itself")
 	may("n1", true)
 
 	ok(t, run(t, n2, agent.On, "n2", disks...))
 	may("n1", true)
 	may("n2", true)
-	// The holder of the reservation is fenced: the other holds it from then on.
+	// When the holder of the reservation is fenced, the other node takes the reservation over.
 	ok(t, run(t, n2, agent.Off, "n1", disks...))
 	may("n1", false)
 	may("n2", true)
-	// One disk that does not answer is a failure, and the other is cut all the same.
+	// One unreachable disk fails the action, but the key is still removed from the other disk.
 	ok(t, run(t, n1, agent.On, "n1", disks...))
 	gone := strings.Replace(disks[0], portal, "127.0.0.1:1", 1)
 	failed(t, run(t, n2, agent.Off, "n1", gone, disks[1]), "127.0.0.1:1")
@@ -170,8 +171,8 @@ func TestFenceAndUnfence(t *testing.T) {
 	}
 }
 
-// A node that has another nexus than when it was let in (a new ISID behind a login) still
-// fences: its key is known, only not from there.
+// A node can still fence if its nexus has changed since it was unfenced (a new ISID after a login).
+// Its key is registered, although not for that nexus.
 func TestAnotherNexus(t *testing.T) {
 	t.Parallel()
 	portal, disks := serve(t)
@@ -191,7 +192,7 @@ func TestAnotherNexus(t *testing.T) {
 	}
 }
 
-// A key that is gone keeps nobody from writing where nothing is reserved.
+// Removing a key does not prevent writes to a disk that has no reservation.
 func TestNothingReserved(t *testing.T) {
 	t.Parallel()
 	portal, disks := serve(t)
@@ -210,7 +211,7 @@ func TestNothingReserved(t *testing.T) {
 	}
 	prOut(scsi.SARelease, scsi.PRWriteExclusiveRegOnly)
 	failed(t, run(t, n1, agent.Off, "n2", disks[0]), "nobody has reserved it")
-	// Somebody else's reservation that shuts us out is not taken for ours.
+	// A foreign reservation that excludes this node is not mistaken for ours.
 	prOut(scsi.SAReserve, scsi.PRWriteExclusive)
 	failed(t, run(t, node(t, "n2"), agent.On, "n2", disks[0]), "reserved by somebody else")
 }
@@ -222,12 +223,12 @@ func TestValidate(t *testing.T) {
 	for dev, why := range map[string]string{"sda": "neither", "iscsi://u%p@127.0.0.1/" + iqn + "/1": "shown to everybody", "iscsi://x": "no target", "": "names no disk"} {
 		failed(t, run(t, r, agent.ValidateAll, "n1", dev), why)
 	}
-	// A disk without persistent reservations, or none at all.
+	// Test a device without persistent reservations, and a missing device.
 	failed(t, run(t, r, agent.On, "n1", "/dev/null"), "SG_IO")
 	failed(t, run(t, r, agent.On, "n1", "/dev/there-is-none"), "no such file")
 }
 
-// The paths of dm-multipath, also below another map.
+// The paths of a dm-multipath device are found, even beneath another map.
 func TestPathsOfAMap(t *testing.T) {
 	t.Parallel()
 	sys := t.TempDir()
