@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// loop makes a loop device: sbd refuses plain files. sectors of 512 or 4096 bytes.
+// loop creates a loop device with sectors of 512 or 4096 bytes, because sbd refuses regular files.
 func loop(t *testing.T, sector string) string {
 	t.Helper()
 	testproc.Need(t, "sbd", "losetup")
@@ -45,7 +45,8 @@ func sbd(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// Debian's sbd makes the device, we read it; we write, it reads.
+// Debian's sbd creates the device and this package reads it. Then this package writes and sbd
+// reads.
 func TestDebianCreates(t *testing.T) {
 	t.Parallel()
 	for _, sector := range []string{"512", "4096"} {
@@ -75,7 +76,7 @@ func TestDebianCreates(t *testing.T) {
 		if diff := cmp.Diff(sbd(t, "-d", dev, "list"), ListText(l)); diff != "" {
 			t.Errorf("list (-sbd +ours):\n%s", diff)
 		}
-		// Who has left in order cannot be fenced by sbd either.
+		// A node that has released its slot cannot be fenced by sbd either.
 		if m, _, err := Leave([]*Disk{d}, []int{1}, "node2"); m != Clear || err != nil {
 			t.Errorf("leave: %v, %v", m, err)
 		}
@@ -92,7 +93,7 @@ func TestDebianCreates(t *testing.T) {
 	}
 }
 
-// We make the device, Debian's sbd uses it; its message is what ends a watcher.
+// This package creates the device and Debian's sbd uses it. A message from sbd stops our watcher.
 func TestDebianReadsOurs(t *testing.T) {
 	t.Parallel()
 	for _, sector := range []string{"512", "4096"} {
@@ -120,7 +121,7 @@ func TestDebianReadsOurs(t *testing.T) {
 		if took := time.Since(start); took < quick.MsgWait {
 			t.Errorf("sbd waited %v", took)
 		}
-		// msgwait is over: the watcher must know.
+		// msgwait has elapsed, so the watcher must have seen the message.
 		select {
 		case m := <-told:
 			if m != Reset {
@@ -138,7 +139,7 @@ func TestDebianReadsOurs(t *testing.T) {
 	}
 }
 
-// fence_sbd of ClusterLabs, unmodified, on a device of ours.
+// The unmodified fence_sbd of ClusterLabs works on a device that this package created.
 func TestFenceSbdAgent(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fence_sbd")

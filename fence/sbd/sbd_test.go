@@ -61,8 +61,8 @@ func created(t *testing.T, tm Timeouts) *Disk {
 	return d
 }
 
-// The bytes that Debian's sbd 1.5.2 wrote (hexdump of the same
-// timeouts and UUID).
+// The expected bytes come from a hexdump of a device that Debian's sbd 1.5.2 created with the same
+// timeouts and UUID.
 func TestBytes(t *testing.T) {
 	t.Parallel()
 	p := image(t, 1<<20)
@@ -260,7 +260,7 @@ func allocateRace(t *testing.T) {
 	}
 }
 
-// Join clears what is older than the kernel, and nothing after a restart of the
+// Join clears the messages that predate the boot, but clears nothing after a restart of the
 // process.
 func TestJoin(t *testing.T) {
 	t.Parallel()
@@ -286,7 +286,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// broken fails or forgets what is written to it.
+// broken fails or silently drops writes.
 type broken struct {
 	File
 	fail, forget bool
@@ -302,7 +302,7 @@ func (b *broken) WriteAt(p []byte, off int64) (int, error) {
 	return b.File.WriteAt(p, off)
 }
 
-// More than half of the devices must take the message, and then it takes msgwait.
+// More than half of the devices must accept the message, and Fence then waits for msgwait.
 func TestFence(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -351,13 +351,13 @@ func TestFence(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	}
-	// The end of the context before msgwait is no proof.
+	// A context that ends before msgwait has elapsed does not confirm the fence.
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := Fence(ctx, env.Real{}, []*Disk{d}, "n2", "n1", Off); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "msgwait") {
 		t.Errorf("%v", err)
 	}
-	// sbd lets one make a device that proves nothing.
+	// sbd can create a device whose timeouts are unsafe.
 	b := block.Alloc(512)
 	Header{Version: 2, Minor: 1, Slots: 255, SectorSize: 512, Timeouts: Timeouts{5 * time.Second, 0, 0, 5 * time.Second}}.encode(b)
 	if err := d.put(0, b); err != nil {
@@ -370,8 +370,8 @@ func TestFence(t *testing.T) {
 
 const s = env.Boot(time.Second)
 
-// The verdict by devices that answer (sbd(8)): one of one, one of two, two of
-// three, or the node lease.
+// Petting requires enough responding devices (one of one, one of two, or two of three; see sbd(8)),
+// or a valid node lease.
 func TestWatcherPets(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -382,7 +382,7 @@ func TestWatcherPets(t *testing.T) {
 		for i := range c.good {
 			w.Read(i, 10*s, Clear, "")
 		}
-		v := w.Tick(13*s, c.vouched) // 3 s after: still good
+		v := w.Tick(13*s, c.vouched) // still good 3 s later
 		if v.Pet != c.pet || v.Do != Clear || v.Pet != (v.Why == "") {
 			t.Errorf("%d of %d: %+v", c.good, c.devices, v)
 		}
@@ -406,7 +406,7 @@ func TestWatcherMessages(t *testing.T) {
 			if v.Pet || v.Do != m || v.From != "n2" {
 				t.Errorf("%v: %+v", m, v)
 			}
-			// Later messages take nothing back.
+			// Later messages do not revoke a fatal one.
 			w.Read(2, s, Clear, "")
 			w.Read(1, s, Exit, "n3")
 			if v := w.Tick(s, true); v.Pet || v.Do != m {
@@ -424,7 +424,7 @@ func TestWatcherMessages(t *testing.T) {
 			if v.Do != Clear || !v.Pet || (len(v.Tests) == 1) != (m == Test) {
 				t.Errorf("%v: %+v", m, v)
 			}
-			// The same test is reported once, the next one again.
+			// A test message is reported once, and a new one is reported again.
 			w.Read(2, s, m, "n2")
 			if v := w.Tick(s, true); len(v.Tests) != 0 {
 				t.Errorf("%v: %+v", m, v)
@@ -438,9 +438,9 @@ func TestWatcherMessages(t *testing.T) {
 	}
 }
 
-// The safety of the whole: with any devices failing or slow for the victim, and
-// whichever of them the sender reaches, a Fence that succeeded finds the victim
-// told, or with its watchdog fired, when msgwait is over.
+// TestFenceProves checks the overall safety property. Any devices may be failing or slow for the
+// victim, and the sender may reach any subset of them. If Fence succeeds, then by the end of
+// msgwait the victim has read the message or its watchdog has fired.
 func TestFenceProves(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -449,8 +449,8 @@ func TestFenceProves(t *testing.T) {
 		w := NewWatcher(tm, n, 0)
 		sent := env.Boot(rapid.Int64Range(0, int64(20*s)).Draw(t, "sent"))
 		took := 0
-		told := make([]bool, n)     // the sender reached it
-		lost := make([]env.Boot, n) // the victim reads it until then
+		told := make([]bool, n)     // the sender reached the device
+		lost := make([]env.Boot, n) // the victim can read the device until this time
 		for i := range n {
 			told[i] = rapid.Bool().Draw(t, "told")
 			lost[i] = env.Boot(rapid.Int64Range(0, int64(60*s)).Draw(t, "lost"))
@@ -479,7 +479,7 @@ func TestFenceProves(t *testing.T) {
 					w.Read(i, now, m, "n1")
 				}
 			}
-			v := w.Tick(now, false) // evicted: no lease
+			v := w.Tick(now, false) // evicted, so it has no lease
 			if v.Do.Kills() {
 				return
 			}
@@ -490,8 +490,8 @@ func TestFenceProves(t *testing.T) {
 	})
 }
 
-// The loop over real files: tests are heard, a lost device alone ends nothing, the
-// message does.
+// TestWatch runs the loop on real files. Test messages are reported, the loss of one device does
+// not stop the node, and a fatal message does.
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	disks := []*Disk{created(t, quick), created(t, quick), created(t, quick)}
@@ -527,7 +527,7 @@ func TestWatch(t *testing.T) {
 					return e
 				}
 				if e.what != "pet" && e.what != "failed" && e.what != "test" {
-					t.Logf("%+v", e) // silent, on a machine that stood still
+					t.Logf("%+v", e) // the "silent" event, if the test machine stalled
 				}
 			case <-time.After(patience):
 				t.Fatalf("no %s", what)
@@ -562,8 +562,7 @@ type unreadable struct{ File }
 
 func (unreadable) ReadAt([]byte, int64) (int, error) { return 0, errors.New("the cable is out") }
 
-// A node that leaves in order sees the message that came before, and who comes later
-// has no proof.
+// A node that leaves cleanly sees any message that arrived earlier, and a later Fence fails.
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	d := created(t, quick)
@@ -590,7 +589,7 @@ func TestLeave(t *testing.T) {
 	if err := Fence(t.Context(), env.Real{}, []*Disk{d}, "n1", "n2", Reset); !errors.Is(err, ErrNoSlot) {
 		t.Errorf("fence of a node that has left: %v", err)
 	}
-	// It left between the message and the second look.
+	// The node leaves between the write of the message and the second lookup.
 	if slots, _, err = Join(t.Context(), env.Real{}, []*Disk{d}, "n1", true); err != nil {
 		t.Fatal(err)
 	}
