@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// What is no watchdog is refused. A real one resets a real kernel in test/lab.
+// Open rejects anything that is not a watchdog. test/lab covers a real watchdog that resets a real
+// kernel.
 func TestOpenRefuses(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
@@ -23,7 +24,7 @@ func TestOpenRefuses(t *testing.T) {
 	}{
 		{file, time.Second, ErrDevice},
 		{file + "-missing", time.Second, os.ErrNotExist},
-		{"/dev/null", time.Second, ErrDevice}, // a character device that has none of the calls
+		{"/dev/null", time.Second, ErrDevice}, // a character device without the watchdog ioctls
 		{"/dev/null", 1500 * time.Millisecond, ErrTimeout},
 		{"/dev/null", 0, ErrTimeout},
 	} {
@@ -74,7 +75,7 @@ func TestNoWayOutInSysfs(t *testing.T) {
 	}
 }
 
-// A machine that does not go off is reset.
+// A machine that fails to power off is reset.
 func TestOffEndsWithAReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, offEndsWithAReset)
@@ -83,7 +84,7 @@ func TestOffEndsWithAReset(t *testing.T) {
 func offEndsWithAReset(t *testing.T) {
 	d := &Dog{timeout: time.Second, trigger: filepath.Join(t.TempDir(), "sysrq")}
 	pressed := func() string {
-		b, _ := os.ReadFile(d.trigger) // it is not there before the first key
+		b, _ := os.ReadFile(d.trigger) // the file may not exist before the first key
 		return string(b)
 	}
 	if err := os.WriteFile(d.trigger, nil, 0o600); err != nil {
