@@ -44,8 +44,8 @@ func TestANewLeaderWaitsForTheOldOnesLeases(t *testing.T) {
 	}
 }
 
-// The old leader died at 100 s; we lead since 101 s, and a majority has not obeyed it
-// since its death: what it granted ends 2 s after that, not after our election.
+// The old leader died at 100 s and the new one has led since 101 s. A majority has not followed the
+// old leader since its death. So its leases expire 2 s after its death, not 2 s after the election.
 func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	lead, died := at(101*time.Second), at(100*time.Second)
@@ -54,7 +54,7 @@ func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		free map[string]env.Boot
-		want env.Boot // lease over at the earliest
+		want env.Boot // earliest time at which the lease can be over
 	}{
 		{"nobody has said", nil, lead},
 		{"two of five", map[string]env.Boot{"a": died, "b": died}, lead},
@@ -76,7 +76,7 @@ func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
 			}
 		}
 	}
-	// However long the election took, everybody has a while to find the new leader.
+	// However long the election took, every member has some time to find the new leader.
 	tb := New(cfg)
 	tb.Lead(lead.Add(time.Minute))
 	for _, v := range voters {
@@ -85,7 +85,8 @@ func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
 	if len(tb.Lost(n, lead.Add(time.Minute+cfg.Settle-ms))) != 0 || len(tb.Lost(n, lead.Add(time.Minute+cfg.Settle))) != 1 {
 		t.Error("nobody had time to renew")
 	}
-	// Our own stall counts from its end, whatever was reported before.
+	// After a stall of the leader, the silence counts from the end of the stall, regardless of
+	// earlier reports.
 	tb.Tick(lead.Add(2 * time.Minute))
 	tb.Free("a", died, voters)
 	if len(tb.Lost(n, lead.Add(2*time.Minute+cfg.Quiet-ms))) != 0 {
@@ -93,10 +94,12 @@ func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
 	}
 }
 
-// Everybody has time to find a new leader. Once all but one have, that one had it too.
+// Every member has time to find a new leader. Once all members but one have found it, the remaining
+// member has had enough time too.
 func TestOnlyTheDeadDoNotFindTheLeader(t *testing.T) {
 	cfg := Default(2 * time.Second)
-	const old, lead = env.Boot(time.Hour), env.Boot(time.Hour + 3*time.Second) // the old leader's leases are long over
+	// the old leader's leases expired long ago
+	const old, lead = env.Boot(time.Hour), env.Boot(time.Hour + 3*time.Second)
 	ms := []Member{{Node: "me", Incarnation: 1}, {Node: "there", Incarnation: 1}, {Node: "dead", Incarnation: 1}}
 	for _, all := range []bool{true, false} {
 		tb := New(cfg)
@@ -121,9 +124,9 @@ func TestOnlyTheDeadDoNotFindTheLeader(t *testing.T) {
 	}
 }
 
-// A leader answers renewals from its election on, and begins to watch when its log
-// has settled. What it granted in between is a lease like any other, however early
-// those of its predecessor were over.
+// A leader responds to renewals from its election on, but starts checking leases only when its log
+// has settled. A lease that it granted in between counts like any other, however early the previous
+// leader's leases expired.
 func TestWhatWasGrantedBeforeWeWatchedCounts(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	tb := New(cfg)
@@ -149,7 +152,7 @@ func TestOurOwnStallAccusesNobody(t *testing.T) {
 	tb.Tick(0)
 	tb.Heard("n1", 1, 0)
 	n := []Member{{"n1", 1, "b", 0}}
-	// We were frozen for 5 s; the renewals lie in our socket.
+	// The leader was frozen for 5 s, and the renewals are still unread in its socket.
 	if tb.Tick(at(5*time.Second)) == 0 {
 		t.Fatal("did not notice the stall")
 	}
@@ -169,8 +172,8 @@ func TestOurOwnStallAccusesNobody(t *testing.T) {
 	}
 }
 
-// A leader that stands still again and again, however long, finds the dead all the same;
-// and who renews is never lost.
+// A leader that stalls repeatedly, for any duration, still detects dead nodes. A node that renews
+// is never declared lost.
 func TestManyStallsDoNotKeepTheDeadAlive(t *testing.T) {
 	members := []Member{{"alive", 1, "b", 0}, {"dead", 1, "b", 0}, {"never-heard", 1, "b", 0}}
 	for _, stall := range []time.Duration{400 * ms, 3 * time.Second, 30 * time.Second} {
@@ -204,8 +207,8 @@ func TestManyStallsDoNotKeepTheDeadAlive(t *testing.T) {
 	}
 }
 
-// What was heard before this leadership is no renewal with it, whatever the leader
-// forgives for its own stalls.
+// A renewal from before this leader's election does not count as a renewal with this leader, even
+// after the allowance for a stall.
 func TestAStallIsNoRenewal(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
@@ -217,7 +220,8 @@ func TestAStallIsNoRenewal(t *testing.T) {
 	}
 }
 
-// Waiting counts the time in which we listened: an answer may lie unread.
+// Waited counts only the time during which the leader was running, because a response may be unread
+// after a stall.
 func TestWaitingStandsStillWithUs(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
@@ -272,8 +276,8 @@ func TestARenewalOfAnOldIncarnationDoesNotCount(t *testing.T) {
 	}
 }
 
-// Seen in the demo: a node that was admitted long after the leader's election was
-// evicted at once, since it had not renewed yet, and admitted again, for ever.
+// This is a regression test. A node that was admitted long after the leader's election was evicted
+// immediately because it had not renewed yet, and was then admitted again, in an endless loop.
 func TestWhoWasAdmittedJustNowHasTimeToRenew(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
@@ -290,8 +294,8 @@ func TestWhoWasAdmittedJustNowHasTimeToRenew(t *testing.T) {
 	}
 }
 
-// No member is lost less than TTL + Margin after a granted renewal of it, after the start
-// of the leadership, and after the end of the first stall of ours since. The time of
+// No member is declared lost sooner than TTL + Margin after its last granted renewal, after the
+// leader's election, or after the end of the leader's first stall since then. The duration of
 // further stalls does not count.
 func TestNeverLostEarly(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Another kernel that asks in a node's name proves the end of the admitted one only when
-// that one is silent for as long as any lease of it may run.
+// Another kernel under a node's name proves that the admitted kernel has stopped only after the
+// admitted kernel has been silent for as long as any of its leases can last.
 func TestAnotherKernelProvesNothingWhileTheFirstOneSpeaks(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	m := Member{Node: "n1", Incarnation: 1, BootID: "old"}
 	for _, c := range []struct {
 		name         string
-		heard, spoke time.Duration // when it last got a lease, and when it last asked for one
+		heard, spoke time.Duration // time of its last grant and of its last request
 		lease        time.Duration
 		want         time.Duration
 	}{
@@ -37,7 +37,7 @@ func TestAnotherKernelProvesNothingWhileTheFirstOneSpeaks(t *testing.T) {
 			}
 		}
 	}
-	// Who leads since a moment ago does not know what its predecessor granted.
+	// A newly elected leader does not know which leases its predecessor granted.
 	tb := New(cfg)
 	tb.Lead(at(time.Minute))
 	for now := time.Minute; now < time.Minute+2*cfg.TTL; now += cfg.Tick {
