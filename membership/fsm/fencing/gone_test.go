@@ -2,7 +2,7 @@ package fencing
 
 import "testing"
 
-// What one side writes into the history the other one finds there.
+// CountedGone finds the text that GoneText writes to the history.
 func TestAKernelThatWasReplacedIsRemembered(t *testing.T) {
 	h := []Record{
 		{Event: EventFenced, Node: "n1", Evidence: &Evidence{Method: Rejoin, Output: GoneText("a", "b")}},
