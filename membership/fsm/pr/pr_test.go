@@ -73,8 +73,8 @@ func (m *machine) try(c any) (Done, error) {
 	return d, err
 }
 
-// A request takes effect once, whoever repeats it, and its repeat says what the
-// first said, also when the state would now say something else (SAFETY §4).
+// A request takes effect only once. A repetition returns the original result, even if the current
+// state would produce a different one (SAFETY §4).
 func TestARequestIsDecidedOnce(t *testing.T) {
 	m := newMachine(t)
 	first := Change{Node: "n1", Worker: "w1", Seq: 1, Volume: "v1", Epoch: 1, Request: register(1, 0, 7)}
@@ -82,7 +82,7 @@ func TestARequestIsDecidedOnce(t *testing.T) {
 	if d.Outcome.Status != scsi.StatusGood || !d.Changed || d.At != 1 {
 		t.Fatalf("%+v", d)
 	}
-	// Applied again it would conflict: the key is 7 now.
+	// Applying the request again would conflict, because the key is now 7.
 	if again := m.change(first); again.Outcome.Status != scsi.StatusGood || again.Index != d.Index {
 		t.Fatalf("repeat: %+v", again)
 	}
@@ -136,7 +136,7 @@ func TestWhoMayAsk(t *testing.T) {
 	}
 }
 
-// A late loss of a nexus must not end what the nexus reserved anew.
+// A delayed nexus loss must not release a reservation that the nexus has acquired again since.
 func TestNexusLossNamesWhatItEnds(t *testing.T) {
 	m := newMachine(t)
 	m.ask(pr.Request{Kind: pr.KindReserve, Nexus: nexus(1)})
@@ -162,8 +162,8 @@ func TestNexusLossNamesWhatItEnds(t *testing.T) {
 	}
 }
 
-// What a worker must do is derived from the state alone, from whatever point it
-// last acted at (SAFETY §2).
+// A worker can derive its actions from the state alone, whichever change it processed last (SAFETY
+// §2).
 func TestNoticesAreDerivedFromTheState(t *testing.T) {
 	m := newMachine(t)
 	m.ask(register(1, 0, 1))                                                  // 1
@@ -172,7 +172,7 @@ func TestNoticesAreDerivedFromTheState(t *testing.T) {
 	m.ask(out(1, scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, 1, 0))         // 4
 	m.ask(out(2, scsi.SAReserve, scsi.PRWriteExclusive, 2, 0))                // conflict
 	m.ask(out(1, scsi.SARelease, scsi.PRWriteExclusiveRegOnly, 1, 0))         // 5: 2A/04 to 2 and 3
-	m.ask(out(3, scsi.SAPreemptAndAbort, scsi.PRExclusiveAccess, 3, 2))       // 6: 2A/05 to 2, its tasks end
+	m.ask(out(3, scsi.SAPreemptAndAbort, scsi.PRExclusiveAccess, 3, 2))       // 6: 2A/05 to 2, whose tasks are aborted
 	d := m.ask(out(3, scsi.SAReserve, scsi.PRExclusiveAccess, 3, 0))          // 7
 	if v, _ := m.Volume("v1"); v.Seq != 7 || d.At != 7 || v.Generation != 4 { // 3 registrations and the preemption
 		t.Fatalf("%+v", v)
@@ -192,7 +192,7 @@ func TestNoticesAreDerivedFromTheState(t *testing.T) {
 	}
 }
 
-// A record of bounded size says when it does not know any more.
+// The record has a bounded size and reports when notices were dropped.
 func TestNoticesAreBounded(t *testing.T) {
 	m := newMachine(t)
 	n := func(i int) pr.Nexus { return pr.Nexus{ID: scsi.TransportID{Name: fmt.Sprintf("iqn.%d", i)}, Port: 1} }
@@ -236,7 +236,8 @@ func TestPurgeAndGone(t *testing.T) {
 	}
 }
 
-// The log's form is frozen: who changes a name here breaks every old log.
+// The encoding in the Raft log must not change. Renaming a field here would break every existing
+// log.
 func TestFrozenForm(t *testing.T) {
 	q := out(1, scsi.SARegisterAndMove, scsi.PRWriteExclusive, 1, 2)
 	q.Param.IDs, q.Param.Port, q.Param.APTPL, q.Param.Unregister, q.Param.AllTGPT, q.Param.SpecIPT = []scsi.TransportID{nexus(2).ID}, 3, true, true, true, true
@@ -271,8 +272,8 @@ func TestFrozenForm(t *testing.T) {
 	}
 }
 
-// Nothing that a log may hold makes the machine panic, and a restored copy goes
-// on as the one that wrote the snapshot.
+// No possible log entry makes the state machine panic, and a restored copy behaves like the machine
+// that wrote the snapshot.
 func TestAnyRequest(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		vols := &volumes{"n1", 1}
@@ -327,8 +328,8 @@ func modesOf(i int, pages ...pr.ModePage) pr.Request {
 	return pr.Request{Kind: pr.KindModes, Nexus: nexus(i), Modes: pages}
 }
 
-// What hosts select of mode pages is the volume's: it outlives every nexus, reservations
-// guard it, and selecting the same again is no change.
+// The mode page values that hosts select belong to the volume. They outlive every nexus and are
+// protected by reservations. Selecting the same values again is a no-op.
 func TestModePages(t *testing.T) {
 	m := newMachine(t)
 	caching, control := pr.ModePage{Page: 8, Body: []byte{0, 1}}, pr.ModePage{Page: 10, Subpage: 1, Body: []byte{4}}
@@ -374,7 +375,8 @@ func TestModePages(t *testing.T) {
 	}
 }
 
-// Programs that know only the first format can neither read the pages nor a section with them.
+// Versions that support only the first cluster format can read neither the mode pages nor a
+// snapshot section that contains them.
 func TestModePagesNeedTheirFormat(t *testing.T) {
 	c := Change{Node: "n1", Worker: "w1", Seq: 1, Volume: "v1", Epoch: 1, Request: modesOf(1, pr.ModePage{Page: 8, Body: []byte{0}})}
 	if _, _, v := c.FSMKind(); v != 2 {
