@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// leased is a node whose lease ends at a given time, and that is asked for nothing else.
+// leased is a fake node whose lease expires at a given time. It implements only the methods below.
 type leased struct {
 	host.Host
 	end env.Boot
@@ -21,8 +21,8 @@ type leased struct {
 func (l leased) LeaseLeft() time.Duration { return l.end.Sub(env.Real{}.Now()) }
 func (l leased) Go(f func())              { l.wg.Go(f) }
 
-// What acts on a victim ends with the executor's lease, and before the deadline at which
-// the leader gives the attempt up.
+// A fence attempt is canceled when the executor's lease expires, and before the deadline at which
+// the leader abandons the attempt.
 func TestUnderLease(t *testing.T) {
 	t.Parallel()
 	const long = time.Hour
