@@ -28,7 +28,7 @@ func (m *half) fence(t *testing.T) {
 		Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "operator", Reason: "off"}})
 }
 
-// believesRemoved reports whether n1 believes the removed node n2, which claims a later history.
+// believesRemoved reports whether n1 trusts the removed node n2, which claims a later history.
 func believesRemoved(t *testing.T, signers ...identity.Signer) bool {
 	t.Helper()
 	m := newHalf(t)
@@ -40,7 +40,7 @@ func believesRemoved(t *testing.T, signers ...identity.Signer) bool {
 	return believed
 }
 
-// A removed machine cannot stop the cluster, unless it holds the key of the authority.
+// A removed node cannot stop the cluster unless it holds the key of the certificate authority.
 func TestRemovedNodeIsNotBelieved(t *testing.T) {
 	t.Parallel()
 	if believesRemoved(t) {
@@ -53,7 +53,8 @@ func TestRemovedNodeIsNotBelieved(t *testing.T) {
 	}
 }
 
-// A machine that took the name of a removed node in another history is not the removed one.
+// A machine that took the name of a removed node in another history is not treated as the removed
+// node.
 func TestSuccessorOfARemovedNodeIsBelieved(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
@@ -88,7 +89,7 @@ func TestTwoWinnersStop(t *testing.T) {
 			m.lease = m.clock.Now().Add(ttl)
 			m.meet("n2", quorum.Log{Life: 7, Quorate: true, Members: theirs})
 		}
-		// A node that still counts n1 as a member only has an old view.
+		// A node that still lists n1 as a member merely has an outdated view.
 		if want := !slices.Contains(theirs, "n1"); m.apart.Load() != want {
 			t.Errorf("n2 has a quorum with the members %v: n1 has stopped: %v", theirs, m.apart.Load())
 		}

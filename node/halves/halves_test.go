@@ -30,8 +30,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Status names the other half, how far each has come and the command, and says when the
-// other one does not stop by itself.
+// Status shows the other partition, the log position of each partition, and the command to run. It
+// also reports if the other partition does not stop automatically.
 func TestStatusOfTwoHalves(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -57,8 +57,8 @@ func TestStatusOfTwoHalves(t *testing.T) {
 	}
 }
 
-// Who comes back after a quorum by force may bring another history; an arbiter grants only
-// the continuation of what both had.
+// A node that rejoins after a forced quorum may have a diverged history. A tiebreak at an arbiter
+// only continues the history that both nodes had.
 func TestByForce(t *testing.T) {
 	t.Parallel()
 	for range 100 {
@@ -76,9 +76,9 @@ func TestByForce(t *testing.T) {
 	}
 }
 
-// The arbiter, or an operator, gave the cluster to n1 while the machine of n2 stood still. n2
-// wakes up with a lease that its clock takes for a good one, and must not stop the cluster. Where
-// n2 has a quorum, it does.
+// The arbiter or an operator gave the cluster to n1 while n2 was paused. n2 resumes with a lease
+// that still looks valid on its own clock, and must not stop the cluster. If n2 really has a
+// quorum, it does stop the cluster.
 func TestWhoWakesUpStopsNobody(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
@@ -105,7 +105,7 @@ func TestWhoWakesUpStopsNobody(t *testing.T) {
 	}
 }
 
-// The other end of that: n1 wakes up and hears that the cluster went on.
+// This test covers the other side: n1 resumes and learns that the cluster continued without it.
 func TestALeaseFromBeforeAPauseIsNoQuorum(t *testing.T) {
 	t.Parallel()
 	for _, granted := range []bool{false, true} {
@@ -134,8 +134,8 @@ func TestALeaseFromBeforeAPauseIsNoQuorum(t *testing.T) {
 	}
 }
 
-// A half that went on after a person had made another one, and was switched off, is a half.
-// A node that was lost before that is none, also with a clock that is ahead.
+// A partition that kept running after a forced quorum counts as split brain, even if it was powered
+// off later. A node that was lost before the forced quorum does not, even if its clock is ahead.
 func TestWhoWentOnIsAHalf(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
@@ -152,7 +152,7 @@ func TestWhoWentOnIsAHalf(t *testing.T) {
 		clock.Step(forced.Add(c.after).Sub(clock.Wall()))
 		m.noted = 0
 		m.lease, m.asked = clock.Now(), clock.Now()
-		if c.lease { // it is granted as soon as it is asked for
+		if c.lease { // the lease is granted as soon as it is requested
 			m.lease = clock.Now().Add(time.Second)
 		}
 		m.NoteLeased(t.Context())
@@ -165,8 +165,9 @@ func TestWhoWentOnIsAHalf(t *testing.T) {
 	}
 }
 
-// n1 boots and hears that n2 leads a cluster that an operator made while n1 did not reach it. Where
-// the cluster of n1 had gone on meanwhile, nobody gives its data up unasked.
+// n1 boots and learns that n2 leads a cluster that an operator forced while n1 was unreachable. If
+// the partition of n1 kept running in the meantime, neither side discards its data without an
+// operator's decision.
 func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{-time.Hour, time.Hour} {
@@ -186,8 +187,8 @@ func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
 	}
 }
 
-// n1 has heard of a cluster that an operator made, and then nobody of it answers. Whether n1 went
-// on beside it is not known: nothing is given up.
+// n1 learns of a cluster that an operator forced, but then no node of that cluster answers. It is
+// unknown whether n1 kept running concurrently, so n1 discards nothing.
 func TestNobodyFollowsWhoDoesNotAnswer(t *testing.T) {
 	t.Parallel()
 	for _, answers := range []string{"", "n2", "n3"} {
@@ -215,8 +216,9 @@ func TestNobodyFollowsANodeWithoutALog(t *testing.T) {
 	}
 }
 
-// All machines lost their power. Before there is a leader n1 knows nobody from its log, and asks
-// those that it knew last: who is away is given up by name, and who knows more is not passed over.
+// All nodes have lost power. Until there is a leader, n1 knows no members from its log, so it
+// probes the nodes that it knew last. The absent nodes must be confirmed as lost by name, and a
+// node with a newer log is not overlooked.
 func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
@@ -224,7 +226,7 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.caughtUp = false
-	m.ReadOnly = true // or its one voter would be a majority
+	m.ReadOnly = true // otherwise its single voter would be a majority
 	m.play(t, map[string]*quorum.Log{"n2": {}, "n3": nil})
 	p, _, err := m.planForce(t.Context())
 	if err != nil || !slices.Equal(p.Lost, []string{"n3"}) || !slices.Equal(p.Survivors, []string{"n2"}) {
@@ -236,7 +238,7 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 knows more") {
 		t.Errorf("n2 knows more: %v", err)
 	}
-	// Unless it is of the other half.
+	// A node of the other partition is ignored, however.
 	if err := m.Standing.Update(func(s *quorum.Standing) { s.Other = &quorum.Half{Life: 4} }); err != nil {
 		t.Fatal(err)
 	}
@@ -245,9 +247,9 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 	}
 }
 
-// An operator forces a quorum while the race for the arbiter goes on. Whichever is written down
-// first counts. Otherwise the word would lie there until the next start, perhaps in months, and
-// have the others evicted then, and counted as reset.
+// An operator forces a quorum during a tiebreak at the arbiter. The decision that is saved first
+// wins. Otherwise the operator's decision would stay on disk until the next start, perhaps months
+// later, and would then have the other nodes evicted and counted as reset.
 func TestOneDecisionAtATime(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
@@ -281,13 +283,13 @@ func TestOneDecisionAtATime(t *testing.T) {
 	}
 }
 
-// half is n1, which leads a cluster in incarnation 7 and has n2 beside it.
+// half is node n1, which leads a cluster in incarnation 7 with the second member n2.
 type half struct {
 	*Halves
 	*world
 }
 
-// world is what control would tell.
+// world is a fake of the control process.
 type world struct {
 	*hosttest.Host
 	clock    *env.Manual
@@ -359,7 +361,7 @@ func newHalf(t *testing.T) *half {
 		}}}
 }
 
-// play gives it peers whose logs are as they say; one without a log does not answer.
+// play starts peers that report the given logs. A peer with a nil log does not answer.
 func (m *half) play(t *testing.T, logs map[string]*quorum.Log) {
 	t.Helper()
 	m.Config.Lease.TTL = config.Duration(time.Minute) // the TTL is also how long the peers may take to respond
