@@ -18,7 +18,7 @@ import (
 
 var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 
-// aDeleted is a volume that was deleted at noon, as the index'th entry of the log.
+// aDeleted returns a volume that was deleted at noon by the log entry with the given index.
 func aDeleted(name string, index uint64, keep time.Duration) storage.Volume {
 	k := &storage.Kept{Keep: storage.Keep{At: noon}, Index: index}
 	if keep > 0 {
@@ -35,16 +35,16 @@ func names(es []erasure) string {
 	return strings.Join(out, " ")
 }
 
-// TestTimeOfDeletedVolumes: only a clock that nobody sets measures how long a volume is kept,
-// once a leader has seen it.
+// TestTimeOfDeletedVolumes checks that once a leader has seen a deleted volume, its retention
+// period is measured only on the boot clock.
 func TestTimeOfDeletedVolumes(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	a, b, restored := aDeleted("a", 1, day), aDeleted("b", 2, 2*day), aDeleted("restored", 3, 0)
 	start := env.Boot(time.Hour)
 	type look struct {
-		after time.Duration // since the leader began
-		wall  time.Time     // zero: no majority says it
+		after time.Duration // since the leader's election
+		wall  time.Time     // zero if no majority reports a time
 		want  string
 	}
 	for name, looks := range map[string][]look{
@@ -66,7 +66,7 @@ func TestTimeOfDeletedVolumes(t *testing.T) {
 		}
 	}
 
-	// It was taken back and deleted again.
+	// The volume was undeleted and then deleted again.
 	var k keeper
 	k.next(start, noon, []storage.Volume{a}, nil)
 	again := aDeleted("a", 9, 3*day)
@@ -75,8 +75,8 @@ func TestTimeOfDeletedVolumes(t *testing.T) {
 	}
 }
 
-// TestRoomOfDeletedVolumes: a node that is short of room gets that of the oldest, and no more than
-// it needs.
+// TestRoomOfDeletedVolumes checks that a node that is low on space has its oldest deleted volumes
+// purged, and no more of them than necessary.
 func TestRoomOfDeletedVolumes(t *testing.T) {
 	t.Parallel()
 	const gib = 1 << 30
@@ -109,7 +109,7 @@ func TestRoomOfDeletedVolumes(t *testing.T) {
 		}
 	}
 
-	// Until the node says what is free now, nothing else goes.
+	// Nothing else is purged until the node has reported its new free space.
 	var k keeper
 	now := env.Boot(time.Hour)
 	for _, c := range []struct {
@@ -120,7 +120,7 @@ func TestRoomOfDeletedVolumes(t *testing.T) {
 	}{
 		{0, all, of{"a": 9, "b": 9}, "a"},
 		{roomTime - 1, all[1:], of{"b": 9}, ""},
-		{time.Minute, all[1:], of{"a": 9, "b": 9}, ""}, // its files lie there yet
+		{time.Minute, all[1:], of{"a": 9, "b": 9}, ""}, // the files of a still exist
 		{time.Minute, all[1:], of{"b": 9}, "b"},
 	} {
 		short := map[string]lease.Room{"n1": room(5, c.takes)}
@@ -130,8 +130,8 @@ func TestRoomOfDeletedVolumes(t *testing.T) {
 	}
 }
 
-// TestKeepByFormat: older programs would not understand that a volume is kept, and so none is as
-// long as one may be there.
+// TestKeepByFormat checks that no volume is retained while the cluster may contain older versions,
+// which do not understand retained volumes.
 func TestKeepByFormat(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))

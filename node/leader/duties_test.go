@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// A duty that never ends holds up no other one, nor its own leadership's end, and is named
-// when it has hung for long.
+// A duty that never returns blocks neither the other duties nor the end of the term. It is reported
+// after it has hung for long enough.
 func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	m := New(t.Context(), Needs{Base: host.Base{Clock: clock, Log: zap.NewNop()}})
@@ -31,7 +31,7 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 	hung, rounds := make(chan struct{}), make(chan struct{})
 	wg.Go(func() {
 		m.perform(ctx, Duty{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
-			close(hung) // a second round beside the first would panic
+			close(hung) // a concurrent second round would panic here
 			<-ctx.Done()
 		}})
 	})
@@ -51,7 +51,7 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 		t.Errorf("said at once: %v", l)
 	}
 	clock.Step(hangTime)
-	<-rounds // a round that was under way took the 10 s, too
+	<-rounds // a round that was in progress also took the 10 s
 	<-rounds
 	<-rounds
 	if l := m.hangs.List(clock.Now(), hangTime); len(l) != 1 || l[0].Name != "ask the arbiter" || l[0].For != hangTime {
@@ -64,9 +64,9 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// The leader stands still for longer than a host may take to stop a lockspace: a virtual
-// machine that is moved. n3 has said in time that it has stopped, and the leader finds that
-// only when it wakes up.
+// The leader is paused, as in a virtual machine migration, for longer than a node may take to stop
+// a lockspace. n3 has reported its stop in time, but the leader sees the report only after it
+// resumes.
 func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := hosttest.Lead(t, t.TempDir(), clock)
@@ -93,14 +93,14 @@ func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
 
 	round(50 * time.Millisecond)
 	clock.Step(stopTime + time.Second)
-	m.tendLockspaces(t.Context(), h.Raft.Term()) // before the leader has noticed
+	m.tendLockspaces(t.Context(), h.Raft.Term()) // before the leader has noticed its stall
 	round(0)
 	round(50 * time.Millisecond)
 	if s := status("n3"); s != members.Member {
 		t.Fatalf("n3 stopped in time and is %s", s)
 	}
 
-	// It did not stop after all.
+	// Now n3 really fails to stop the lockspace.
 	for range stopTime/(50*time.Millisecond) + 2 {
 		round(50 * time.Millisecond)
 	}

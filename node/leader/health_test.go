@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// A node that takes entries in, however late, is not behind for long; one that cannot write
-// them down is, and an idle cluster has nobody behind.
+// A node that applies entries, however late, is never behind for long. A node that cannot persist
+// entries is behind. In an idle cluster no node is behind.
 func TestWhoIsBehind(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := hosttest.Lead(t, t.TempDir(), clock)

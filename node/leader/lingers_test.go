@@ -22,8 +22,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// An operator has a healthy node fenced. Our own locks wait for its lease, which is longer than a node may take to
-// stop a lockspace: nobody is evicted for that.
+// An operator fences a healthy node. Our own lock manager waits for that node's lease, which lasts
+// longer than a node may take to stop a lockspace. No other node is evicted because of that wait.
 func TestOwnLocksWaitForTheLease(t *testing.T) {
 	if os.Getenv(testproc.MutationEnv) == "" {
 		t.Run("without the rule", func(t *testing.T) {
@@ -84,8 +84,8 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 	}
 }
 
-// A node that served a volume of a shared group is cut off by the targets alone: it may still write to the group's disks,
-// so nobody gets its locks before it is dead, or back.
+// A node that served a volume of a shared volume group is fenced only at the targets. It may still
+// write to the group's disks, so no other node gets its locks until it is dead or has rejoined.
 func TestWhoServedASharedVolumeKeepsItsLock(t *testing.T) {
 	t.Parallel()
 	st := &storage.State{Volumes: map[string]*storage.Volume{"v": {Name: "db", Store: "lvm:vg0/data", LV: "lv-1",

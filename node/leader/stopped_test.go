@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// A machine that is stopped in order is not power-cycled while it proves that it holds nothing. One that
-// proves nothing is.
+// A node that is stopping cleanly is not power-cycled while it proves that it holds no resources. A
+// node that provides no proof is power-cycled.
 func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
@@ -53,8 +53,9 @@ func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 	}
 }
 
-// A machine that was stopped in order is off at once, also for whoever then gives up the copies that only it had. Its lease
-// is not over yet, and nobody gets its locks before that.
+// A node that was stopped cleanly counts as off immediately, including for a request to give up the
+// replicas that only this node had. Its lease has not expired yet, and no other node gets its locks
+// before it does.
 func TestWhoWasStoppedDoesNotRun(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
