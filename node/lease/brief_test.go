@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// TestRenewalsLeaveOutWhatTheLeaderKnows, once it has said that it understands that: a leader of
-// the first release is told everything each time.
+// TestRenewalsLeaveOutWhatTheLeaderKnows checks that renewals contain only changes once the leader
+// has announced support for that. A leader of the first release receives the full lists each time.
 func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 	vols := []link.VolumeReport{{UUID: "a", State: "serving"}, {UUID: "b", State: "standby"}}
 	sessions := []api.Session{{TSIH: 1, Target: "t"}}
@@ -68,7 +68,8 @@ func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 	}
 }
 
-// TestARenewalThatMissedOneEndsTheStream: the member begins a new one, and tells everything.
+// TestARenewalThatMissedOneEndsTheStream checks that a gap in the changes closes the stream. The
+// member then opens a new stream and sends the full lists.
 func TestARenewalThatMissedOneEndsTheStream(t *testing.T) {
 	s := newStand(t, 1)
 	a, b := net.Pipe()

@@ -27,7 +27,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// bubbleClock is a real clock that follows the fake time inside a synctest bubble, as env.Real does not.
+// bubbleClock is a real clock that, unlike env.Real, follows the fake time inside a synctest
+// bubble.
 type bubbleClock struct {
 	env.Real
 	began time.Time
@@ -37,7 +38,7 @@ func newBubbleClock() env.Clock { return bubbleClock{began: time.Now()} }
 
 func (c bubbleClock) Now() env.Boot { return env.Boot(time.Hour + time.Since(c.began)) }
 
-// stand is a leader and one member with a pipe between them.
+// stand is a test fixture with a leader and one member, connected by a pipe.
 type stand struct {
 	g         *Granter
 	r         *Renewer
@@ -48,7 +49,7 @@ type stand struct {
 	mu     sync.Mutex
 	rec    members.Record
 	ends   []env.Boot
-	sentBy []env.Boot // now, when the grant came
+	sentBy []env.Boot // the time at which each grant arrived
 	denies []Denial
 	dialed []string
 }
@@ -136,7 +137,7 @@ func TestNoProofNoGrant(t *testing.T) {
 		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 		err := errors.New("deposed")
 		s.verifyErr.Store(&err)
-		// A grant that was verified before may still be on its way for a few rounds.
+		// A grant that was verified earlier may still be in flight for a few rounds.
 		before := s.verified.Load()
 		s.wait(t, "five failed verifications", func() bool { return s.verified.Load() >= before+5 })
 		s.mu.Lock()
@@ -203,9 +204,9 @@ func TestNobodyRenewsForAnother(t *testing.T) {
 	_ = c.Close()
 }
 
-// TestADeadLeadersStreamIsLeft: the old leader's machine lost its power, so that the
-// stream to it neither ends nor answers, and a dial is not refused. The lease of who
-// follows the new one must not end over that.
+// TestADeadLeadersStreamIsLeft simulates a power loss of the old leader. The stream to it neither
+// closes nor responds, and a dial is not refused. A member that follows the new leader must not
+// lose its lease because of that.
 func TestADeadLeadersStreamIsLeft(t *testing.T) {
 	for _, at := range []string{"stream", "dial", "refusals"} {
 		t.Run(at, func(t *testing.T) {
@@ -233,7 +234,7 @@ func TestADeadLeadersStreamIsLeft(t *testing.T) {
 						}
 						a, b := net.Pipe()
 						ends = append(ends, b)
-						go func() { _, _ = io.Copy(io.Discard, b) }() // it takes what is sent, as a socket's buffer does
+						go func() { _, _ = io.Copy(io.Discard, b) }() // accept all data, like a socket buffer
 						return a, nil
 					}}
 				ctx, cancel := context.WithCancel(t.Context())
@@ -259,7 +260,7 @@ func TestADeadLeadersStreamIsLeft(t *testing.T) {
 	}
 }
 
-// TestASecondStreamBesideASilentOne: the first connection's packets are lost again and again.
+// TestASecondStreamBesideASilentOne simulates a first connection whose packets are lost repeatedly.
 func TestASecondStreamBesideASilentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 4 * time.Second
@@ -314,7 +315,8 @@ func TestASecondStreamBesideASilentOne(t *testing.T) {
 	})
 }
 
-// TestALateRenewalSaysNothing: it was sent before the newest one, and arrives on another stream.
+// TestALateRenewalSaysNothing checks that a renewal is ignored if a newer one has already arrived
+// on another stream.
 func TestALateRenewalSaysNothing(t *testing.T) {
 	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
 	tb.Lead()
@@ -333,8 +335,8 @@ func TestALateRenewalSaysNothing(t *testing.T) {
 	}
 }
 
-// TestASlowProofEndsNoStream: on a network that loses packets a new stream takes longer
-// than the rest of the lease.
+// TestASlowProofEndsNoStream checks that a slow verification of leadership keeps the stream open.
+// On a lossy network, a new stream would take longer than the rest of the lease.
 func TestASlowProofEndsNoStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStand(t, 1)
@@ -355,8 +357,8 @@ func TestASlowProofEndsNoStream(t *testing.T) {
 	})
 }
 
-// TestProofsAreShared: a proof of leadership costs a question to every node, so many
-// renewals share one, and one that comes alone does not wait.
+// TestProofsAreShared checks that many renewals share one verification of leadership, which costs a
+// request to every node. An isolated renewal does not wait.
 func TestProofsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStand(t, 1)
@@ -376,8 +378,8 @@ func TestProofsAreShared(t *testing.T) {
 	})
 }
 
-// TestWhoAsksIsNotSilent: the leader cannot prove its leadership for a while, and
-// accuses nobody whose renewals wait for that.
+// TestWhoAsksIsNotSilent checks that a leader that temporarily cannot verify its leadership does
+// not declare a node lost whose renewals are waiting for that verification.
 func TestWhoAsksIsNotSilent(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)
@@ -408,13 +410,13 @@ func TestWhoAsksIsNotSilent(t *testing.T) {
 	}
 }
 
-// TestOnlyTheAdmittedKernelSpeaksForAMember: n2's machine was reset. Its new kernel asks for
-// leases and is refused, and its request to be admitted does not get through. The kernel that
-// was admitted is dead.
+// TestOnlyTheAdmittedKernelSpeaksForAMember simulates a reset of n2. Its new kernel requests leases
+// and is denied, and its request for admission does not get through. The admitted kernel must be
+// detected as dead.
 func TestOnlyTheAdmittedKernelSpeaksForAMember(t *testing.T) {
 	for _, next := range []Renewal{
 		{Node: "n2", Incarnation: 1, BootID: "new"},
-		{Node: "n2", Incarnation: 0, BootID: "old"}, // put back to an older state of its disk
+		{Node: "n2", Incarnation: 0, BootID: "old"}, // its disk was rolled back
 	} {
 		clock := env.NewManual(env.Boot(time.Hour))
 		cfg := detect.Default(time.Second)
@@ -439,8 +441,9 @@ func TestOnlyTheAdmittedKernelSpeaksForAMember(t *testing.T) {
 	}
 }
 
-// TestALeaderHearsWhoWasRebooted: all machines were reset, and their new kernels ask in vain until the
-// leases of the old ones are over. The leader hears them: to hand leadership on would begin that anew.
+// TestALeaderHearsWhoWasRebooted simulates a reset of all nodes. Their new kernels are denied
+// leases until the old leases have expired. The leader must not consider itself deaf, because a
+// leadership transfer would restart that wait.
 func TestALeaderHearsWhoWasRebooted(t *testing.T) {
 	voters := []string{"n1", "n2", "n3"}
 	for _, asks := range []bool{true, false} {
@@ -468,8 +471,8 @@ func TestALeaderHearsWhoWasRebooted(t *testing.T) {
 	}
 }
 
-// TestALongerLeaseIsGivenFirst: what a node may have is not taken back before it had it,
-// however long it has been with us.
+// TestALongerLeaseIsGivenFirst checks that a lease extension is not removed before the node has
+// received an extended lease, however long the node has been a member.
 func TestALongerLeaseIsGivenFirst(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// What a node says of a noun reaches the leader as it was, beside what its worker says. What the
-// leader does not understand, from a node of another version, is nothing.
+// A node's report for a feature reaches the leader unchanged, together with its worker's reports. A
+// report from another version that the leader cannot decode counts as absent.
 func TestSaidOfNouns(t *testing.T) {
 	t.Parallel()
 	type disk struct{ Attached []string }

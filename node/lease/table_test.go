@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 )
 
-// From the moment in which an eviction is decided its victim gets no lease, and nobody is
-// condemned who has renewed since the leases were judged.
+// Once an eviction is decided, its victim gets no lease. A node that has renewed since the last
+// check of the leases is not condemned.
 func TestWhoIsBeingEvictedGetsNoLease(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)
