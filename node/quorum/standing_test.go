@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Leases are renewed with what stands in the file, so nobody waits while it is written.
+// Lease renewals read this state, so readers must not block while the file is written.
 func TestReadersDoNotWaitForTheDisk(t *testing.T) {
 	t.Parallel()
 	st, err := Load(t.TempDir())
