@@ -24,10 +24,10 @@ func TestLeash(t *testing.T) {
 	const s = time.Second
 	for _, c := range []struct {
 		timeout, orphan time.Duration
-		lastPet, reset  time.Duration // after the end of the lease
+		lastPet, reset  time.Duration // after the lease expires
 	}{
-		{5 * s, 10 * s, 5*s + s/2, 10*s + s/2}, // storage may go on for t_orphan
-		{5 * s, 3 * s, 0, 5 * s},               // and where it may not, nothing is given
+		{5 * s, 10 * s, 5*s + s/2, 10*s + s/2}, // storage may keep serving for t_orphan
+		{5 * s, 3 * s, 0, 5 * s},               // no extra time if t_orphan is at most the timeout
 		{5 * s, 5 * s, 0, 5 * s},
 		{5 * s, 0, 0, 5 * s},
 	} {
@@ -39,7 +39,7 @@ func TestLeash(t *testing.T) {
 	}
 }
 
-// fakeDog is a watchdog of the test's clock.
+// fakeDog is a watchdog that runs on the test's clock.
 type fakeDog struct {
 	clock    *env.Manual
 	timeout  time.Duration
@@ -64,7 +64,8 @@ type fencedMachine struct {
 	dog   *fakeDog
 }
 
-// machine makes one with a 5 s watchdog and a 2 s lease, in a bubble of synctest.
+// machine returns a fake machine with a 5 s watchdog and a 2 s lease. Call it inside a synctest
+// bubble.
 func machine(t *testing.T, dir, boot string, devices ...string) *fencedMachine {
 	cfg := config.Default()
 	cfg.DataDir = dir
@@ -79,7 +80,7 @@ func machine(t *testing.T, dir, boot string, devices ...string) *fencedMachine {
 	return m
 }
 
-// run lets time pass, with a renewed lease or without, and tells when the watchdog
+// run advances the time, with or without lease renewals, and reports whether and when the watchdog
 // fired.
 func (m *fencedMachine) run(d time.Duration, leased bool) (env.Boot, bool) {
 	const step = 50 * time.Millisecond
@@ -96,9 +97,8 @@ func (m *fencedMachine) run(d time.Duration, leased bool) (env.Boot, bool) {
 	return 0, false
 }
 
-// Whoever gets a lease again is not reset, however long the others needed to agree
-// on a leader after the old one lost its power; who gets none is, and not before its
-// target had to stop.
+// A node that gets a lease again is not reset, even if the election after the old leader's power
+// loss was slow. A node that gets no lease is reset, but not before its target has had to stop.
 func TestSurvivorIsNotReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestSurvivorIsNotReset(t *testing.T) {
 		}
 		for range 20 {
 			m.run(5*time.Second, true)
-			// The lease holds for 2 s more, and t_orphan begins at its end.
+			// The lease is valid for 2 s more, and t_orphan begins when it expires.
 			if _, fired := m.run(11900*time.Millisecond, false); fired {
 				t.Fatal("a healthy node was reset while the others elected a leader")
 			}
@@ -128,8 +128,8 @@ func TestSurvivorIsNotReset(t *testing.T) {
 	})
 }
 
-// A planned end stops the watchdog, unless workers hang; a control that died left it
-// running, and the next one takes it over without a lease.
+// A planned stop disarms the watchdog unless workers hang. A control process that dies leaves the
+// watchdog running, and the next process takes it over without a lease.
 func TestPlannedEndAndTakeover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestPlannedEndAndTakeover(t *testing.T) {
 		m := machine(t, dir, "boot-1")
 		m.Start(t.Context())
 		m.run(time.Second, true)
-		m.cancel() // as if it had died
+		m.cancel() // simulate a crash
 		<-m.ended
 		if m.dog.stopped {
 			t.Error("a control that dies stops the watchdog")
@@ -194,7 +194,7 @@ func TestMailbox(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// What was written before this boot is for the kernel before.
+		// A message from before this boot was meant for the previous kernel.
 		if _, err := d.Allocate(t.Context(), env.Real{}, "n1"); err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +205,7 @@ func TestMailbox(t *testing.T) {
 		if st, _ := m.State(); m.dog.ended != 0 || st.SBD != api.SBDWatching || st.Error != "" {
 			t.Fatalf("an old message ended the machine (%q), or it does not watch: %+v", m.dog.ended, st)
 		}
-		// A message during a restart of control is not missed.
+		// A message that arrives during a restart of the control process is not missed.
 		m.cancel()
 		<-m.ended
 		send(sbd.Off)
@@ -223,7 +223,7 @@ func TestMailbox(t *testing.T) {
 			t.Error("a planned stop undoes the end that was ordered")
 		}
 
-		// Planned: the slot goes before the watchdog.
+		// A planned stop releases the slot before it disarms the watchdog.
 		dir = t.TempDir()
 		m = machine(t, dir, "boot-2", p)
 		m.Start(t.Context())
@@ -234,7 +234,7 @@ func TestMailbox(t *testing.T) {
 		if _, err := d.Lookup("n1"); !errors.Is(err, sbd.ErrNoSlot) {
 			t.Errorf("the slot of a node that does not watch: %v", err)
 		}
-		// Told to watch no more, it lives on and has no slot.
+		// After an exit message, the node keeps running and has no slot.
 		m = machine(t, dir, "boot-2", p)
 		m.Start(t.Context())
 		m.run(3*time.Second, true)
@@ -247,7 +247,7 @@ func TestMailbox(t *testing.T) {
 			t.Error("a node that watches no more is not petted")
 		}
 		m.Planned(nil)
-		// A message that came just before is obeyed.
+		// A message that arrived just before the planned stop is executed.
 		m = machine(t, dir, "boot-2", p)
 		m.Start(t.Context())
 		m.run(3*time.Second, true)
@@ -258,8 +258,8 @@ func TestMailbox(t *testing.T) {
 	})
 }
 
-// A member that is opened anew by the same process, as after a race, hands the running
-// watchdog over to itself.
+// When a process reopens its member, as after a tiebreak, the reopened member takes over the
+// running watchdog.
 func TestReopenedMemberKeepsTheWatchdog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
