@@ -28,7 +28,7 @@ func TestAbandonedPathIsReset(t *testing.T) {
 	go func() {
 		defer close(done)
 		paths := []multipath.Target{{Portal: l.Addr().String(), IQN: "iqn.2026-01.org.example:disk"}}
-		if d, err := multipath.Open(ctx, multipath.Options{Targets: paths, Session: h.config()}); err == nil {
+		if d, err := multipath.Open(ctx, multipath.Options{Paths: paths, Session: h.config()}); err == nil {
 			t.Error("the login succeeded without an answer", d.Close())
 		}
 	}()
