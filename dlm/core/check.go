@@ -2,7 +2,8 @@ package core
 
 import "fmt"
 
-// Check looks for what must never be: for tests, and for reports of faults.
+// Check returns an error if an internal invariant is violated. It is meant for tests and for fault
+// reports.
 func (s *Space) Check() error {
 	seen := 0
 	for i := uint32(1); i <= s.resources.used; i++ {
@@ -34,11 +35,11 @@ func (s *Space) Check() error {
 	return nil
 }
 
-// checkMaster looks whether what is granted can be held at once, whether the queues have
-// their order, and whether somebody waits without a reason.
+// checkMaster verifies that the granted modes are compatible, that the queues are in order, and
+// that no grantable request waits at the head of a queue.
 func (s *Space) checkMaster(r *resource) error {
 	for i := r.queues[3].head; i != 0; i = s.locks.at(i).next {
-		if s.locks.at(i).state&sent == 0 { // else another node is about to say that it is not the master
+		if s.locks.at(i).state&sent == 0 { // otherwise the ex-master's redirect is on its way
 			return fmt.Errorf("%q: a request was forgotten", s.name(r))
 		}
 	}

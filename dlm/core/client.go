@@ -1,7 +1,7 @@
 package core
 
-// Lock asks for a new lock. A Call tells how it ends, perhaps before Lock returns. With
-// Orphan the lock of a former client of this node is taken over instead, at once and
+// Lock requests a new lock. A Call reports the result, and may be queued before Lock returns. With
+// the Orphan flag, Lock instead adopts the lock of a former client of this node, immediately and
 // without a Call.
 func (s *Space) Lock(q Request) (LockID, error) {
 	if len(q.Name) == 0 || len(q.Name) > MaxName || q.Flags&ConvertOp != 0 || len(q.Value) > s.valueLen ||
@@ -23,8 +23,8 @@ func (s *Space) Lock(q Request) (LockID, error) {
 	return id, nil
 }
 
-// Convert asks for another mode of a granted lock. A Call tells how it ends. Until then a
-// client can rely on what both modes have in common, and with ConvDeadlk on nothing.
+// Convert requests a different mode for a granted lock. A Call reports the result. Until then the
+// client can rely only on the guarantees that both modes share, and with ConvDeadlk on none.
 func (s *Space) Convert(id LockID, q Request) error {
 	i, l := s.own(id)
 	if l == nil {
@@ -44,7 +44,7 @@ func (s *Space) Convert(id LockID, q Request) error {
 	return nil
 }
 
-// own is a lock of this node.
+// own is like find, but returns only locks that this node owns.
 func (s *Space) own(id LockID) (uint32, *lock) {
 	if i, l := s.find(id); l != nil && l.peer == 0 {
 		return i, l
@@ -52,7 +52,7 @@ func (s *Space) own(id LockID) (uint32, *lock) {
 	return 0, nil
 }
 
-// ask writes down what a client wants.
+// ask records a client's request in the lock.
 func (s *Space) ask(l *lock, q Request) {
 	l.requested, l.flags, l.client, l.cookie = q.Mode, q.Flags, q.Client, q.Cookie
 	l.marks = 0
@@ -66,8 +66,8 @@ func (s *Space) ask(l *lock, q Request) {
 	l.op++
 }
 
-// offer takes the value block that a client wants to write. Without one the lock writes
-// what it knows, unless that may not be the newest.
+// offer records the value block that a client wants to write. If the client gave none, the lock
+// writes the value that it already has, unless that value may be stale.
 func (s *Space) offer(l *lock, value []byte) {
 	switch {
 	case l.flags&ValBlk != 0 && value != nil:
@@ -77,13 +77,13 @@ func (s *Space) offer(l *lock, value []byte) {
 	}
 }
 
-// Unlock ends a lock; a Call says when it has. What the lock waits for ends with it, and
-// has no Call of its own. value is written as with a conversion, for a lock in PW or EX.
-// ErrBusy: an operation has not reached the queues of the resource yet, which ForceUnlock
-// does not mind, unless there is a value to be written.
+// Unlock releases a lock, and a Call reports the completion. A pending request of the lock is
+// dropped with it and gets no Call of its own. If the lock is held in PW or EX, value is written as
+// in a conversion. Unlock returns ErrBusy if an operation has not yet reached the resource's
+// queues. ForceUnlock overrides that check, unless there is a value to write.
 //
-// With CancelOp the lock stays, and only what it waits for ends: its Call says Cancelled,
-// or Granted if that came first.
+// With CancelOp, the lock is kept and only its pending request is canceled. The Call of that
+// request reports Cancelled, or Granted if the grant came first.
 func (s *Space) Unlock(id LockID, f Flags, value []byte) error {
 	i, l := s.own(id)
 	switch {
@@ -101,12 +101,13 @@ func (s *Space) Unlock(id LockID, f Flags, value []byte) error {
 	return nil
 }
 
-// underway tells whether an operation is not known to wait, and has no outcome either.
+// underway reports whether the lock has an operation that has neither completed nor is known to be
+// queued at the master.
 func (l *lock) underway() bool {
 	return l.doing != idle && (l.state&sent != 0 || l.queue != converting && l.queue != waiting)
 }
 
-// end unlocks, or has it done as soon as what is underway has an answer.
+// end releases the lock, or marks it for release as soon as the operation in flight is answered.
 func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 	if l.doing == unlocks {
 		return
@@ -119,12 +120,12 @@ func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 		l.state |= ending
 		return
 	}
-	if l.state&ending != 0 { // its client does not know what it has read
+	if l.state&ending != 0 { // the client has not seen the value that the lock read
 		l.state &^= ending | cancelling
 		l.flags &^= ValBlk
 	}
 
-	if l.queue != converting { // else its client has to know whether it held what it unlocks
+	if l.queue != converting { // otherwise the client needs them to know what it held
 		l.marks = 0
 	}
 	l.op++
@@ -132,14 +133,14 @@ func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 	s.drive(i, l)
 }
 
-// withdraw ends what a lock waits for.
+// withdraw cancels the pending request or conversion of a lock.
 func (s *Space) withdraw(i uint32, l *lock) {
 	if l.doing != asks && l.doing != converts {
 		return
 	}
 	l.state |= cancelling
 	if l.underway() || s.stage != running {
-		return // the answer, or Start, comes to it
+		return // the cancellation is handled after the reply, or after Start
 	}
 	r := s.resources.at(l.res)
 	if r.master == s.node {
@@ -149,12 +150,12 @@ func (s *Space) withdraw(i uint32, l *lock) {
 	s.send(Message{Type: MsgCancel, To: r.master, Lock: l.remote, Op: l.op})
 }
 
-// Exit ends the locks of a client that is gone, and what it waits for. Those whose last
-// request had Persistent stay, as orphans. Value blocks that the client could have
-// written are doubtful. There are no Calls for it.
+// Exit releases the locks of a client that has exited, and cancels its pending requests. Locks
+// whose last request had the Persistent flag remain as orphans. Value blocks that the client could
+// have written are marked invalid. The client receives no Calls.
 func (s *Space) Exit(client uint32) {
-	// Clients end more rarely than locks: a list of each one's locks would cost every
-	// lock 8 bytes.
+	// Exit scans all locks because clients exit much more rarely than locks are released, and a
+	// per-client list would cost 8 bytes in every lock.
 	each := func(do func(i uint32, l *lock)) {
 		for i := uint32(1); i <= s.locks.used; i++ {
 			if l := s.locks.at(i); l.res != 0 && l.peer == 0 && l.client == client && l.state&orphaned == 0 {
@@ -172,7 +173,8 @@ func (s *Space) Exit(client uint32) {
 		l.state |= orphaned
 		s.withdraw(i, l)
 	}
-	// What it waits for comes first: else one of its locks makes room for another one.
+	// Handle pending requests first. Otherwise releasing one of the client's locks could grant
+	// another of its requests.
 	each(func(i uint32, l *lock) {
 		if l.doing != idle {
 			end(i, l)
@@ -181,7 +183,8 @@ func (s *Space) Exit(client uint32) {
 	each(end)
 }
 
-// Purge ends the orphans that a client of this node left, or all of them if client is 0.
+// Purge releases the orphans that a client of this node left behind, or all of this node's orphans
+// if client is 0.
 func (s *Space) Purge(client uint32) {
 	for i := uint32(1); i <= s.locks.used; i++ {
 		l := s.locks.at(i)
@@ -191,7 +194,7 @@ func (s *Space) Purge(client uint32) {
 	}
 }
 
-// drop ends a lock whose client cannot be asked what the value block should be.
+// drop releases a lock whose client can no longer supply the value block.
 func (s *Space) drop(i uint32, l *lock) {
 	l.flags &^= ValBlk
 	s.end(i, l, IvValBlk|ForceUnlock, nil)

@@ -2,30 +2,30 @@ package core
 
 import "errors"
 
-// Flags change what a request, a conversion or an unlock does. The numbers are those of
-// the Linux kernel (LKF_… in dlmconstants.h).
+// Flags modify a request, a conversion or an unlock. The values match the Linux kernel's (LKF_… in
+// dlmconstants.h).
 type Flags uint32
 
 // The flags.
 const (
 	NoQueue     Flags = 1 << iota // fail with Again instead of waiting
-	CancelOp                      // for Unlock: end what is in progress, and keep what is granted
-	ConvertOp                     // a conversion; Convert sets it
-	ValBlk                        // the value block is read or written with this step
-	QueCvt                        // a conversion waits behind those that wait already
-	IvValBlk                      // what would write the value block makes it invalid instead
-	ConvDeadlk                    // a conversion that would deadlock waits with NL: until it ends, rely on nothing more
+	CancelOp                      // for Unlock: cancel the pending request and keep the granted mode
+	ConvertOp                     // marks a conversion; set by Convert
+	ValBlk                        // read or write the value block in this operation
+	QueCvt                        // queue a conversion behind those that are already waiting
+	IvValBlk                      // invalidate the value block instead of writing it
+	ConvDeadlk                    // demote to NL on conversion deadlock; rely only on NL until done
 	Persistent                    // the lock outlives its client, as an orphan
-	NoDlckWt                      // a conversion waits although it deadlocks; its holder is told to give way
-	NoDlckBlk                     // known to the kernel, without effect there and here
-	Expedite                      // a new NL lock ignores all queues
-	NoQueueBast                   // with NoQueue: tell the holders that they were in the way
+	NoDlckWt                      // wait despite a conversion deadlock; the holder is notified to yield
+	NoDlckBlk                     // defined by the kernel; has no effect there or here
+	Expedite                      // a new NL lock bypasses all queues
+	NoQueueBast                   // with NoQueue: notify the holders that blocked the request
 	HeadQue                       // wait at the head of the queue
-	NoOrder                       // granted as soon as it is compatible, whoever waits before it
-	Orphan                        // take over an orphan of this name and mode
-	AltPR                         // if the mode cannot be had, PR will do
-	AltCW                         // if the mode cannot be had, CW will do
-	ForceUnlock                   // unlock also while an operation is in progress
+	NoOrder                       // grant as soon as the mode is compatible, ignoring queue order
+	Orphan                        // adopt an orphan with this name and mode
+	AltPR                         // accept PR if the requested mode is unavailable
+	AltCW                         // accept CW if the requested mode is unavailable
+	ForceUnlock                   // unlock even while an operation is in progress
 	lastFlag
 )
 
@@ -34,20 +34,21 @@ const (
 	unlockFlags = CancelOp | ValBlk | IvValBlk | ForceUnlock
 )
 
-// Errors of calls that do nothing. What became of an accepted operation is told by its
-// Call.
+// Errors for operations that are rejected without any effect. The result of an accepted operation
+// is reported by its Call.
 var (
-	// ErrInvalid: mode, name or flags are none that the operation takes.
+	// ErrInvalid means that the operation does not accept the mode, name or flags.
 	ErrInvalid = errors.New("invalid mode, name, value or combination of flags")
-	// ErrBusy: an operation of this lock is in progress.
+	// ErrBusy means that another operation on the lock is in progress.
 	ErrBusy = errors.New("an operation of this lock is in progress")
-	// ErrNotFound: no such lock, or it has ended.
+	// ErrNotFound means that the lock does not exist or has been released.
 	ErrNotFound = errors.New("no such lock")
-	// ErrOtherMode: there is an orphan of this name, in another mode.
+	// ErrOtherMode means that an orphan with this name exists, but in a different mode.
 	ErrOtherMode = errors.New("the orphaned lock is held in another mode")
 )
 
-// legal tells whether a request or a conversion makes sense. granted is None for a new one.
+// legal reports whether the mode and flags of a request or conversion are valid. For a new lock,
+// granted is None.
 func legal(granted, mode Mode, f Flags) bool {
 	converts := f&ConvertOp != 0
 	switch {
@@ -65,31 +66,32 @@ func legal(granted, mode Mode, f Flags) bool {
 	return true
 }
 
-// Marks tell how a lock was granted. The numbers are the kernel's (DLM_SBF_…).
+// Marks describe how a lock was granted. The values match the kernel's status block flags
+// (DLM_SBF_…).
 type Marks uint8
 
 // The marks.
 const (
-	Demoted     Marks = 1 << iota // the granted mode was given up meanwhile (ConvDeadlk)
-	ValNotValid                   // the value block may be older than what was last written
-	AltMode                       // granted in the other mode that was asked for (AltPR, AltCW)
+	Demoted     Marks = 1 << iota // the lock was demoted to NL while it waited (ConvDeadlk)
+	ValNotValid                   // the value block may be older than the last write
+	AltMode                       // granted in the alternate mode (AltPR, AltCW)
 )
 
-// Status is how an operation ended.
+// Status is the result of an operation.
 type Status uint8
 
-// The outcomes.
+// The results of an operation.
 const (
 	Granted   Status = iota + 1
-	Again            // it would have had to wait (NoQueue); a new lock is gone, another keeps its mode
-	Deadlock         // two conversions would wait for each other; the lock keeps its mode
-	Cancelled        // as asked; a new lock is gone, another keeps its mode
-	Unlocked         // the lock is gone
-	queued           // it waits: said by masters, and no outcome
-	elsewhere        // not the master of this resource: said to who asked the wrong node
+	Again            // would block (NoQueue); a new lock is freed, others keep their mode
+	Deadlock         // conversion deadlock; the lock keeps its mode
+	Cancelled        // canceled on request; a new lock is freed, others keep their mode
+	Unlocked         // the lock was released
+	queued           // interim reply from the master: the request is waiting
+	elsewhere        // reply from a node that is not the master of the resource
 )
 
-// String names the outcome.
+// String returns the name of the status.
 func (s Status) String() string {
 	return [...]string{"none", "granted", "would wait", "deadlock", "cancelled", "unlocked", "queued", "elsewhere"}[s]
 }

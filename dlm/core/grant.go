@@ -1,10 +1,10 @@
 package core
 
-// What the master of a resource decides. The rules are those of chapter 6 of Davis,
-// "VAXcluster Principles", with the additions of the Linux kernel.
+// This file contains the decisions of a resource's master. The rules are those of chapter 6 of
+// Davis, "VAXcluster Principles", with the additions of the Linux kernel.
 
-// excludes tells whether a lock of a queue, other than i, is held in a mode that
-// excludes m for i.
+// excludes reports whether q contains a lock other than i that overlaps i and is held in a mode
+// incompatible with m.
 func (s *Space) excludes(q list, i uint32, m Mode) bool {
 	p := s.locks.at(i).part
 	for j := q.head; j != 0; {
@@ -17,8 +17,8 @@ func (s *Space) excludes(q list, i uint32, m Mode) bool {
 	return false
 }
 
-// fits tells whether a lock can be granted as requested. now: it has just been asked
-// for; else it waits already.
+// fits reports whether a lock can be granted in its requested mode. The argument now is true for a
+// request that has just arrived, and false for one that is already queued.
 func (s *Space) fits(r *resource, i uint32, l *lock, now bool) bool {
 	if l.flags&Expedite != 0 {
 		return true
@@ -43,8 +43,9 @@ func (s *Space) fits(r *resource, i uint32, l *lock, now bool) bool {
 	}
 }
 
-// deadlocks tells whether a conversion and another one wait for each other: a
-// converter before it wants a mode that this lock excludes, and it cannot overtake.
+// deadlocks reports whether the conversion of l deadlocks with another conversion. That is the case
+// if l's granted mode blocks the other conversion, and that conversion either is ahead of l in the
+// queue or holds a mode that blocks l.
 func (s *Space) deadlocks(r *resource, i uint32, l *lock) bool {
 	behind := true
 	for j := r.queues[1].head; j != 0; {
@@ -61,21 +62,21 @@ func (s *Space) deadlocks(r *resource, i uint32, l *lock) bool {
 	return false
 }
 
-// verdict is what becomes of a request or a conversion at this moment.
+// verdict is the current decision on a request or conversion.
 type verdict uint8
 
 const (
 	waits verdict = iota
 	grants
 	deadlocked
-	demoted // it waits, and holds NL now
+	demoted // the conversion waits, and the lock now holds NL
 )
 
-// judge decides, and changes the lock where its flags allow that: the requested mode
-// (AltPR, AltCW) or the granted one (ConvDeadlk).
+// judge returns the verdict on a request or conversion. If the lock's flags allow it, judge also
+// changes the requested mode (AltPR, AltCW) or the granted mode (ConvDeadlk).
 func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
 	if l.doing == unlocks || l.state&ending != 0 {
-		return waits // for nothing more
+		return waits // the lock is being released, so never grant it
 	}
 	if s.fits(r, i, l, now) {
 		return grants
@@ -98,8 +99,8 @@ func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
 	default:
 		return waits
 	}
-	// The kernel also takes a mode for it that is weaker than what is held. Whoever holds PW
-	// and waits for EX would find itself with less.
+	// Unlike the kernel, do not accept an alternate mode that is weaker than the granted mode.
+	// Otherwise a holder of PW that waits for EX could end up with less than PW.
 	loses := l.granted != l.requested && l.granted.Covers(l.requested)
 	if !loses && s.fits(r, i, l, now) {
 		l.marks |= AltMode
@@ -109,7 +110,7 @@ func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
 	return waits
 }
 
-// grant gives a lock the mode that it asks for.
+// grant gives a lock its requested mode.
 func (s *Space) grant(r *resource, i uint32, l *lock) {
 	s.exchange(r, l)
 	if l.queue != granted {
@@ -120,9 +121,9 @@ func (s *Space) grant(r *resource, i uint32, l *lock) {
 	l.token = s.next()
 }
 
-// request decides about a new lock.
+// request grants, rejects or queues a new lock.
 func (s *Space) request(r *resource, i uint32, l *lock) {
-	if !r.known() { // the value block went with the last lock
+	if !r.known() { // the value block was discarded with the last lock
 		s.blocks.drop(r.value, s.valueLen)
 		r.value, r.seq = 0, 0
 	}
@@ -141,14 +142,14 @@ func (s *Space) request(r *resource, i uint32, l *lock) {
 	}
 }
 
-// convert decides about a conversion.
+// convert grants, rejects or queues a conversion.
 func (s *Space) convert(r *resource, i uint32, l *lock) {
 	if l.flags&HeadQue != 0 && s.excludes(r.queues[1], i, l.requested) {
-		l.flags &^= HeadQue // at the head it would wait for those behind it
+		l.flags &^= HeadQue // at the head, it would wait for conversions queued behind it
 	}
 	v := s.judge(r, i, l, true)
 	if v == demoted {
-		// What it gave up may let others go on, and then itself.
+		// The demotion may unblock other conversions, which may in turn unblock this one.
 		s.regrantConverting(r)
 		if s.fits(r, i, l, true) {
 			v = grants
@@ -173,13 +174,13 @@ func (s *Space) convert(r *resource, i uint32, l *lock) {
 	default:
 		s.pull(r, l)
 		s.wait(r, i, l, converting)
-		if v == demoted { // new locks, too, may go on
+		if v == demoted { // the demotion may also unblock new locks
 			s.regrant(r)
 		}
 	}
 }
 
-// wait puts a lock into a queue.
+// wait adds a lock to the converting or waiting queue.
 func (s *Space) wait(r *resource, i uint32, l *lock, q queue) {
 	l.place = s.next()
 	if first := r.queues[q-granted].head; l.flags&HeadQue != 0 && first != 0 {
@@ -187,8 +188,8 @@ func (s *Space) wait(r *resource, i uint32, l *lock, q queue) {
 	}
 	s.push(r, i, l, q)
 	if s.fits(r, i, l, false) {
-		// HeadQue or NoOrder: its turn has come already. The kernel leaves it there until
-		// something else happens on the resource.
+		// With HeadQue or NoOrder, the lock may be grantable as soon as it is queued. The kernel
+		// leaves such a lock queued until the next event on the resource.
 		s.grant(r, i, l)
 		s.answer(i, l, Granted)
 		s.regrant(r)
@@ -198,7 +199,7 @@ func (s *Space) wait(r *resource, i uint32, l *lock, q queue) {
 	s.tellHolders(r.queues[0], i, l)
 }
 
-// unlock ends a lock, whatever it waits for.
+// unlock releases a lock, even if it has a pending request.
 func (s *Space) unlock(r *resource, i uint32, l *lock) {
 	s.leave(r, l)
 	s.answer(i, l, Unlocked)
@@ -206,7 +207,7 @@ func (s *Space) unlock(r *resource, i uint32, l *lock) {
 	s.regrant(r)
 }
 
-// cancel ends what a lock waits for. It keeps what is granted.
+// cancel cancels the pending request of a lock. The lock keeps its granted mode.
 func (s *Space) cancel(r *resource, i uint32, l *lock) {
 	switch l.queue {
 	case converting:
@@ -218,12 +219,13 @@ func (s *Space) cancel(r *resource, i uint32, l *lock) {
 		s.answer(i, l, Cancelled)
 		s.free(r, i, l)
 	default:
-		return // granted meanwhile: that wins
+		return // the grant came first and takes precedence
 	}
 	s.regrant(r)
 }
 
-// regrant grants what can be granted now, and tells the holders who still waits.
+// regrant grants every request that has become grantable, and notifies the holders that block the
+// remaining requests.
 func (s *Space) regrant(r *resource) {
 	high, cw := s.regrantConverting(r)
 	for i := r.queues[2].head; i != 0; {
@@ -240,7 +242,7 @@ func (s *Space) regrant(r *resource) {
 	switch {
 	case high == None:
 		return
-	case r.state&parted != 0: // not every holder is in everybody's way
+	case r.state&parted != 0: // with byte ranges, a holder blocks only some of the waiters
 		for _, q := range r.queues[1:3] {
 			for i := q.head; i != 0; i = s.locks.at(i).next {
 				s.tellHolders(r.queues[0], i, s.locks.at(i))
@@ -252,7 +254,7 @@ func (s *Space) regrant(r *resource) {
 	for i := r.queues[0].head; i != 0; {
 		l := s.locks.at(i)
 		switch {
-		case l.granted == PR && cw: // CW is the weaker mode, and excluded all the same
+		case l.granted == PR && cw: // CW ranks below PR, but still conflicts with it
 			if l.blocked < EX {
 				wanted := high
 				if wanted == PR {
@@ -267,8 +269,9 @@ func (s *Space) regrant(r *resource) {
 	}
 }
 
-// regrantConverting grants the conversions that can be granted now: each may let others
-// go on. It returns the strongest mode that is still waited for, and whether CW is.
+// regrantConverting grants the conversions that have become grantable, and repeats because each
+// grant may unblock others. It returns the strongest mode that a conversion still waits for, and
+// whether any conversion waits for CW.
 func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 	for again, gaveUp := true, false; again; {
 		again, high, cw = false, None, false
@@ -282,7 +285,7 @@ func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 				again = true
 			case demoted:
 				again, gaveUp = again || !gaveUp, true
-			case deadlocked: // one of the two waits all the same, so its holder has to give way
+			case deadlocked: // one of the two waits despite the deadlock, so its holder must yield
 				if l.flags&NoDlckWt != 0 && l.blocked < l.requested {
 					s.tell(i, l, l.requested, l.requested)
 				}
@@ -295,8 +298,7 @@ func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 	return high, cw
 }
 
-// refused tells those who were in the way of a request that did not want to wait, if it
-// asked for that.
+// refused notifies the holders that blocked a NoQueue request, if the request has NoQueueBast set.
 func (s *Space) refused(r *resource, i uint32, l *lock) {
 	if l.flags&NoQueueBast != 0 {
 		s.tellHolders(r.queues[0], i, l)
@@ -304,7 +306,7 @@ func (s *Space) refused(r *resource, i uint32, l *lock) {
 	}
 }
 
-// tellHolders tells the holders in a queue that they are in the way of l.
+// tellHolders sends blocking notifications to the holders in q that block l.
 func (s *Space) tellHolders(q list, i uint32, l *lock) {
 	for j := q.head; j != 0; {
 		o := s.locks.at(j)
@@ -318,8 +320,8 @@ func (s *Space) tellHolders(q list, i uint32, l *lock) {
 	}
 }
 
-// tell tells a holder, if it wants to know, that somebody waits for the mode wanted. It
-// is not told again before the strongest mode waited for exceeds high.
+// tell notifies a holder that a request waits for the mode wanted, if the holder has enabled
+// notifications. The holder is not notified again until the strongest waiting mode exceeds high.
 func (s *Space) tell(i uint32, l *lock, wanted, high Mode) {
 	if l.state&notify == 0 {
 		return
@@ -332,7 +334,8 @@ func (s *Space) tell(i uint32, l *lock, wanted, high Mode) {
 	s.call(i, l, Call{Mode: wanted})
 }
 
-// answer tells whoever asked how it ended, or another node that it waits.
+// answer reports the result of an operation to the lock's owner. The interim status queued is
+// reported only to other nodes.
 func (s *Space) answer(i uint32, l *lock, st Status) {
 	l.result = st
 	if l.peer != 0 {
@@ -356,12 +359,14 @@ func (s *Space) answer(i uint32, l *lock, st Status) {
 	s.call(i, l, c)
 }
 
-// look is how many waiters are looked at for soon.
+// look is the maximum number of waiters that soon examines.
 const look = 16
 
-// soon tells whether who gives a lock back is about to hear something else: others of its node, or of its client if
-// that is here, wait for the same resource. Where many want a lock, one message each time it is handed on will do
-// then, and who gave it back stands behind them anyway.
+// soon reports whether the owner of a lock that is being released will soon receive another
+// message, because it has other requests waiting for the same resource. The owner is the node for a
+// remote lock, and the client for a local one. The unlock reply can then be delayed, so that a
+// contended lock needs only one message per handover. A new request from the releasing caller would
+// queue behind those waiters anyway.
 func (s *Space) soon(l *lock) bool {
 	i := s.resources.at(l.res).queues[2].head
 	for n := 0; i != 0 && n < look; n++ {

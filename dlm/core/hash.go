@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// Hash is the hash of a resource's name, by which the members of a lockspace agree on
-// its directory node: Bob Jenkins' lookup3, as the Linux kernel's lock manager has it.
+// Hash returns the hash of a resource name, from which the members of a lockspace derive the
+// resource's directory node. It is Bob Jenkins' lookup3, as used by the Linux kernel's DLM.
 func Hash(name []byte) uint32 {
 	a := 0xdeadbeef + uint32(len(name))
 	b, c := a, a

@@ -6,15 +6,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// ErrDisagree says that a message cannot be: the nodes disagree about a lock. Only a new
-// generation mends that.
+// ErrDisagree means that a message contradicts the local state, so the nodes disagree about a lock.
+// Only a new generation repairs that.
 var ErrDisagree = errors.New("two nodes disagree about a lock")
 
-// drive brings an operation to the master of its resource.
+// drive routes an operation to the master of its resource.
 func (s *Space) drive(i uint32, l *lock) {
 	r := s.resources.at(l.res)
 	switch {
-	case s.stage != running: // Start comes to it
+	case s.stage != running: // the operation is resumed after Start
 	case r.master == s.node:
 		s.perform(r, i, l)
 	case r.master == 0:
@@ -24,10 +24,10 @@ func (s *Space) drive(i uint32, l *lock) {
 	}
 }
 
-// perform does an operation here, where the master is.
+// perform executes an operation on a resource that this node masters.
 func (s *Space) perform(r *resource, i uint32, l *lock) {
-	// It has been waiting for that. Nobody knows of it, so what came after it takes its
-	// place.
+	// An unlock was requested while the operation waited for a master. No other node knows of the
+	// operation, so the unlock replaces it.
 	if l.state&ending != 0 {
 		l.doing = unlocks
 		l.flags &^= ValBlk
@@ -36,9 +36,9 @@ func (s *Space) perform(r *resource, i uint32, l *lock) {
 		s.unlock(r, i, l)
 		return
 	}
-	if l.state&cancelling != 0 && l.granted != l.requested { // else that was granted: see reduce
+	if l.state&cancelling != 0 && l.granted != l.requested { // if equal, it was granted; see reduce
 		if valueMoves[l.granted+1][l.requested] == writes {
-			l.state &^= current // it has a value block that was not written
+			l.state &^= current // the lock's value block was never written to the resource
 		}
 		l.requested = None
 		s.answer(i, l, Cancelled)
@@ -78,7 +78,7 @@ func (s *Space) forward(r *resource, i uint32, l *lock) {
 		m.Type = MsgConvert
 	default:
 		m.Type = MsgUnlock
-		if l.granted < PW { // if it has been granted more meanwhile, its client has written nothing
+		if l.granted < PW { // even if it was upgraded meanwhile, the client has written no value
 			m.Flags &^= ValBlk
 			m.Value = nil
 		}
@@ -87,12 +87,13 @@ func (s *Space) forward(r *resource, i uint32, l *lock) {
 	s.send(m)
 }
 
-// directory is the node that knows the master of a name.
+// directory returns the directory node for a name hash.
 func (s *Space) directory(hash uint32) uint32 {
 	return s.members[int(hash>>16)%len(s.members)].ID
 }
 
-// findMaster asks the directory, which makes this node the master if there is none.
+// findMaster looks up the master in the directory. If the resource has no master, the directory
+// assigns this node.
 func (s *Space) findMaster(ri uint32, r *resource) {
 	if r.state&asking != 0 {
 		return
@@ -109,7 +110,7 @@ func (s *Space) findMaster(ri uint32, r *resource) {
 	s.mastered(ri, r, r.dir, s.given)
 }
 
-// lookedUp answers a MsgLookup.
+// lookedUp handles a MsgLookup.
 func (s *Space) lookedUp(m Message) {
 	r := s.resources.at(s.resource(m.Name))
 	if r.dir == 0 {
@@ -118,14 +119,14 @@ func (s *Space) lookedUp(m Message) {
 	s.send(Message{Type: MsgLookupReply, To: m.From, Node: r.dir, Token: s.given, Name: s.hold(m.Name)})
 }
 
-// mastered takes in what the directory says.
+// mastered applies the result of a directory lookup.
 func (s *Space) mastered(ri uint32, r *resource, master uint32, given uint64) {
 	r.state &^= asking
 	if s.stage != running {
 		s.restate(ri, r, master)
 		return
 	}
-	if !r.known() { // a master that has answered already is better known than this
+	if !r.known() { // a reply from a master takes precedence over the lookup result
 		r.master = master
 	}
 	if r.master == s.node && !fault.Off(fault.LockTokensRise) {
@@ -134,7 +135,7 @@ func (s *Space) mastered(ri uint32, r *resource, master uint32, given uint64) {
 	s.driveAll(ri, r)
 }
 
-// driveAll brings what waited for that to the master of a resource.
+// driveAll routes the requests that were waiting for the master to become known.
 func (s *Space) driveAll(ri uint32, r *resource) {
 	for i := r.queues[3].head; i != 0; {
 		l := s.locks.at(i)
@@ -147,7 +148,7 @@ func (s *Space) driveAll(ri uint32, r *resource) {
 	s.rest(ri, r)
 }
 
-// giveUp tells the directory that nobody needs a master any more.
+// giveUp notifies the directory that this node no longer masters an unused resource.
 func (s *Space) giveUp(r *resource) {
 	if r.master != s.node {
 		return
@@ -159,7 +160,7 @@ func (s *Space) giveUp(r *resource) {
 	s.given = max(s.given, s.count)
 }
 
-// removed takes in a MsgRemove.
+// removed handles a MsgRemove.
 func (s *Space) removed(m Message) {
 	s.given = max(s.given, m.Token)
 	ri := s.lookup(m.Name, Hash(m.Name))
@@ -172,7 +173,7 @@ func (s *Space) removed(m Message) {
 	}
 }
 
-// reply tells another node what became of its operation.
+// reply sends the status of an operation to the node that owns the lock.
 func (s *Space) reply(i uint32, l *lock, st Status) {
 	m := Message{
 		Type: MsgReply, To: l.peer, Lock: l.remote, Own: s.id(i, l), Op: l.op, Status: st, Mode: l.granted,
@@ -185,7 +186,7 @@ func (s *Space) reply(i uint32, l *lock, st Status) {
 	s.send(m)
 }
 
-// operate does, as the master, what another node asks for.
+// operate executes another node's operation on the master.
 func (s *Space) operate(m Message) error {
 	if m.Type == MsgRequest {
 		s.requested(m)
@@ -194,7 +195,8 @@ func (s *Space) operate(m Message) error {
 
 	i, l := s.find(m.Lock)
 	if l == nil && m.Again {
-		// The request was made again, so it may have another name here than its owner knows.
+		// The request was resent, so the lock's ID on the master may differ from the ID that its
+		// owner knows.
 		if ri := s.lookup(m.Name, Hash(m.Name)); ri != 0 {
 			i, l = s.copyOf(s.resources.at(ri), m)
 		}
@@ -203,7 +205,7 @@ func (s *Space) operate(m Message) error {
 		if m.Type == MsgConvert {
 			return ErrDisagree
 		}
-		if m.Type == MsgUnlock { // done before a change, or there was nothing to be done
+		if m.Type == MsgUnlock { // already unlocked before a recovery, or never existed here
 			s.send(Message{Type: MsgReply, To: m.From, Lock: m.Own, Op: m.Op, Status: Unlocked, Mode: None})
 		}
 		return nil
@@ -217,7 +219,7 @@ func (s *Space) operate(m Message) error {
 		}
 	case m.Type == MsgUnlock:
 		s.take(l, m)
-		if l.queue != converting { // else see end
+		if l.queue != converting { // see end for why a converting lock keeps them
 			l.marks = 0
 		}
 		s.unlock(r, i, l)
@@ -232,7 +234,7 @@ func (s *Space) operate(m Message) error {
 	return nil
 }
 
-// take writes down what another node asks for.
+// take records another node's request in the lock.
 func (s *Space) take(l *lock, m Message) {
 	l.op, l.client, l.flags = m.Op, m.Client, m.Flags
 	l.state = l.state&current | lockState(m.State)&notify
@@ -241,7 +243,7 @@ func (s *Space) take(l *lock, m Message) {
 	}
 }
 
-// repeat answers once more: the first answer was lost in a change.
+// repeat resends a reply that was lost during a membership change.
 func (s *Space) repeat(i uint32, l *lock) {
 	if l.queue != granted {
 		s.reply(i, l, queued)
@@ -250,7 +252,8 @@ func (s *Space) repeat(i uint32, l *lock) {
 	s.reply(i, l, l.result)
 }
 
-// copyOf finds the lock that a message is about by what its owner calls it.
+// copyOf returns the master's copy of the lock that m refers to. It searches by the owner's lock
+// ID.
 func (s *Space) copyOf(r *resource, m Message) (uint32, *lock) {
 	for _, q := range r.queues[:3] {
 		for i := q.head; i != 0; i = s.locks.at(i).next {
@@ -290,11 +293,11 @@ func (s *Space) requested(m Message) {
 	s.request(r, i, l)
 }
 
-// answered takes in what a master says about an operation.
+// answered handles a master's reply to an operation.
 func (s *Space) answered(m Message) {
 	i, l := s.own(m.Lock)
 	if l == nil || l.op != m.Op || l.doing == idle {
-		return // overtaken by an unlock, or said twice
+		return // superseded by an unlock, or a duplicate
 	}
 	r := s.resources.at(l.res)
 	if m.Status == elsewhere {
@@ -333,7 +336,7 @@ func (s *Space) answered(m Message) {
 		s.pull(r, l)
 		s.push(r, i, l, granted)
 	}
-	if l.granted != None && l.state&ending != 0 { // the client hears of the end alone
+	if l.granted != None && l.state&ending != 0 { // the client is notified only of the unlock
 		l.doing = idle
 		s.end(i, l, 0, nil)
 		return
@@ -348,7 +351,7 @@ func (s *Space) answered(m Message) {
 	}
 }
 
-// nowWaits is that an operation stands in a queue of its master.
+// nowWaits records that the master has queued an operation.
 func (s *Space) nowWaits(r *resource, i uint32, l *lock, m Message) {
 	l.place = m.Place
 	q := waiting
@@ -368,7 +371,7 @@ func (s *Space) nowWaits(r *resource, i uint32, l *lock, m Message) {
 	}
 }
 
-// inTheWay is that somebody waits for a lock of this node.
+// inTheWay handles a MsgBast, which reports that a lock of this node blocks a request.
 func (s *Space) inTheWay(m Message) {
 	i, l := s.own(m.Lock)
 	if l != nil && l.doing != unlocks && !l.granted.Compatible(m.Mode) {

@@ -1,86 +1,90 @@
 package core
 
-// Member is a node that shares the lockspace. A node that was gone and came back is
-// another member: Since is the change that brought it.
+// Member is a node that shares the lockspace. Since identifies the membership change in which the
+// node joined, so a node that leaves and rejoins is a different member.
 type Member struct {
 	ID    uint32 // not 0
 	Since uint64
 }
 
-// MessageType names a message. The names are those of the kernel's messages where it has
-// one for the purpose.
+// MessageType is the type of a message. The names follow the kernel's DLM messages where an
+// equivalent exists.
 type MessageType uint8
 
-// The messages. Each goes to one node. Between two nodes they keep their order, and
-// within a generation none is lost; one that cannot be delivered needs a new generation.
+// The message types. Each message is sent to one node. Messages between two nodes are delivered in
+// order, and none is lost within a generation. If a message cannot be delivered, a new generation
+// is required.
 const (
-	// MsgLookup asks the directory node of Name for its master, and becomes it if there
-	// is none → MsgLookupReply: Node is the master, Token a number below all of its tokens.
+	// MsgLookup queries the directory node for the master of Name. If there is no master, the
+	// sender becomes the master. In the MsgLookupReply, Node is the master and Token is a lower
+	// bound for the tokens that it issues.
 	MsgLookup MessageType = iota + 1
 	MsgLookupReply
-	// MsgRemove tells the directory node that the sender has given Name up.
+	// MsgRemove notifies the directory node that the sender no longer masters Name.
 	MsgRemove
-	// MsgRequest, MsgConvert and MsgUnlock bring an operation to the master → MsgReply:
-	// Status is how it ended or that it waits; then another one follows.
+	// MsgRequest, MsgConvert and MsgUnlock send an operation to the master, which responds with a
+	// MsgReply. Its Status is either the result or queued, in which case a second reply follows.
 	MsgRequest
 	MsgConvert
 	MsgUnlock
 	MsgReply
-	// MsgCancel ends what operation Op waits for. Its MsgReply says so, unless the grant
-	// came first.
+	// MsgCancel cancels the queued operation Op. The MsgReply for that operation reports the
+	// cancellation, unless the grant came first.
 	MsgCancel
-	// MsgBast tells a holder that somebody waits for Mode.
+	// MsgBast notifies a holder that it blocks a request for Mode.
 	MsgBast
 
-	// After a change:
+	// The next messages are used during recovery.
 
-	// MsgName tells the directory node that the sender is the master of Name.
+	// MsgName registers the sender with the directory node as the master of Name.
 	MsgName
-	// MsgNamed: that was all. Since is the last generation in which the sender ran.
+	// MsgNamed reports that the sender has sent all its MsgName messages. Since is the last
+	// generation in which the sender completed recovery.
 	MsgNamed
-	// MsgLock brings a lock to the new master of Name → MsgLockReply.
+	// MsgLock sends a lock to the new master of Name, which responds with a MsgLockReply.
 	MsgLock
 	MsgLockReply
-	// MsgDone: the sender has brought all its locks.
+	// MsgDone reports that the sender has sent all its locks to their new masters.
 	MsgDone
 
-	// MsgMove tells the directory node of Name, and that one Node, that Node is its master from now on. Value
-	// is its value block, Marks says whether that is in doubt, Token is at least each of its tokens.
+	// MsgMove announces that Node is now the master of Name. It is sent to the directory node,
+	// which forwards it to Node. Value is the resource's value block, and Marks indicates whether
+	// that value is invalid. Token is at least as high as every token issued for the resource.
 	MsgMove
 )
 
-// Message is what nodes tell each other. Which fields count depends on Type. Name and
-// Value are good until Clear; whoever sends later copies them.
+// Message is a message between nodes. Type determines which fields are used. Name and Value are
+// valid until Clear, so a caller that sends the message later must copy them.
 type Message struct {
 	Type     MessageType
 	From, To uint32
-	Gen      uint64 // of the sender
+	Gen      uint64 // the sender's generation
 	Since    uint64
 	Node     uint32
-	Lock     LockID // of the receiver; 0: it is the first message about the lock
-	Own      LockID // the same lock, as the sender calls it
-	Op       uint32 // number of the operation, of this lock
-	Again    bool   // the request may have come before a change already; Name is given
+	Lock     LockID // the receiver's ID for the lock; 0 in the first message about it
+	Own      LockID // the sender's ID for the same lock
+	Op       uint32 // per-lock sequence number of the operation
+	Again    bool   // the request may have arrived before a recovery; Name is set
 	Client   uint32
 	Flags    Flags
-	Mode     Mode  // asked for, or granted
-	Held     Mode  // of MsgLock: granted so far
-	Queue    uint8 // of MsgLock: where the lock stands
+	Mode     Mode  // requested or granted mode
+	Held     Mode  // for MsgLock: the currently granted mode
+	Queue    uint8 // for MsgLock: the queue that the lock is in
 	State    uint8
 	Status   Status
 	Marks    Marks
 	Token    uint64
-	Place    uint64 // in its queue
-	Begin    uint64 // of the lock's part
+	Place    uint64 // position in the queue
+	Begin    uint64 // byte range of the lock
 	End      uint64
-	Seq      uint32 // writes of the value block up to Value
-	Later    bool   // it may be sent with the next message; not for the receiver
+	Seq      uint32 // number of writes to the value block, up to Value
+	Later    bool   // sending may be delayed until the next message; unused by the receiver
 	Name     []byte
 	Value    []byte
 }
 
-// valid tells whether a node can have sent this. What the fields refer to is looked up where
-// it is used.
+// valid reports whether the message is well formed. References to locks and resources are checked
+// where they are used.
 func (m *Message) valid(valueLen int) bool {
 	named, moded := len(m.Name) > 0, m.Mode == None || m.Mode.Valid()
 	switch m.Type {
@@ -115,7 +119,7 @@ func (m *Message) valid(valueLen int) bool {
 	return named && moded && m.From != 0 && len(m.Name) <= MaxName && len(m.Value) <= valueLen
 }
 
-// Messages are what is to be sent since the last Clear.
+// Messages returns the outgoing messages that were produced since the last Clear.
 func (s *Space) Messages() []Message { return s.sends }
 
 func (s *Space) send(m Message) {
@@ -123,14 +127,15 @@ func (s *Space) send(m Message) {
 	s.sends = append(s.sends, m)
 }
 
-// hold copies bytes that are to be good until Clear.
+// hold returns a copy of p that is valid until Clear.
 func (s *Space) hold(p []byte) []byte {
 	at := len(s.values)
 	s.values = append(s.values, p...)
 	return s.values[at:len(s.values):len(s.values)]
 }
 
-// block is the value block of a lock, if the operation has to do with it.
+// block returns a copy of the lock's value block, or nil if the lock has none or the operation does
+// not use it.
 func (s *Space) block(l *lock) []byte {
 	if l.flags&ValBlk == 0 || l.value == 0 {
 		return nil

@@ -2,24 +2,24 @@ package core
 
 import "fmt"
 
-// Mode is how strongly a lock is held. The numbers are the Linux kernel's.
+// Mode is a lock mode. The values match the Linux kernel's.
 type Mode int8
 
-// The modes, from the weakest to the strongest. Each says what the holder may do, and
-// what it lets others do.
+// The modes, from weakest to strongest. Each mode defines what the holder may do and what other
+// holders may do at the same time.
 const (
-	None Mode = iota - 1 // not granted, or nothing asked for
-	NL                   // null: nothing; it keeps the resource and its value block alive
-	CR                   // concurrent read: reads, while others may write
-	CW                   // concurrent write: writes, while others may write
-	PR                   // protected read: reads, and nobody writes
-	PW                   // protected write: writes, and nobody else does
-	EX                   // exclusive: alone
+	None Mode = iota - 1 // not granted, or not requested
+	NL                   // null: no access; keeps the resource and its value block alive
+	CR                   // concurrent read: the holder reads; others may write
+	CW                   // concurrent write: the holder writes; others may write
+	PR                   // protected read: the holder reads; no writers are allowed
+	PW                   // protected write: the holder writes; no other writers are allowed
+	EX                   // exclusive: no other access is allowed
 )
 
 var modeNames = [...]string{"none", "NL", "CR", "CW", "PR", "PW", "EX"}
 
-// String is the name that the kernel and its tools use.
+// String returns the name that the kernel and its tools use for the mode.
 func (m Mode) String() string {
 	if m < None || m > EX {
 		return fmt.Sprintf("mode %d", int8(m))
@@ -27,10 +27,10 @@ func (m Mode) String() string {
 	return modeNames[m+1]
 }
 
-// Valid tells whether a lock can be asked for in this mode.
+// Valid reports whether a lock can be requested in this mode.
 func (m Mode) Valid() bool { return m >= NL && m <= EX }
 
-// conflicts has a bit for each mode that cannot be held beside the one of the row.
+// conflicts maps each mode to a bit mask of the modes that are incompatible with it.
 var conflicts = [...]uint8{
 	NL: 0,
 	CR: 1 << EX,
@@ -40,19 +40,19 @@ var conflicts = [...]uint8{
 	EX: 1<<CR | 1<<CW | 1<<PR | 1<<PW | 1<<EX,
 }
 
-// Compatible tells whether two locks of a resource can be granted in these modes at once.
+// Compatible reports whether two locks on one resource can be granted in these modes at the same
+// time.
 func (m Mode) Compatible(o Mode) bool {
 	return m == None || o == None || conflicts[m]&(1<<o) == 0
 }
 
-// Covers tells whether whoever holds m is protected from everything that o protects from.
-// PR and CW do not cover each other.
+// Covers reports whether m excludes every mode that o excludes. PR and CW do not cover each other.
 func (m Mode) Covers(o Mode) bool {
 	return o == None || m != None && conflicts[o]&^conflicts[m] == 0
 }
 
-// queueable are the conversions that QueCvt may put at the end of the queue: those that
-// could starve others if they were granted in place.
+// queueable maps each granted mode to a bit mask of the conversions that may use QueCvt. These are
+// the conversions that could starve other requests if they were granted in place.
 var queueable = [...]uint8{
 	NL: 1<<CR | 1<<CW | 1<<PR | 1<<PW | 1<<EX,
 	CR: 1<<CW | 1<<PR | 1<<PW | 1<<EX,
@@ -62,7 +62,7 @@ var queueable = [...]uint8{
 	EX: 0,
 }
 
-// direction is where a value block goes.
+// direction is the direction in which a value block is copied.
 type direction uint8
 
 const (
@@ -71,8 +71,8 @@ const (
 	writes           // from the caller to the resource
 )
 
-// valueMoves says what a grant does to the value block: by the mode held before, from
-// None on, and the new one.
+// valueMoves defines how a grant copies the value block. It is indexed by the previously held mode,
+// starting at None, and then by the new mode.
 var valueMoves = [...][EX + 1]direction{
 	None + 1: {reads, reads, reads, reads, reads, reads},
 	NL + 1:   {reads, reads, reads, reads, reads, reads},

@@ -2,24 +2,27 @@ package core
 
 import "github.com/blockhouse-san/blockhouse/internal/fault"
 
-// A resource is decided about where it is used. Its master is the node that asked for it first; once nobody has
-// a lock on it any more, and one other node alone keeps asking, that one becomes the master:
+// A resource migrates to the node that uses it. Its first master is the node that requested it
+// first. When the resource has no locks and a single other node keeps requesting it, that node
+// becomes the master:
 //
-//	old master → directory → new master   MsgMove, with the value block
-//	old master → who asked                elsewhere, so that it asks the directory
+//	old master → directory → new master    MsgMove, with the value block
+//	old master → requester                 elsewhere, so that it queries the directory
 //
-// The directory hears of it first, and from the old master alone, so two nodes never take each other for
-// the master. A change of members that loses the message leaves a resource without locks and without a master.
+// The directory learns of the move first, and only from the old master, so two nodes never each
+// consider the other to be the master. If a membership change loses the message, the resource is
+// left with no locks and no master.
 
-// patience is after how many requests in a row a resource moves to the node that makes them. With fewer, two nodes
-// that take turns would send it to and fro.
+// patience is the number of consecutive requests from one node after which a resource migrates to
+// that node. With a lower value, the resource would bounce between two nodes that take turns.
 const patience = 8
 
-// only marks a request on its way: its node has no other lock on the resource.
+// only is set in the State of a MsgRequest if the sender has no other lock on the resource.
 const only = silent
 
-// moves tells whether a resource is to move to a node that asks for a lock on it. It stays while the directory
-// is still to answer: that would come late, and say that it is here.
+// moves reports whether a resource should migrate to the node that sent the request m. A resource
+// does not migrate while a directory lookup is in progress, because the late reply would still name
+// this node as the master.
 func (s *Space) moves(r *resource, m Message) bool {
 	if !r.empty() || r.state&asking != 0 || m.Again || lockState(m.State)&only == 0 {
 		r.uses = 0
@@ -32,7 +35,7 @@ func (s *Space) moves(r *resource, m Message) bool {
 	return int(r.uses) > s.patience
 }
 
-// move hands a resource without locks to another master.
+// move transfers a resource that has no locks to another master.
 func (s *Space) move(ri uint32, r *resource, to uint32) {
 	m := Message{Type: MsgMove, Node: to, Token: s.count, Seq: r.seq, Name: s.hold(s.name(r))}
 	if r.value != 0 {
@@ -55,7 +58,7 @@ func (s *Space) move(ri uint32, r *resource, to uint32) {
 	s.send(m)
 }
 
-// moved takes in a MsgMove, as the directory, as the new master, or as both.
+// moved handles a MsgMove on the directory node, on the new master, or on a node that is both.
 func (s *Space) moved(m Message) {
 	ri := s.resource(m.Name)
 	r := s.resources.at(ri)

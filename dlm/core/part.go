@@ -1,14 +1,14 @@
 package core
 
-// part is which bytes of what a resource stands for a lock is on: from begin to before end. The zero part is
-// the whole.
+// part is the byte range [begin, end) that a lock covers. The zero value covers the whole resource.
 type part struct {
 	begin uint64
-	end   uint64 // 0: there is none
+	end   uint64 // 0 means unbounded
 }
 
-// valid tells whether a lock can be on a part in that mode. Parts know nothing but readers and writers: the
-// value block belongs to the whole, and what a lost master granted between PR and CW could not be told.
+// valid reports whether the range can be locked with the given mode and flags. Byte-range locks
+// support only NL, PR and EX, and no value block. The value block belongs to the whole resource,
+// and recovery could not determine which conversions between PR and CW a failed master had granted.
 func (p part) valid(m Mode, f Flags) bool {
 	if p == (part{}) {
 		return true
@@ -17,12 +17,12 @@ func (p part) valid(m Mode, f Flags) bool {
 		f&(ValBlk|IvValBlk|AltPR|AltCW|Orphan) == 0
 }
 
-// apart tells whether two parts have nothing in common, so that their locks are not in each other's way.
+// apart reports whether two ranges are disjoint, so that their locks cannot conflict.
 func (p part) apart(o part) bool {
 	return p.end != 0 && p.end <= o.begin || o.end != 0 && o.end <= p.begin
 }
 
-// first is the first lock of a queue that has to do with a part.
+// first returns the index of the first lock in q that overlaps p, or 0.
 func (s *Space) first(q list, p part) uint32 {
 	i := q.head
 	for i != 0 && s.locks.at(i).part.apart(p) {

@@ -7,23 +7,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// What happens when the members of a lockspace change. Who runs the Space calls Stop on
-// every node, and when all have stopped, and the dead are fenced, Start with the next
-// generation. From then on messages of earlier generations are dropped. What they were
-// about is known to whoever waits for an answer, and is asked again.
+// stage is the stage of the lock recovery that follows a membership change. The caller calls Stop
+// on every node. When all nodes have stopped and the failed nodes are fenced, it calls Start with
+// the next generation. From then on, messages of earlier generations are dropped. No operation is
+// lost, because a node that still waits for a reply resends its request.
 //
-//	naming    each master names its resources to their new directory nodes. Locks of nodes
-//	          that are gone end.
-//	bringing  whoever has locks on a resource that lost its master asks the directory for
-//	          a new one, and brings them there.
-//	running   every node has brought its locks. Masters look at what is doubtful, grant
-//	          what can be granted, and operations without an answer are sent again.
+//	naming    Each master registers its resources with their new directory nodes. The locks of
+//	          departed nodes are released.
+//	bringing  Each node that has locks on a resource whose master was lost looks up the new
+//	          master in the directory, and sends its locks there.
+//	running   Every node has sent its locks. Masters resolve uncertain state and grant what is
+//	          grantable, and unanswered operations are resent.
 //
-// Each step can be interrupted by the next Stop. A master that has not reached running
-// after it took a resource over has not heard of all its locks: it forgets it again, and
-// so do the others, as they know from its MsgNamed. That says, too, when a member is a new
-// process that never ran: what others knew of its locks and masters counts no more, and it
-// brings those that it was given by Restore.
+// The next Stop can interrupt any stage. A master that took over a resource but did not reach
+// running may not have received all of the resource's locks. That master discards the resource, and
+// the other nodes, which learn this from its MsgNamed, forget that it was the master. MsgNamed also
+// shows when a member is a new process that has never reached running. The other nodes then discard
+// what they knew about its locks and the resources that it mastered, and the new process sends the
+// locks that it was given through Restore.
 type stage uint8
 
 const (
@@ -33,37 +34,38 @@ const (
 	running
 )
 
-// recovery is what a Space knows of the lockspace's members.
+// recovery holds the membership and recovery state of a Space.
 type recovery struct {
 	stage    stage
 	gen      uint64
-	finished uint64 // last generation in which it was running
+	finished uint64 // last generation that reached running
 	members  []member
-	missing  int       // locks and questions without an answer
-	early    []Message // that came before their time
+	missing  int       // number of unanswered MsgLock messages and lookups
+	early    []Message // messages for a later stage or generation
 }
 
 type member struct {
 	Member
 	named, done bool
-	finished    uint64 // last generation in which it was running
+	finished    uint64 // last generation in which the member reached running
 }
 
-// Generations fit above the count in a token. Each join and each leave takes one: a hundred hosts with a lock every
-// few minutes each would be through with 24 bits within a year. Of grants 2^31 a generation and master are enough:
+// A token holds the generation in its upper 32 bits and a counter in its lower 32 bits. Each join
+// and each leave uses one generation, so 24 bits would be exhausted within a year by a hundred
+// nodes that each take a lock every few minutes. 2^31 grants per generation and master are enough;
 // see Spent.
 const (
 	MaxGeneration = 1<<32 - 1
 	tokenBits     = 32
 )
 
-// Stop ends all decisions until Start. Clients can go on asking.
+// Stop suspends all lock decisions until Start. Clients can still submit requests.
 func (s *Space) Stop() { s.stage = stopped }
 
-// Running tells whether locks are granted.
+// Running reports whether the lockspace is granting locks.
 func (s *Space) Running() bool { return s.stage == running }
 
-// Missing are the members without whose word the lockspace cannot go on after Start.
+// Missing returns the members that the recovery after Start is still waiting for.
 func (s *Space) Missing() (nodes []uint32) {
 	for _, m := range s.members {
 		if s.stage == naming && !m.named || s.stage == bringing && !m.done {
@@ -73,9 +75,9 @@ func (s *Space) Missing() (nodes []uint32) {
 	return nodes
 }
 
-// Start goes on with these members, this node among them. gen is higher than ever before,
-// and at most MaxGeneration. Every node that was a member has called Stop since the last
-// Start, or is fenced.
+// Start begins recovery with the given members, which must include this node. The generation gen
+// must be higher than all earlier ones, and at most MaxGeneration. Every previous member must have
+// called Stop since the last Start, or must be fenced.
 func (s *Space) Start(gen uint64, members []Member) error {
 	next := make([]member, len(members))
 	me := false
@@ -109,8 +111,8 @@ func (s *Space) Start(gen uint64, members []Member) error {
 	return s.replay()
 }
 
-// Receive takes in a message. ErrDisagree asks for a new generation. ErrInvalid: no node
-// sends that, and nothing was done.
+// Receive handles a message from another node. If it returns ErrDisagree, the caller must request a
+// new generation. ErrInvalid means that the message is malformed and was ignored.
 func (s *Space) Receive(m Message) error {
 	if !m.valid(s.valueLen) {
 		return ErrInvalid
@@ -124,7 +126,8 @@ func (s *Space) Receive(m Message) error {
 	case MsgName, MsgNamed:
 		needs = naming
 	case MsgLookup, MsgLookupReply, MsgRemove, MsgMove, MsgLock, MsgLockReply, MsgDone:
-		// All that a directory node hears of masters is in order.
+		// These messages share a stage, so a directory node handles all updates about masters in
+		// order.
 		needs = bringing
 	}
 	if m.Gen > s.gen || s.stage < needs {
@@ -168,7 +171,7 @@ func (s *Space) Receive(m Message) error {
 	return nil
 }
 
-// replay takes in what came before its time.
+// replay handles the messages that arrived too early.
 func (s *Space) replay() error {
 	early := s.early
 	s.early = nil
@@ -180,7 +183,7 @@ func (s *Space) replay() error {
 	return nil
 }
 
-// dropCopies ends the locks of nodes that are gone.
+// dropCopies releases the locks of nodes that have left.
 func (s *Space) dropCopies(gone func(uint32) bool) {
 	for i := uint32(1); i <= s.locks.used; i++ {
 		l := s.locks.at(i)
@@ -204,8 +207,8 @@ func (s *Space) dropCopy(i uint32, l *lock) {
 	s.free(r, i, l)
 }
 
-// renew tells the directory what this node is the master of, and forgets masters that are
-// gone.
+// renew registers the resources that this node masters with the directory, and forgets masters that
+// have left.
 func (s *Space) renew(gone func(uint32) bool) {
 	s.idle = s.idle[:0]
 	for i := uint32(1); i <= s.resources.used; i++ {
@@ -240,8 +243,8 @@ func (s *Space) renew(gone func(uint32) bool) {
 	}
 }
 
-// lose is that a resource has no master any more. What its locks are is for their owners
-// to say.
+// lose records that a resource no longer has a master. The state of its locks will be rebuilt from
+// their owners.
 func (s *Space) lose(r *resource) {
 	s.blocks.drop(r.value, s.valueLen)
 	r.master, r.born, r.value, r.seq = 0, 0, 0, 0
@@ -272,9 +275,9 @@ func (s *Space) reduceAll(r *resource) {
 	}
 }
 
-// reduce makes a lock what it is at least. The master may have done what it was asked for,
-// and others may have been granted what that allowed: who wanted to hold less does so from
-// here on, whatever the answer would have been.
+// reduce lowers a lock to the mode that it is certain to hold. The lost master may have executed
+// the pending operation, and may then have granted other locks that this allowed. A pending unlock
+// or down-conversion therefore takes effect now, whatever the reply would have been.
 func (s *Space) reduce(r *resource, i uint32, l *lock) {
 	l.remote = 0
 	writing := l.flags&(ValBlk|IvValBlk) == ValBlk && l.value != 0
@@ -308,7 +311,8 @@ func (s *Space) reduce(r *resource, i uint32, l *lock) {
 	}
 }
 
-// hasNamed is that a member has told the directory what it is the master of.
+// hasNamed records that a member has registered all the resources that it masters. After the last
+// member, recovery enters the bringing stage.
 func (s *Space) hasNamed(node uint32, finished uint64) error {
 	all := true
 	for i := range s.members {
@@ -322,12 +326,12 @@ func (s *Space) hasNamed(node uint32, finished uint64) error {
 		return nil
 	}
 
-	// Masters that took a resource over and did not get to running have forgotten it.
+	// A master that took over a resource but did not reach running has discarded the resource.
 	finishedBy := func(node uint32) uint64 {
 		return s.members[slices.IndexFunc(s.members, func(m member) bool { return m.ID == node })].finished
 	}
 	s.stage = bringing
-	s.missing = 1 // until all questions are asked
+	s.missing = 1 // keeps the count positive until all lookups are started
 	s.eachResource(func(_ uint32, r *resource) {
 		if r.master != 0 && r.master != s.node && (uint64(r.born) > finishedBy(r.master) || finishedBy(r.master) == 0) &&
 			!fault.Off(fault.LockForgetsHalves) {
@@ -347,7 +351,8 @@ func (s *Space) hasNamed(node uint32, finished uint64) error {
 	return s.brought(1)
 }
 
-// dropNew ends what is here of members that never ran: it is of a process before.
+// dropNew releases the locks of members that have never reached running, because those locks belong
+// to an earlier process on that node.
 func (s *Space) dropNew() {
 	fresh := map[uint32]bool{}
 	for _, m := range s.members {
@@ -362,8 +367,9 @@ func (s *Space) dropNew() {
 	}
 }
 
-// Restore makes a lock that this node had, for a new process that goes on with it: before its first
-// Start, and while nobody has been told that it is free. What the request wants is held already.
+// Restore recreates a lock that an earlier process on this node held, so that a new process can
+// keep it. The lock is created as already granted in q.Mode. Restore must be called before the
+// first Start, and only if the lock has not been reported as free to any other party.
 func (s *Space) Restore(q Request, token uint64) (LockID, error) {
 	if s.gen != 0 || len(q.Name) == 0 || len(q.Name) > MaxName || !q.Mode.Valid() {
 		return 0, ErrInvalid
@@ -389,7 +395,7 @@ func (s *Space) eachResource(do func(uint32, *resource)) {
 	}
 }
 
-// toBring tells whether a new master has to know of this node's locks.
+// toBring reports whether this node has locks on r that a new master must be informed of.
 func (s *Space) toBring(r *resource) bool {
 	for i := r.queues[3].head; i != 0; i = s.locks.at(i).next {
 		if s.locks.at(i).doing == unlocks {
@@ -399,10 +405,10 @@ func (s *Space) toBring(r *resource) bool {
 	return r.known()
 }
 
-// restate brings the locks of this node to the new master.
+// restate sends this node's locks on a resource to its new master.
 func (s *Space) restate(ri uint32, r *resource, master uint32) {
 	r.master, r.born = master, uint32(s.gen)
-	s.reduceAll(r) // clients went on asking
+	s.reduceAll(r) // clients may have submitted more operations meanwhile
 	for _, q := range r.queues {
 		for i := q.head; i != 0; i = s.locks.at(i).next {
 			l := s.locks.at(i)
@@ -425,24 +431,24 @@ func (s *Space) restate(ri uint32, r *resource, master uint32) {
 				Name: s.hold(s.name(r)), Value: s.hold(value),
 			}
 			if l.doing == converts && l.queue == granted {
-				m.Op-- // it will be asked for again
+				m.Op-- // the conversion will be resent
 			}
 			s.missing++
 			s.send(m)
 		}
 	}
-	s.missing-- // the question for the master
+	s.missing-- // the master lookup is complete
 }
 
-// takeIn takes over a lock of another node, as the master of its resource: a new one, unless that node
-// is a new process.
+// takeIn handles a MsgLock by adding another node's lock to a resource that this node masters. This
+// node is a new master of the resource, unless the sender is a new process.
 func (s *Space) takeIn(m Message) {
 	ri := s.resource(m.Name)
 	r := s.resources.at(ri)
 	if r.master != s.node {
 		r.master, r.born = s.node, uint32(s.gen)
 	}
-	if i, l := s.copyOf(r, m); l != nil { // it was brought before a change, too
+	if i, l := s.copyOf(r, m); l != nil { // already received in an earlier recovery
 		s.free(r, i, l)
 	}
 	i, l := s.locks.take()
@@ -465,7 +471,7 @@ func (s *Space) takeIn(m Message) {
 	}
 
 	reply := Message{Type: MsgLockReply, To: m.From, Lock: m.Own, Own: s.id(i, l)}
-	if queue(m.Queue) == unanswered { // unlocked: only its value block counts
+	if queue(m.Queue) == unanswered { // the lock was released; only its value block matters
 		reply.Own = 0
 		s.free(r, i, l)
 	} else {
@@ -474,7 +480,7 @@ func (s *Space) takeIn(m Message) {
 	s.send(reply)
 }
 
-// inherit gives the resource the value block that a lock knows, if it is a newer one.
+// inherit copies a lock's value block to the resource if that value is newer.
 func (s *Space) inherit(r *resource, l *lock, value []byte) {
 	proof := l.state&current != 0 && l.granted > CR
 	if r.state&proven != 0 || !proof && l.seq <= r.seq {
@@ -489,7 +495,8 @@ func (s *Space) inherit(r *resource, l *lock, value []byte) {
 	}
 }
 
-// brought is that n answers have come. After the last one the others are told.
+// brought records that n replies have arrived. After the last reply, it sends MsgDone to the other
+// members.
 func (s *Space) brought(n int) error {
 	s.missing -= n
 	if s.missing > 0 || s.stage != bringing {
@@ -503,7 +510,8 @@ func (s *Space) brought(n int) error {
 	return s.hasDone(s.node)
 }
 
-// hasDone is that a member has brought its locks. After the last one the lockspace runs.
+// hasDone records that a member has sent all its locks. After the last member, the lockspace enters
+// the running stage.
 func (s *Space) hasDone(node uint32) error {
 	all := true
 	for i := range s.members {
@@ -525,7 +533,7 @@ func (s *Space) hasDone(node uint32) error {
 	s.eachResource(func(_ uint32, r *resource) {
 		if r.master == s.node && (r.queues[1].head != 0 || r.queues[2].head != 0) {
 			for i := r.queues[0].head; i != 0; i = s.locks.at(i).next {
-				s.locks.at(i).blocked = NL // what holders were told may be lost
+				s.locks.at(i).blocked = NL // earlier blocking notifications may have been lost
 			}
 			s.regrant(r)
 		}
@@ -533,7 +541,8 @@ func (s *Space) hasDone(node uint32) error {
 	return s.replay()
 }
 
-// askAgain sends the operations that have no answer, and does those that are for here.
+// askAgain resends the unanswered operations, and executes those on resources that this node
+// masters.
 func (s *Space) askAgain() {
 	for i := uint32(1); i <= s.locks.used; i++ {
 		l := s.locks.at(i)

@@ -7,22 +7,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// settle makes sense of what the owners of locks told their new master.
+// settle reconciles the locks that their owners sent to the new master of a resource.
 func (s *Space) settle(r *resource) {
 	s.uncross(r)
 	for q := converting; q <= waiting; q++ {
 		s.sort(r, q)
 	}
 
-	// Whoever wrote last may be gone. Only a holder that has excluded writers since it
-	// read the value block knows that it is the newest.
+	// The last writer may have left. The value block is known to be the latest only if a holder has
+	// excluded writers ever since it read the value.
 	if r.state&proven == 0 && !fault.Off(fault.LockDoubtsValues) {
 		s.doubt(r)
 	}
 	r.state &^= proven
 }
 
-// sort brings a queue into the order that it had.
+// sort restores the order that a queue had on the previous master.
 func (s *Space) sort(r *resource, q queue) {
 	var all []uint32
 	for i := r.queues[q-granted].head; i != 0; i = s.locks.at(i).next {
@@ -35,7 +35,7 @@ func (s *Space) sort(r *resource, q queue) {
 	last := uint64(0)
 	for _, i := range all {
 		l := s.locks.at(i)
-		l.place = max(l.place, last+1) // with HeadQue the master before may have given one twice
+		l.place = max(l.place, last+1) // with HeadQue, positions may have been issued twice
 		last = l.place
 		f := l.flags
 		l.flags &^= HeadQue
@@ -44,9 +44,9 @@ func (s *Space) sort(r *resource, q queue) {
 	}
 }
 
-// uncross finds out which conversions between PR and CW had been granted when the master
-// was lost. Neither mode covers the other, so owners can neither keep the old one nor
-// count on the new one: others tell, who hold what only one of them allows.
+// uncross determines which conversions between PR and CW had been granted when the master was lost.
+// Neither mode covers the other, so an owner can neither keep the old mode nor assume the new one.
+// The answer is inferred from other locks that are compatible with only one of the two modes.
 func (s *Space) uncross(r *resource) {
 	held := func(do func(i uint32, l *lock, other Mode)) {
 		for _, q := range r.queues[:2] {
@@ -65,8 +65,8 @@ func (s *Space) uncross(r *resource) {
 		}
 	}
 
-	// Who did not convert holds what it says. Of those who did, the newest grant tells what
-	// the others held at that time.
+	// A lock that was not converting certainly holds the mode that it reports. If all locks were
+	// converting, the most recent grant shows which mode the others held at that time.
 	real, newest := None, uint64(0)
 	held(func(_ uint32, l *lock, other Mode) {
 		token := l.token
@@ -85,12 +85,12 @@ func (s *Space) uncross(r *resource) {
 
 	for i := r.queues[0].head; i != 0; i = s.locks.at(i).next {
 		if l := s.locks.at(i); l.peer != 0 {
-			l.requested = None // it will be asked for again
+			l.requested = None // the conversion will be resent
 		}
 	}
 }
 
-// crossed is that a conversion had been granted.
+// crossed records that the lost master had granted a conversion between PR and CW.
 func (s *Space) crossed(r *resource, i uint32, l *lock, to Mode) {
 	if l.requested != to {
 		l.marks |= AltMode
@@ -103,7 +103,7 @@ func (s *Space) crossed(r *resource, i uint32, l *lock, to Mode) {
 		s.push(r, i, l, granted)
 		l.requested, l.token = None, s.next()
 		s.answer(i, l, Granted)
-	case l.peer != 0: // its owner asks again
+	case l.peer != 0: // the owner will resend the conversion
 		l.op++
 		l.token, l.result = s.next(), Granted
 	}

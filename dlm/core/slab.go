@@ -2,16 +2,16 @@ package core
 
 import "encoding/binary"
 
-// perChunk is how many records a slab takes from the heap at a time.
+// perChunk is the number of records that a slab allocates at a time.
 const perChunk = 64
 
-// slab keeps records by number, without pointers between them: the collector has
-// nothing to follow in millions of locks. Numbers begin with 1, so that 0 is none.
-// A pointer to a record stays good until the record is freed.
+// slab stores records that refer to each other by index instead of by pointer, so the garbage
+// collector does not have to scan millions of locks. Indexes start at 1, and 0 means none. A
+// pointer to a record stays valid until the record is freed.
 type slab[T any] struct {
 	chunks []*[perChunk]T
-	used   uint32   // numbers given out so far, those in free among them
-	free   []uint32 // to be given out again, the last one first
+	used   uint32   // highest index issued so far, including those in free
+	free   []uint32 // indexes available for reuse, last in, first out
 }
 
 func (s *slab[T]) at(i uint32) *T { return &s.chunks[i/perChunk][i%perChunk] }
@@ -31,31 +31,31 @@ func (s *slab[T]) take() (uint32, *T) {
 
 func (s *slab[T]) give(i uint32) { s.free = append(s.free, i) }
 
-// live is how many records are in use.
+// live returns the number of records in use.
 func (s *slab[T]) live() int { return int(s.used) - len(s.free) }
 
 const (
-	blockUnit  = 8       // blocks are multiples of it, and so are references to them
-	blockChunk = 1 << 14 // bytes taken from the heap at a time
+	blockUnit  = 8       // granularity of block sizes and references, in bytes
+	blockChunk = 1 << 14 // bytes allocated at a time
 )
 
-// blocks keeps names and value blocks: runs of bytes that are taken and given back by
-// size. A reference is the place in units of blockUnit; 0 is none.
+// blocks is an allocator for names and value blocks, with one free list per size. A reference is an
+// offset in units of blockUnit, and 0 means none.
 type blocks struct {
 	chunks [][]byte
-	end    uint32                 // first unit that was never taken
-	free   [MaxValue/8 + 1]uint32 // by size in units; a free block begins with the next one
+	end    uint32                 // first unit that was never allocated
+	free   [MaxValue/8 + 1]uint32 // by size in units; each free block starts with a link to the next
 }
 
 func units(n int) uint32 { return uint32(n+blockUnit-1) / blockUnit }
 
-// bytes are the n bytes of a block.
+// bytes returns the n bytes of a block.
 func (b *blocks) bytes(ref uint32, n int) []byte {
 	at := ref % (blockChunk / blockUnit) * blockUnit
 	return b.chunks[ref/(blockChunk/blockUnit)][at : at+uint32(n) : at+uint32(n)]
 }
 
-// put keeps a copy of p, which is not empty.
+// put stores a copy of p, which must not be empty, and returns its reference.
 func (b *blocks) put(p []byte) uint32 {
 	n := units(len(p))
 	ref := b.free[n]
@@ -81,7 +81,7 @@ func (b *blocks) put(p []byte) uint32 {
 	return ref
 }
 
-// drop gives back a block of n bytes. None is fine.
+// drop frees a block of n bytes. It does nothing if ref is 0.
 func (b *blocks) drop(ref uint32, n int) {
 	if ref != 0 {
 		binary.LittleEndian.PutUint32(b.bytes(ref, 4), b.free[units(n)])

@@ -1,60 +1,72 @@
-// Package core decides about locks: who holds what in which mode, who waits, and who is
-// in whose way. It has the modes, flags and rules of the Linux kernel's lock manager,
-// which has them from VMS. Calls go in; what is to be told to clients comes out (Calls).
+// Package core implements the decisions of the lock manager: which locks are granted in which mode,
+// which requests wait, and which holders block them. It uses the modes, flags and rules of the
+// Linux kernel's DLM, which inherited them from VMS. The caller submits operations and collects the
+// resulting client callbacks from Calls.
 //
-// A lockspace is shared by several nodes. Each resource has a master, the node that asked
-// for it first, or that alone has used it since, which keeps its queues. The others know their own locks on it. A third
-// one, found by the hash of the name, is the directory: it knows who the master is.
-// Messages go between them (Messages, Receive). When the members change, Stop and Start
-// bring everything in order again: see recover.go.
+// Several nodes share a lockspace. Each resource has a master node, which keeps the resource's
+// queues. The master is the node that requested the resource first, or a node that has since been
+// its only user. The other nodes know only their own locks on the resource. The directory node,
+// which is chosen by the hash of the resource name, records which node is the master. The nodes
+// exchange messages through Messages and Receive. When the membership changes, Stop and Start run
+// lock recovery; see recover.go.
 //
-// It is pure: no clock, no chance, no files, no sockets, no goroutines. It knows no
-// wire format either. Everyone may import it.
+// The package is pure: it uses no clock, randomness, files, sockets or goroutines, and it does not
+// define a wire format.
 package core
 
-// Limits of names and value blocks, in bytes.
+// Maximum lengths of names and value blocks, in bytes.
 const (
 	MaxName  = 64
 	MaxValue = 4096
 )
 
-// LockID names a lock of a Space. It is never used twice.
+// LockID identifies a lock in a Space. An ID is never reused.
 type LockID uint64
 
-// Config is what a lockspace is made with. It is the same on every node but for Node.
+// Config holds the parameters of a lockspace. All fields except Node are the same on every node.
 type Config struct {
-	Node     uint32 // this node; not 0
-	ValueLen int    // of a value block, in bytes: a multiple of 8, at most MaxValue; 0 means 32
-	Tokens   uint64 // after so many a generation is spent: see Spent; 0 means half of those that it has
+	Node uint32 // ID of this node; not 0
+	// ValueLen is the length of a value block in bytes: a multiple of 8, at most MaxValue. Zero
+	// means 32.
+	ValueLen int
+	// Tokens is the number of tokens after which a generation is exhausted; see Spent. Zero means
+	// half of the generation's token range.
+	Tokens uint64
 }
 
-// Request is what a client asks for, with a new lock or a conversion.
+// Request describes a client's request for a new lock or for a conversion.
 type Request struct {
-	Name   []byte // of the resource, 1 to MaxName bytes of any kind; not for conversions
-	Mode   Mode
-	Flags  Flags
-	Begin  uint64 // the bytes of the resource that a new lock is on, from here to before End: in NL, PR or EX,
-	End    uint64 // and without a value block. 0: to the last one
-	Value  []byte // with ValBlk: what is written. Nil: what the lock has read or written last
-	Client uint32 // whose lock it is: see Exit
-	Cookie uint64 // comes back with each Call
-	Notify bool   // wants to hear when the lock is in somebody's way
+	Name  []byte // resource name, 1 to MaxName arbitrary bytes; unused for conversions
+	Mode  Mode
+	Flags Flags
+	// Begin is the start of the byte range [Begin, End) that a new lock covers. A byte-range lock
+	// must use NL, PR or EX, and has no value block.
+	Begin uint64
+	// End is the exclusive end of the byte range. Zero means the end of the resource.
+	End uint64
+	// Value is the value block to write if ValBlk is set. Nil means the value that the lock last
+	// read or wrote.
+	Value  []byte
+	Client uint32 // owner of the lock; see Exit
+	Cookie uint64 // returned with each Call
+	Notify bool   // requests a Call when the lock blocks another request
 }
 
-// Call is what a client is to be told. Calls are delivered in their order.
+// Call is a callback to a client: either a completion or a blocking notification. Calls are
+// delivered in order.
 type Call struct {
 	Lock   LockID
 	Client uint32
 	Cookie uint64
-	Status Status // how the operation ended; 0: somebody waits for this lock to be weaker
-	Mode   Mode   // what is granted now, or what is wanted by who waits
+	Status Status // result of the operation; 0 for a blocking notification
+	Mode   Mode   // mode now granted, or mode that the blocked request needs
 	Marks  Marks
-	Token  uint64 // of the grant: higher than that of every earlier grant on the resource
-	Value  []byte // with ValBlk. Good until Clear
-	Later  bool   // it may be told with the next Call of this client
+	Token  uint64 // of the grant; higher than all earlier tokens of the resource
+	Value  []byte // set with ValBlk; valid until Clear
+	Later  bool   // delivery may be delayed until the client's next Call
 }
 
-// Space is the part of a lockspace that is on one node.
+// Space holds one node's share of a lockspace.
 type Space struct {
 	node     uint32
 	valueLen int
@@ -64,19 +76,19 @@ type Space struct {
 	locks     slab[lock]
 	resources slab[resource]
 	blocks    blocks
-	buckets   []uint32 // first resource of each hash
-	idle      []uint32 // resources that nobody had a lock on at some time: see Sweep
-	count     uint64   // the newest token or place in a queue
-	given     uint64   // the newest one of masters that gave a resource up: see MsgRemove
+	buckets   []uint32 // first resource in each hash bucket
+	idle      []uint32 // resources that had no locks at some point; see Sweep
+	count     uint64   // latest token or queue position issued
+	given     uint64   // highest count of any master that gave up a resource; see MsgRemove
 
 	recovery
 	calls  []Call
 	sends  []Message
-	values []byte // of calls and sends
+	values []byte // backing memory for the byte slices in calls and sends
 	zeros  []byte // an empty value block
 }
 
-// queue is where a lock stands.
+// queue identifies the queue that a lock is in.
 type queue uint8
 
 const (
@@ -84,78 +96,78 @@ const (
 	granted
 	converting
 	waiting
-	unanswered // a new lock of which no master has said anything
+	unanswered // a new lock for which no master has replied yet
 )
 
-// list is a queue of locks: the numbers of its ends.
+// list is a doubly linked queue of locks. It holds the slab indexes of both ends.
 type list struct{ head, tail uint32 }
 
 type resource struct {
 	hash   uint32
-	next   uint32  // in its bucket
-	name   uint32  // in blocks
-	value  uint32  // in blocks; 0 until somebody writes one
+	next   uint32  // next resource in the hash bucket
+	name   uint32  // reference into blocks
+	value  uint32  // reference into blocks; 0 until a value is written
 	queues [4]list // granted, converting, waiting, unanswered
-	seq    uint32  // writes of the value
-	master uint32  // the node that decides; 0: not known
-	dir    uint32  // here is its directory, and this is the master; 0: nobody is
-	born   uint32  // the generation in which its master took it over; 0: it did not
+	seq    uint32  // number of writes to the value block
+	master uint32  // master node; 0 if unknown
+	dir    uint32  // on the directory node: the recorded master, or 0 for none
+	born   uint32  // generation in which recovery assigned the master, or 0
 	length uint8   // of the name
 	state  resourceState
-	user   uint8 // the node that asked last, while nobody had a lock: the lower bits of its number
-	uses   uint8 // how often in a row: see moves
+	user   uint8 // low bits of the last node to request it while it had no locks
+	uses   uint8 // number of consecutive requests by user; see moves
 }
 
 type resourceState uint8
 
 const (
-	valueDoubtful resourceState = 1 << iota // whoever was to write the value has not done so
-	listed                                  // in idle
+	valueDoubtful resourceState = 1 << iota // a writer failed to update the value block
+	listed                                  // the resource is in Space.idle
 	unused                                  // had no locks at the last Sweep
-	asking                                  // the directory has been asked for the master
-	proven                                  // the value is the newest one, as a holder knows it
-	parted                                  // some lock is on a part
+	asking                                  // a directory lookup is in progress
+	proven                                  // recovery: a holder confirms that the value is the latest
+	parted                                  // a lock covers only a byte range
 )
 
 type lock struct {
-	res        uint32 // 0: the record is free
+	res        uint32 // index of the resource; 0 if the record is free
 	prev, next uint32 // in its queue
-	gen        uint32 // of the record: the upper half of the LockID
-	peer       uint32 // the node whose lock it is; 0: this one's
+	gen        uint32 // generation of the record; upper half of the LockID
+	peer       uint32 // node that owns the lock; 0 for this node
 	client     uint32
 	flags      Flags
-	op         uint32 // number of the newest operation
-	remote     LockID // what it is called on the other node: its master, or its peer
+	op         uint32 // sequence number of the latest operation
+	remote     LockID // ID of the lock on the other node (its master or its owner)
 	cookie     uint64
 	token      uint64
-	place      uint64 // in its queue, ascending
+	place      uint64 // position in its queue, ascending
 	part       part
-	value      uint32 // in blocks
-	seq        uint32 // writes of the resource's value block when it was like this one
+	value      uint32 // reference into blocks
+	seq        uint32 // resource.seq at the time when value matched the resource
 	queue      queue
 	granted    Mode
 	requested  Mode
-	blocked    Mode // the strongest mode that its holder was told to be in the way of
+	blocked    Mode // strongest blocked mode that the holder was notified of
 	marks      Marks
 	state      lockState
-	doing      operation // what has no outcome yet
-	result     Status    // of the newest operation, for who asks again
+	doing      operation // operation in progress
+	result     Status    // of the latest operation; used to answer a resent request
 }
 
 type lockState uint8
 
 const (
-	notify     lockState = 1 << iota // wants to hear when it is in the way
-	silent                           // its client is gone
-	orphaned                         // and it stays
-	cancelling                       // what it waits for is to end
-	ending                           // to be unlocked as soon as there is an answer
-	current                          // has read or written the value, and excluded writers since
-	sent                             // the operation is on its way, or the answer
-	doubted                          // the request was with a master before a change
+	notify     lockState = 1 << iota // the client wants blocking notifications
+	silent                           // the client has exited
+	orphaned                         // the lock remains although its client has exited
+	cancelling                       // the pending request is to be canceled
+	ending                           // to be unlocked as soon as the master replies
+	current                          // has read or written the value, and has excluded writers since
+	sent                             // the operation or its reply is in flight
+	doubted                          // a master may have received the request before a recovery
 )
 
-// operation is what a client wants of a lock.
+// operation is the kind of operation that a client has requested on a lock.
 type operation uint8
 
 const (
@@ -165,7 +177,7 @@ const (
 	unlocks
 )
 
-// New makes an empty Space. It grants nothing before Start.
+// New returns an empty Space. The Space grants no locks before Start.
 func New(c Config) *Space {
 	if c.ValueLen == 0 {
 		c.ValueLen = 32
@@ -179,21 +191,22 @@ func New(c Config) *Space {
 	}
 }
 
-// Spent tells whether it is time for another generation: tokens would run into those of the next one.
+// Spent reports whether a new generation is needed, because the tokens would otherwise run into the
+// range of the next generation.
 func (s *Space) Spent() bool { return s.stage == running && s.count-s.gen<<tokenBits >= s.tokens }
 
-// Calls are what clients are to be told since the last Clear.
+// Calls returns the client callbacks that were produced since the last Clear.
 func (s *Space) Calls() []Call { return s.calls }
 
-// Clear forgets Calls and Messages. Their memory is used again.
+// Clear discards the pending Calls and Messages. Their memory is reused.
 func (s *Space) Clear() {
 	clear(s.calls)
 	clear(s.sends)
 	s.calls, s.sends, s.values = s.calls[:0], s.sends[:0], s.values[:0]
 }
 
-// Len is how many locks and resources there are. A resource outlives its last lock
-// until Sweep.
+// Len returns the number of locks and resources. A resource outlives its last lock until Sweep
+// removes it.
 func (s *Space) Len() (locks, resources int) { return s.locks.live(), s.resources.live() }
 
 func (s *Space) next() uint64 {
@@ -201,7 +214,7 @@ func (s *Space) next() uint64 {
 	return s.count
 }
 
-// find is the lock of an ID, or nil.
+// find returns the index and record of the lock with the given ID, or 0 and nil.
 func (s *Space) find(id LockID) (uint32, *lock) {
 	i := uint32(id)
 	if i == 0 || i > s.locks.used {
@@ -217,7 +230,7 @@ func (s *Space) id(i uint32, l *lock) LockID { return LockID(l.gen)<<32 | LockID
 
 func (s *Space) name(r *resource) []byte { return s.blocks.bytes(r.name, int(r.length)) }
 
-// lookup finds a resource by name: 0 if there is none.
+// lookup returns the index of the named resource, or 0 if it does not exist.
 func (s *Space) lookup(name []byte, hash uint32) uint32 {
 	for i := s.buckets[hash&uint32(len(s.buckets)-1)]; i != 0; {
 		r := s.resources.at(i)
@@ -229,7 +242,7 @@ func (s *Space) lookup(name []byte, hash uint32) uint32 {
 	return 0
 }
 
-// resource finds a resource by name, or makes it.
+// resource returns the index of the named resource, and creates the resource if necessary.
 func (s *Space) resource(name []byte) uint32 {
 	hash := Hash(name)
 	if i := s.lookup(name, hash); i != 0 {
@@ -260,7 +273,7 @@ func (s *Space) grow() {
 	}
 }
 
-// forget frees a resource without locks.
+// forget frees a resource that has no locks.
 func (s *Space) forget(i uint32) {
 	r := s.resources.at(i)
 	b := &s.buckets[r.hash&uint32(len(s.buckets)-1)]
@@ -279,14 +292,14 @@ func (r *resource) empty() bool {
 	return !r.known() && r.queues[3].head == 0
 }
 
-// known tells whether a master has said something about a lock of the resource.
+// known reports whether the resource has a lock that a master has granted or queued.
 func (r *resource) known() bool {
 	return r.queues[0].head != 0 || r.queues[1].head != 0 || r.queues[2].head != 0
 }
 
-// Sweep forgets the resources on which nobody has had a lock since the Sweep before. The
-// runner calls it every few seconds. A value block goes with the last lock: a client that
-// wants it to stay holds one in NL.
+// Sweep frees the resources that have had no locks since the previous Sweep. The caller runs it
+// every few seconds. A value block is discarded with the last lock on its resource, so a client
+// that wants to preserve the value must hold an NL lock.
 func (s *Space) Sweep() {
 	if s.stage != running {
 		return
@@ -308,7 +321,7 @@ func (s *Space) Sweep() {
 	s.idle = keep
 }
 
-// rest puts a resource without locks where Sweep finds it.
+// rest adds a resource to the idle list for Sweep if it has no locks.
 func (s *Space) rest(i uint32, r *resource) {
 	r.state &^= unused
 	if r.empty() && r.state&listed == 0 {
@@ -317,7 +330,7 @@ func (s *Space) rest(i uint32, r *resource) {
 	}
 }
 
-// push puts a lock that stands nowhere into a queue of its resource.
+// push adds a lock to a queue of its resource. The lock must not be in any queue.
 func (s *Space) push(r *resource, i uint32, l *lock, q queue) {
 	at := &r.queues[q-granted]
 	l.queue = q
@@ -342,7 +355,7 @@ func (s *Space) push(r *resource, i uint32, l *lock, q queue) {
 	}
 }
 
-// pull takes a lock out of its queue.
+// pull removes a lock from its queue.
 func (s *Space) pull(r *resource, l *lock) {
 	if l.queue == nowhere {
 		return
@@ -361,7 +374,7 @@ func (s *Space) pull(r *resource, l *lock) {
 	l.queue, l.prev, l.next = nowhere, 0, 0
 }
 
-// free ends a lock.
+// free removes a lock from its queue and frees its record.
 func (s *Space) free(r *resource, i uint32, l *lock) {
 	s.pull(r, l)
 	s.blocks.drop(l.value, s.valueLen)

@@ -2,20 +2,20 @@ package core
 
 import "errors"
 
-// ErrExists refuses an exclusive Open: a lockspace of this name is open.
+// ErrExists is returned by an exclusive Open if a lockspace with that name is already open.
 var ErrExists = errors.New("the lockspace exists")
 
-// Force says what a lockspace may be closed in spite of.
+// Force determines which locks prevent a lockspace from being closed.
 type Force uint8
 
-// The degrees of force.
+// The levels of force.
 const (
-	IfUnused   Force = iota // nobody has a lock, other nodes neither
-	IfNotOurs               // nobody on this node has a lock
-	Regardless              // whoever has a lock loses it
+	IfUnused   Force = iota // close only if no node has a lock
+	IfNotOurs               // close only if no client on this node has a lock
+	Regardless              // always close; holders lose their locks
 )
 
-// Spaces are the lockspaces of a node, by name.
+// Spaces holds the lockspaces of a node, by name.
 type Spaces struct{ open map[string]*opened }
 
 type opened struct {
@@ -23,8 +23,8 @@ type opened struct {
 	users int
 }
 
-// Open gives the lockspace of a name, and makes it if there is none. exclusive: there must
-// be none. Each Open needs its Close.
+// Open returns the named lockspace, and creates it if necessary. If exclusive is true, the
+// lockspace must not exist yet. Each Open must be paired with a Close.
 func (s *Spaces) Open(name string, exclusive bool, c Config) (*Space, error) {
 	if len(name) == 0 || len(name) > MaxName || c.Node == 0 ||
 		c.ValueLen < 0 || c.ValueLen > MaxValue || c.ValueLen%8 != 0 {
@@ -45,8 +45,8 @@ func (s *Spaces) Open(name string, exclusive bool, c Config) (*Space, error) {
 	return o.space, nil
 }
 
-// Close gives a lockspace back. The last one ends it, and is refused with ErrBusy while
-// somebody has locks that force does not overrule.
+// Close releases a reference to a lockspace. The last Close removes the lockspace, or returns
+// ErrBusy if there are locks that force does not override.
 func (s *Spaces) Close(name string, force Force) error {
 	o := s.open[name]
 	switch {

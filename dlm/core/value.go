@@ -1,7 +1,6 @@
 package core
 
-// exchange moves the value block between a resource and a lock that is about to be
-// granted.
+// exchange copies the value block between a resource and a lock that is about to be granted.
 func (s *Space) exchange(r *resource, l *lock) {
 	move := valueMoves[l.granted+1][l.requested]
 	switch {
@@ -10,7 +9,7 @@ func (s *Space) exchange(r *resource, l *lock) {
 	case move == writes && s.write(r, l):
 	case move == stays:
 	default:
-		// Nothing was moved. Who knows that there is nothing knows the newest value as well.
+		// Nothing was copied. If the resource has never had a value, the lock is still up to date.
 		s.sees(r, l, r.seq == 0 && r.value == 0)
 		return
 	}
@@ -21,8 +20,8 @@ func (s *Space) exchange(r *resource, l *lock) {
 	}
 }
 
-// sees writes down whether a lock that is about to be granted knows the newest value: it
-// does from when it has read or written it, as long as it excludes writers.
+// sees records whether a lock that is about to be granted has the latest value. A lock has the
+// latest value from the time it reads or writes the value, for as long as it excludes writers.
 func (s *Space) sees(r *resource, l *lock, moved bool) {
 	switch {
 	case r.state&valueDoubtful != 0:
@@ -35,14 +34,15 @@ func (s *Space) sees(r *resource, l *lock, moved bool) {
 	}
 }
 
-// leave is what an unlock does to the value block.
+// leave writes the value block on unlock, if the lock is held in PW or EX.
 func (s *Space) leave(r *resource, l *lock) {
 	if l.granted >= PW {
 		s.write(r, l)
 	}
 }
 
-// write brings the value block of a lock into its resource, or makes that one doubtful.
+// write copies a lock's value block to its resource, or invalidates the resource's value if
+// IvValBlk is set. It reports whether it copied a value.
 func (s *Space) write(r *resource, l *lock) bool {
 	switch {
 	case l.flags&IvValBlk != 0:
@@ -57,7 +57,8 @@ func (s *Space) write(r *resource, l *lock) bool {
 	return true
 }
 
-// doubt is that a value may have been lost. Without a value block nobody would hear of that.
+// doubt marks a resource's value as possibly lost. It allocates a value block if there is none,
+// because readers would otherwise not receive the ValNotValid mark.
 func (s *Space) doubt(r *resource) {
 	r.state |= valueDoubtful
 	if r.value == 0 {
@@ -65,7 +66,7 @@ func (s *Space) doubt(r *resource) {
 	}
 }
 
-// store gives a resource a value block.
+// store sets the value block of a resource.
 func (s *Space) store(r *resource, p []byte) {
 	if r.value == 0 {
 		r.value = s.blocks.put(s.zeros)
@@ -73,7 +74,7 @@ func (s *Space) store(r *resource, p []byte) {
 	copy(s.blocks.bytes(r.value, s.valueLen), p)
 }
 
-// keep gives a lock a value block of its own, with p in it.
+// keep sets the lock's own copy of the value block to p.
 func (s *Space) keep(l *lock, p []byte) {
 	if l.value == 0 {
 		l.value = s.blocks.put(s.zeros)
