@@ -22,40 +22,40 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Client is a program's connection with the lock manager of its node. It is safe for
-// concurrent use. Close ends its locks, but for persistent ones.
+// Client is a connection to the local node's lock manager. It is safe for concurrent use. Close
+// releases all of its locks except the persistent ones.
 type Client struct {
 	conn  net.Conn
 	clock env.Clock
-	lost  chan struct{} // closed when no lock is held any more
+	lost  chan struct{} // closed when all locks are lost or given up
 	wg    sync.WaitGroup
-	end   atomic.Int64 // of the node lease, an env.Boot
+	end   atomic.Int64 // expiry of the node lease, as an env.Boot
 
 	jobFile string // jobFile is set once, by open.
 
-	writing sync.Mutex    // guards out, and is never held for long
-	out     []byte        // frames that nobody writes yet
-	sending sync.Mutex    // held by who writes: see write
-	spare   []byte        // of who writes
-	more    chan struct{} // has the writer see to what others left
+	writing sync.Mutex    // guards out; held only briefly
+	out     []byte        // frames queued for sending
+	sending sync.Mutex    // held while writing to conn; see write
+	spare   []byte        // second buffer; guarded by sending
+	more    chan struct{} // wakes the writer goroutine to send leftover frames
 
 	mu struct {
 		sync.Mutex
-		err     error // why lost is closed
+		err     error // the reason why lost was closed
 		last    uint64
-		pending map[uint64]chan local.Frame // by number of the request
+		pending map[uint64]chan local.Frame // by request number
 		locks   map[uint64]*Lock
 	}
 }
 
-// Open connects with the lock manager of this node, and waits until the node is a member of
-// the cluster.
+// Open connects to the local lock manager, and waits until the node is a cluster member.
 func Open(ctx context.Context, socket string) (*Client, error) { return open(ctx, socket, 0) }
 
-// TryOpen is Open for who does not want to wait: where the node is no member it says ErrNoLease within a second or two.
+// TryOpen is like Open but does not wait for membership. If the node is not a member, it returns
+// ErrNoLease within a second or two.
 func TryOpen(ctx context.Context, socket string) (*Client, error) {
 	c, err := open(ctx, socket, local.Impatient)
-	if errors.Is(err, ErrLost) { // the lease ended at this moment, and with it every connection
+	if errors.Is(err, ErrLost) { // the lease just expired, which closed every connection
 		c, err = open(ctx, socket, local.Impatient)
 	}
 	if errors.Is(err, ErrWouldWait) {
@@ -89,8 +89,8 @@ func open(ctx context.Context, socket string, flags uint64) (*Client, error) {
 	return c, nil
 }
 
-// Close ends the connection, and with it the locks. It waits for calls of OnBlocking, and is not
-// for use in them.
+// Close closes the connection, which releases the locks. It waits for running OnBlocking callbacks,
+// so it must not be called from one.
 func (c *Client) Close() error {
 	if c.failed() == nil {
 		c.write(&local.Frame{Type: local.Bye}, false)
@@ -103,10 +103,11 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Lost is closed when every lock of this client is lost, or given up by Close.
+// Lost returns a channel that is closed when all locks of this client are lost, or are given up by
+// Close.
 func (c *Client) Lost() <-chan struct{} { return c.lost }
 
-// fail ends the connection.
+// fail closes the connection and records the reason.
 func (c *Client) fail(why error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,11 +125,11 @@ func (c *Client) failed() error {
 	return c.mu.err
 }
 
-// look is how often the end of the lease is compared with the clock: a timer alone stands still
-// while the machine sleeps.
+// look is the interval at which the lease expiry is compared with the clock. A timer alone is not
+// enough, because timers stop while the machine is suspended.
 const look = 50 * time.Millisecond
 
-// watch ends the client with the node lease, also if the lock manager is dead or stands still.
+// watch fails the client when the node lease expires, even if the lock manager has died or stalled.
 func (c *Client) watch() {
 	t := time.NewTicker(look)
 	defer t.Stop()
@@ -142,7 +143,7 @@ func (c *Client) watch() {
 	}
 }
 
-// leased ends the client if the node lease is over.
+// leased reports whether the node lease is still valid, and fails the client if it is not.
 func (c *Client) leased() bool {
 	if c.clock.Now() < env.Boot(c.end.Load()) || fault.Off(fault.LockObeysLease) {
 		return true
@@ -184,13 +185,15 @@ func (c *Client) number() uint64 {
 	return c.mu.last
 }
 
-// write sends a frame: at once, or with those of others if somebody writes already. many: others are
-// likely to have something to say in this moment, too, and one write will do for all.
+// write sends a frame immediately, or batches it with other frames if another goroutine is already
+// writing. If many is true, other goroutines are probably about to send too, so write yields first
+// in order to send all frames with one system call.
 func (c *Client) write(f *local.Frame, many bool) {
 	c.writing.Lock()
 	c.out = local.Append(c.out, f)
 	c.writing.Unlock()
-	// Who has sending looks again after it: it may have missed this frame.
+	// The holder of sending checks out again after unlocking, because it may have missed this
+	// frame.
 	for turn := 0; c.sending.TryLock(); turn++ {
 		if many {
 			runtime.Gosched()
@@ -200,7 +203,7 @@ func (c *Client) write(f *local.Frame, many bool) {
 		if !c.left() {
 			return
 		}
-		if turn == 1 { // it has something else to do
+		if turn == 1 { // the caller has its own work, so hand over to the writer goroutine
 			select {
 			case c.more <- struct{}{}:
 			default:
@@ -210,14 +213,14 @@ func (c *Client) write(f *local.Frame, many bool) {
 	}
 }
 
-// left tells whether there are frames that nobody writes.
+// left reports whether any frames are still queued for sending.
 func (c *Client) left() bool {
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	return len(c.out) > 0
 }
 
-// writer writes what nobody else does.
+// writer sends the frames that callers of write have left behind.
 func (c *Client) writer() {
 	for {
 		select {
@@ -233,7 +236,7 @@ func (c *Client) writer() {
 	}
 }
 
-// flush writes what there is. The caller has sending.
+// flush sends the queued frames. The caller must hold sending.
 func (c *Client) flush() {
 	c.writing.Lock()
 	b := c.out
@@ -248,11 +251,12 @@ func (c *Client) flush() {
 	}
 }
 
-// replies are channels for answers. One whose answer may still come is not used again.
+// replies is a pool of reply channels. A channel whose reply may still arrive is not reused.
 var replies = sync.Pool{New: func() any { return make(chan local.Frame, 1) }}
 
-// ask sends a request and waits for its one answer. When ctx ends, what waits for a lock is
-// cancelled, and its outcome is the answer; of the rest nobody waits for it then.
+// ask sends a request and waits for its single reply. If ctx is done during a Lock or Convert
+// request, ask cancels the request and keeps waiting for its result. For other requests, it returns
+// without waiting for the reply.
 func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
 	got := replies.Get().(chan local.Frame)
 	c.mu.Lock()
@@ -272,7 +276,7 @@ func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
 		select {
 		case r := <-got:
 			replies.Put(got)
-			if f.Type != local.Hello && !c.leased() { // it came late
+			if f.Type != local.Hello && !c.leased() { // the reply arrived after the lease expired
 				return f, c.failed()
 			}
 			return r, outcome(ctx, &r)
@@ -288,7 +292,7 @@ func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
 	}
 }
 
-// outcome is the error of an answer.
+// outcome converts the status of a reply to an error.
 func outcome(ctx context.Context, r *local.Frame) error {
 	switch core.Status(r.Status) {
 	case core.Granted, core.Unlocked:
@@ -313,7 +317,8 @@ type Space struct {
 	name string
 }
 
-// Space joins a lockspace, and makes it if there is none. It ends when nobody uses it.
+// Space joins a lockspace, and creates it if necessary. The lockspace is removed when it is no
+// longer in use.
 func (c *Client) Space(ctx context.Context, name string) (*Space, error) {
 	s := &Space{c: c, id: c.number(), name: name}
 	if _, err := c.ask(ctx, local.Frame{Type: local.Open, Space: s.id, Name: name}); err != nil {
@@ -322,20 +327,21 @@ func (c *Client) Space(ctx context.Context, name string) (*Space, error) {
 	return s, nil
 }
 
-// Name is the lockspace's.
+// Name returns the name of the lockspace.
 func (s *Space) Name() string { return s.name }
 
-// Holders are the locks on a resource, of all nodes: those that are held, and then those that wait, in
-// their order.
+// Holders returns the locks of all nodes on a resource: first the granted locks, then the waiting
+// requests in queue order.
 func (s *Space) Holders(ctx context.Context, resource string) ([]Holder, error) {
 	return s.c.Holders(ctx, s.name, resource)
 }
 
-// Locks are all locks of the lockspace, by resource, each as Holders has them.
+// Locks returns all locks in the lockspace, grouped by resource and ordered as in Holders.
 func (s *Space) Locks(ctx context.Context) ([]Holder, error) { return s.c.Holders(ctx, s.name, "") }
 
-// Holders are the locks on a resource of a lockspace, or on all if it is "", as Space.Holders has them. To ask changes
-// nothing: the node need not share the lockspace, and one that nobody has is not made.
+// Holders returns the locks on a resource in the named lockspace, or on all its resources if
+// resource is "". The order is that of Space.Holders. The query has no side effects: the node does
+// not need to be a member of the lockspace, and a lockspace that does not exist is not created.
 func (c *Client) Holders(ctx context.Context, space, resource string) (out []Holder, err error) {
 	r, err := c.ask(ctx, local.Frame{Type: local.List, Note: space, Name: resource})
 	if err == nil {
@@ -347,7 +353,8 @@ func (c *Client) Holders(ctx context.Context, space, resource string) (out []Hol
 	return out, nil
 }
 
-// Tidy has the node give back the lockspaces that none of its programs uses, which it keeps for a minute else.
+// Tidy makes the node leave the lockspaces that none of its clients uses. Without Tidy, the node
+// keeps an unused lockspace for a minute.
 func (c *Client) Tidy(ctx context.Context) error {
 	_, err := c.ask(ctx, local.Frame{Type: local.Tidy})
 	return err

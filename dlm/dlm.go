@@ -1,20 +1,22 @@
-// Package dlm takes cluster locks: for any Go program on a member of the cluster.
+// Package dlm provides cluster-wide locks to any Go program that runs on a cluster member.
 //
 //	c, err := dlm.Open(ctx, dlm.Socket)
 //	s, err := c.Space(ctx, "jobs")
 //	l, err := s.Lock(ctx, "nightly", dlm.EX)
 //	defer l.Unlock(ctx)
 //
-// A lock is held until it is unlocked, its program ends, or its node is no member any more.
-// Lost says that it is no longer held: who works under a lock ends what it does at once, since
-// others get the lock after Grace. A machine that was paused hears of it late. What must not
-// go wrong even then compares Token, which rises with each grant on a resource.
+// A lock is held until it is unlocked, its process exits, or its node is no longer a member. The
+// Lost channel signals that the lock is no longer held. The application must then stop the
+// protected work immediately, because the lock can be granted to others after Grace. A node that
+// was paused detects the loss late. To be safe even in that case, use Token as a fencing token; it
+// increases with each grant on a resource.
 //
-// Locks are never in the cluster's log: after a death the survivors tell each other what they
-// hold. dlm/manager does that, and serves the socket; dlm/core decides who gets what. dlm/kctl
-// and dlm/control drive the lock manager of the Linux kernel instead, for gfs2.
+// Locks are never stored in the Raft log. After a node fails, the surviving nodes rebuild the lock
+// state from the locks that they hold. Package dlm/manager runs that recovery and serves the
+// socket, and dlm/core decides which locks to grant. For gfs2, dlm/kctl and dlm/control drive the
+// Linux kernel's lock manager instead.
 //
-// It opens nothing but the socket. Everyone above the storage row may import it.
+// This package opens nothing except the socket.
 package dlm
 
 import (
@@ -24,51 +26,52 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
 
-// Socket is where clusterd serves locks, below its run_dir.
+// Socket is the default path of the socket on which clusterd serves locks, in its run_dir.
 const Socket = "/run/blockhouse/" + SocketName
 
 // SocketName is the name of the socket in clusterd's run_dir.
 const SocketName = "dlm.sock"
 
-// Grace is how long nobody else gets a lock that was lost, as Lost says.
+// Grace is how long a lost lock is withheld from other clients after Lost signals the loss.
 const Grace = local.Grace
 
-// MaxValue is the most that a value block holds, in bytes.
+// MaxValue is the maximum size of a value block, in bytes.
 const MaxValue = local.MaxValue
 
-// Mode is how strongly a lock is held.
+// Mode is a lock mode.
 type Mode = core.Mode
 
 // The modes, from the weakest to the strongest.
 const (
 	None = core.None // not granted
-	NL   = core.NL   // null: nothing; it keeps the resource and its value block alive
-	CR   = core.CR   // concurrent read: reads, while others may write
-	CW   = core.CW   // concurrent write: writes, while others may write
-	PR   = core.PR   // protected read: reads, and nobody writes
-	PW   = core.PW   // protected write: writes, and nobody else does
-	EX   = core.EX   // exclusive: alone
+	NL   = core.NL   // null: no access; keeps the resource and its value block alive
+	CR   = core.CR   // concurrent read: the holder reads; others may write
+	CW   = core.CW   // concurrent write: the holder writes; others may write
+	PR   = core.PR   // protected read: the holder reads; no writers are allowed
+	PW   = core.PW   // protected write: the holder writes; no other writers are allowed
+	EX   = core.EX   // exclusive: no other access is allowed
 )
 
-// Holder is a lock as others see it.
+// Holder describes a granted or waiting lock in a listing.
 type Holder = local.Holder
 
 // Errors that callers branch on.
 var (
-	// ErrWouldWait: somebody else has the lock, and NoQueue was asked for.
+	// ErrWouldWait means that a NoQueue request conflicts with another lock.
 	ErrWouldWait = errors.New("somebody else has the lock")
-	// ErrDeadlock: two conversions would wait for each other. The lock keeps its mode.
+	// ErrDeadlock means that two conversions would wait for each other. The lock keeps its mode.
 	ErrDeadlock = errors.New("two locks would wait for each other")
-	// ErrLost: the node is no member any more, or its lock manager has ended. Every lock of the
-	// client is lost.
+	// ErrLost means that the node is no longer a member, or that its lock manager has exited. All
+	// of the client's locks are lost.
 	ErrLost = errors.New("the locks of this program are lost")
-	// ErrNoLease: the node is no member of the cluster at the moment, most likely since that has no quorum.
+	// ErrNoLease means that the node is not currently a cluster member, most likely because the
+	// cluster has no quorum.
 	ErrNoLease = errors.New("this node is no member of a cluster with a quorum at the moment")
-	// ErrUnlocked: the lock was given back before.
+	// ErrUnlocked means that the lock has already been released.
 	ErrUnlocked = errors.New("the lock was given back")
 )
 
-// Option changes what Lock and Convert do.
+// Option modifies the behavior of Lock and Convert.
 type Option func(*options)
 
 type options struct {
@@ -81,28 +84,30 @@ type options struct {
 	job      uint64
 }
 
-// NoQueue fails with ErrWouldWait instead of waiting.
+// NoQueue makes the request fail with ErrWouldWait instead of waiting.
 func NoQueue() Option { return func(o *options) { o.flags |= core.NoQueue } }
 
-// WithValue reads the resource's value block with each grant of the lock: see Lock.Value.
+// WithValue reads the resource's value block with each grant of the lock. See Lock.Value.
 func WithValue() Option { return func(o *options) { o.flags |= core.ValBlk } }
 
-// OnBlocking has f called when somebody waits for a mode that this lock excludes. f may unlock
-// or convert the lock. The calls of one lock come one after the other, perhaps before Lock has
-// returned.
+// OnBlocking registers f to be called when another request waits for a mode that conflicts with
+// this lock. The function may unlock or convert the lock. The calls for one lock are serialized,
+// and may begin before Lock returns.
 func OnBlocking(f func(wanted Mode)) Option { return func(o *options) { o.blocking = f } }
 
-// Persistent has the lock outlive its program, under the name of an owner. Who locks the same
-// resource with the same owner on the same node later has that lock, converted to the mode
-// asked for.
+// Persistent makes the lock outlive its process, under the given owner name. A later Lock of the
+// same resource with the same owner on the same node takes over the lock and converts it to the
+// requested mode.
 func Persistent(owner string) Option { return func(o *options) { o.owner = owner } }
 
-// Bytes has the lock be on some bytes of what the resource stands for, from begin to before end; end 0: to the
-// last one. Locks without a byte in common are not in each other's way. It takes NL, PR or EX, and has no value.
+// Bytes restricts the lock to the byte range [begin, end) of the resource. An end of 0 means the
+// end of the resource. Locks on disjoint ranges do not conflict. A byte-range lock must use NL, PR
+// or EX, and has no value block.
 func Bytes(begin, end uint64) Option { return func(o *options) { o.begin, o.end = begin, end } }
 
-// Note says who has the lock: those who wait are shown it. Without one it is the program's name.
+// Note sets the description of the lock's holder that waiting clients are shown. The default is the
+// program name.
 func Note(who string) Option { return func(o *options) { o.note = who } }
 
-// Flags are further flags of the Linux kernel's lock manager, as dlm/core has them.
+// Flags sets additional flags of the Linux kernel's lock manager, as defined in dlm/core.
 func Flags(f core.Flags) Option { return func(o *options) { o.flags |= f } }

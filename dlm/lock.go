@@ -11,16 +11,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
 
-// Lock is a lock on a resource. It is safe for concurrent use: its operations follow each
-// other.
+// Lock is a lock on a resource. It is safe for concurrent use, because its operations are
+// serialized.
 type Lock struct {
 	s        *Space
 	id       uint64
 	resource string
 	blocking func(Mode)
-	parted   bool          // it is on some bytes alone
-	turn     chan struct{} // holds one token while nobody works on the lock
-	opts     options       // of take
+	parted   bool          // the lock covers only a byte range
+	turn     chan struct{} // holds one token while no operation is in progress
+	opts     options       // used by take
 	unsaved  string        // unsaved is the result of Unsaved.
 
 	mu struct {
@@ -29,16 +29,16 @@ type Lock struct {
 		token  uint64
 		value  []byte
 		valid  bool
-		reads  bool   // the value block, with each grant
-		writes []byte // what goes into it; nil: nothing
-		told   []Mode // for blocking
-		calls  bool   // somebody calls it
+		reads  bool   // read the value block with each grant
+		writes []byte // value to write to the value block, or nil
+		told   []Mode // pending notifications for blocking
+		calls  bool   // a goroutine is delivering told
 	}
 }
 
-// Lock takes a lock on a resource, a name of 1 to 64 bytes. It waits while others are in the way.
-// When ctx ends the request is cancelled, unless the lock was granted first: then there is no
-// error, and the lock is held.
+// Lock acquires a lock on a resource, whose name must be 1 to 64 bytes long. It waits while
+// conflicting locks exist. When ctx is done, the request is canceled. If the grant came first, Lock
+// returns no error and the lock is held.
 func (s *Space) Lock(ctx context.Context, resource string, mode Mode, opts ...Option) (*Lock, error) {
 	l := &Lock{s: s, resource: resource, turn: make(chan struct{}, 1)}
 	if err := l.take(ctx, mode, opts); err != nil {
@@ -48,8 +48,8 @@ func (s *Space) Lock(ctx context.Context, resource string, mode Mode, opts ...Op
 	return l, nil
 }
 
-// Relock takes the lock again after Unlock, as Space.Lock did, and with the options that it is given now. Who
-// does this all day needs no new memory for it.
+// Relock acquires the lock again after Unlock. It works like Space.Lock and uses only the options
+// of this call. It reuses the Lock, so a caller that locks repeatedly avoids allocations.
 func (l *Lock) Relock(ctx context.Context, mode Mode, opts ...Option) error {
 	if err := l.await(ctx); err != nil {
 		return fmt.Errorf("lock %s: %w", l.resource, err)
@@ -61,7 +61,7 @@ func (l *Lock) Relock(ctx context.Context, mode Mode, opts ...Option) error {
 	return l.take(ctx, mode, opts)
 }
 
-// take asks for the lock. The caller has its turn.
+// take requests the lock. The caller must hold the turn token.
 func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	l.opts = options{}
 	o := &l.opts
@@ -112,7 +112,7 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	return nil
 }
 
-// notifies says whether a program wants to hear that it is in the way.
+// notifies returns 1 if the client wants blocking notifications, and 0 otherwise.
 func notifies(f func(Mode)) uint64 {
 	if f == nil {
 		return 0
@@ -135,7 +135,7 @@ func (l *Lock) remember(held Mode) {
 	l.mu.Unlock()
 }
 
-// granted takes in what came with a grant.
+// granted records the mode, token and value block of a grant.
 func (l *Lock) granted(r *local.Frame) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,7 +149,7 @@ func (l *Lock) granted(r *local.Frame) {
 	}
 }
 
-// await waits until nobody else works on the lock.
+// await waits until no other operation is in progress on the lock, and takes the turn token.
 func (l *Lock) await(ctx context.Context) error {
 	select {
 	case <-l.turn:
@@ -161,7 +161,7 @@ func (l *Lock) await(ctx context.Context) error {
 	}
 }
 
-// begin is await for a lock that is held.
+// begin is like await, but returns ErrUnlocked if the lock is not held.
 func (l *Lock) begin(ctx context.Context) error {
 	if err := l.await(ctx); err != nil {
 		return err
@@ -175,10 +175,10 @@ func (l *Lock) begin(ctx context.Context) error {
 
 func (l *Lock) end() { l.turn <- struct{}{} }
 
-// Convert changes the mode, and waits while others are in the way. Meanwhile only what both modes
-// have in common is sure. After an error the lock has the mode that it had, unless it is lost, or
-// has made way for another one by core.ConvDeadlk: Mode says NL then. A function given
-// with OnBlocking replaces the one before.
+// Convert changes the lock's mode, and waits while conflicting locks exist. During the conversion,
+// only the guarantees that both modes share apply. After an error the lock keeps its previous mode,
+// unless it was lost or was demoted because of core.ConvDeadlk. After a demotion, Mode returns NL.
+// An OnBlocking option replaces the previous callback.
 func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 	var o options
 	for _, f := range opts {
@@ -217,7 +217,7 @@ func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 
 	r, err := l.s.c.ask(ctx, f)
 	if err != nil {
-		if core.Marks(r.Marks)&core.Demoted != 0 { // others have what it had
+		if core.Marks(r.Marks)&core.Demoted != 0 { // others may now hold the old mode
 			l.remember(NL)
 		}
 		return fmt.Errorf("convert %s: %w", l.resource, err)
@@ -231,7 +231,7 @@ func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 	return nil
 }
 
-// Unlock gives the lock back, also if ctx has ended: ctx bounds the wait for the answer alone.
+// Unlock releases the lock, even if ctx is done. The context only limits the wait for the reply.
 func (l *Lock) Unlock(ctx context.Context) error {
 	if err := l.begin(context.Background()); err != nil {
 		if errors.Is(err, ErrUnlocked) {
@@ -251,7 +251,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	l.mu.Unlock()
 	l.forget()
 	if _, err := l.s.c.ask(ctx, f); err != nil {
-		if ctx.Err() == nil && !errors.Is(err, ErrLost) { // refused: it is still held
+		if ctx.Err() == nil && !errors.Is(err, ErrLost) { // rejected, so the lock is still held
 			l.remember(held)
 		}
 		return fmt.Errorf("unlock %s: %w", l.resource, err)
@@ -259,8 +259,8 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return nil
 }
 
-// Write says what the resource's value block shall be: it is written when a lock in PW or EX is
-// converted to a weaker mode or unlocked.
+// Write sets the new contents of the resource's value block. The value is written when the lock,
+// which must be held in PW or EX, is converted to a weaker mode or unlocked.
 func (l *Lock) Write(value []byte) error {
 	if len(value) > MaxValue {
 		return fmt.Errorf("write the value of %s: it has %d bytes, and %d is the most", l.resource, len(value), MaxValue)
@@ -277,36 +277,38 @@ func (l *Lock) Write(value []byte) error {
 	return nil
 }
 
-// Value is what the resource's value block was at the last grant, for a lock WithValue; nil:
-// nobody has written one. valid is false if who was to write it has died, so that it may be older
-// than what was last written.
+// Value returns the resource's value block as of the last grant, for a lock that uses WithValue.
+// The value is nil if none has been written. The result valid is false if a holder with write
+// access has failed, so the value may be older than the last write.
 func (l *Lock) Value() (value []byte, valid bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.value), l.mu.valid
 }
 
-// Mode is how the lock is held; None after Unlock.
+// Mode returns the mode in which the lock is held, or None after Unlock.
 func (l *Lock) Mode() Mode {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.mode
 }
 
-// Resource is the name that the lock is on.
+// Resource returns the name of the locked resource.
 func (l *Lock) Resource() string { return l.resource }
 
-// Token is the number of the grant: higher than that of each earlier grant on the resource.
+// Token returns the fencing token of the grant, which is higher than that of every earlier grant on
+// the resource.
 func (l *Lock) Token() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.token
 }
 
-// Lost is closed when the lock is lost: others get it after Grace.
+// Lost returns a channel that is closed when the lock is lost. The lock can be granted to others
+// after Grace.
 func (l *Lock) Lost() <-chan struct{} { return l.s.c.lost }
 
-// blocked has the program hear that somebody waits. The client's reader calls it.
+// blocked queues a call of the OnBlocking callback. The client's reader goroutine calls it.
 func (l *Lock) blocked(wanted Mode) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
