@@ -125,7 +125,9 @@ func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 		l.flags &^= ValBlk
 	}
 
-	if l.queue != converting { // otherwise the client needs them to know what it held
+	// A converting lock keeps its marks, because its client must know whether it still held the
+	// mode that it releases.
+	if l.queue != converting {
 		l.marks = 0
 	}
 	l.op++

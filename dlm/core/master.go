@@ -219,7 +219,7 @@ func (s *Space) operate(m Message) error {
 		}
 	case m.Type == MsgUnlock:
 		s.take(l, m)
-		if l.queue != converting { // see end for why a converting lock keeps them
+		if l.queue != converting { // a converting lock keeps its marks; see end
 			l.marks = 0
 		}
 		s.unlock(r, i, l)
