@@ -12,40 +12,40 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
 
-// key is what dlm/core calls a lock: its program, and what that calls it. The persistent ones are
-// those of program 0.
+// key identifies a lock in dlm/core by its client and by the client's number for the lock.
+// Persistent locks belong to client 0.
 type key struct {
 	client uint32
 	number uint64
 }
 
-// owned names a persistent lock.
+// owned identifies a persistent lock.
 type owned struct{ resource, owner string }
 
-// claim is a lock of this node.
+// claim is a lock that this node holds or has requested.
 type claim struct {
 	key
-	at       key      // as its program calls it, if that is another key
-	se       *session // nil: its program is gone
+	at       key      // the client's key for the lock; differs from key if persistent
+	se       *session // nil if the client has disconnected
 	id       core.LockID
 	resource string
 	owner    string
 	job      jobRef
 	note     string
-	begin    uint64 // of the bytes that it is on
+	begin    uint64 // byte range of the lock
 	end      uint64
 	held     core.Mode
-	wants    core.Mode // None: nothing
+	wants    core.Mode // requested mode, or None
 	token    uint64
 	since    time.Time
-	op       uint64    // number of the request that has no answer; 0: none
-	wanted   core.Mode // by who waits for it
+	op       uint64    // number of the pending request, or 0
+	wanted   core.Mode // mode of a request that this lock blocks
 	notify   bool
-	ends     bool // it is being unlocked
-	adopted  bool // its program has no answer yet, and gets the lock with that
+	ends     bool // an unlock is in progress
+	adopted  bool // being adopted; the client gets the lock only with the reply
 }
 
-// sure is the mode in which a lock is held whatever comes of what was asked for.
+// sure returns the mode that the lock holds regardless of the result of its pending operation.
 func (c *claim) sure() core.Mode {
 	switch {
 	case c.ends:
@@ -55,14 +55,14 @@ func (c *claim) sure() core.Mode {
 	case c.held.Covers(c.wants):
 		return c.wants
 	}
-	return core.CR // between PR and CW
+	return core.CR // converting between PR and CW
 }
 
-// allowed are the flags that programs may use.
+// allowed contains the flags that clients may use.
 const allowed = core.NoQueue | core.ValBlk | core.QueCvt | core.IvValBlk | core.ConvDeadlk | core.NoDlckWt | core.NoDlckBlk |
 	core.Expedite | core.NoQueueBast | core.HeadQue | core.NoOrder | core.AltPR | core.AltCW
 
-// request does what a program asks for.
+// request executes a client's request.
 func (s *space) request(se *session, f *local.Frame) {
 	at := key{se.id, f.Lock}
 	c := s.claims[at]
@@ -74,7 +74,7 @@ func (s *space) request(se *session, f *local.Frame) {
 		}
 		return
 	case f.Flags&^uint64(allowed) != 0 || f.Mode > uint64(core.EX)+1,
-		c != nil && c.owner != "" && f.Flags&uint64(core.ConvDeadlk) != 0: // nobody could write down what is held
+		c != nil && c.owner != "" && f.Flags&uint64(core.ConvDeadlk) != 0: // the held mode could not be saved
 		err = core.ErrInvalid
 	case f.Type == local.Resume && c == nil:
 		err = s.resume(se, f)
@@ -137,7 +137,7 @@ func (s *space) lock(se *session, at key, f *local.Frame) error {
 	return nil
 }
 
-// newClaim gives memory for one: that of one that has ended, if there is any.
+// newClaim returns memory for a claim. It reuses a released claim if one is available.
 func (s *space) newClaim() *claim {
 	n := len(s.spare)
 	if n == 0 {
@@ -148,10 +148,10 @@ func (s *space) newClaim() *claim {
 	return c
 }
 
-// maxSpare is how many claims that have ended are kept for the next ones.
+// maxSpare is the maximum number of released claims that are kept for reuse.
 const maxSpare = 1024
 
-// asked is a request as dlm/core takes it.
+// asked records a client's request in the claim and converts it to a core.Request.
 func (s *space) asked(c *claim, f *local.Frame) core.Request {
 	c.op, c.wants, c.since, c.notify = f.Seq, core.Mode(f.Mode)-1, s.m.o.Clock.Wall(), f.Number != 0
 	q := core.Request{Mode: c.wants, Flags: core.Flags(f.Flags), Client: c.client, Cookie: c.number, Notify: true}
@@ -161,7 +161,7 @@ func (s *space) asked(c *claim, f *local.Frame) core.Request {
 	return q
 }
 
-// adopt gives a persistent lock to another program of its owner.
+// adopt transfers a persistent lock to another client with the same owner name.
 func (s *space) adopt(old, c *claim, f *local.Frame) error {
 	switch {
 	case old.se == c.se:
@@ -185,7 +185,7 @@ func (s *space) adopt(old, c *claim, f *local.Frame) error {
 	return nil
 }
 
-// orphan has a persistent lock wait for the next program of its owner.
+// orphan detaches a persistent lock from its client, so that the owner's next client can adopt it.
 func (s *space) orphan(c *claim) {
 	if c.at != c.key {
 		delete(s.claims, c.at)
@@ -215,7 +215,8 @@ func (s *space) unlock(c *claim, f *local.Frame) error {
 	if f.Has {
 		flags = core.ValBlk
 	}
-	// First it is written down: what others have got must not come back with the next process.
+	// Save the release first, so that the next manager process cannot restore a lock that has since
+	// been granted to others.
 	was := *c
 	c.op, c.ends = f.Seq, true
 	err := s.save(c)
@@ -228,18 +229,18 @@ func (s *space) unlock(c *claim, f *local.Frame) error {
 	return errors.Join(err, s.save(c))
 }
 
-// cancel ends what a lock waits for. A new lock has its answer at once: should it be granted elsewhere
-// at this moment, it is given back.
+// cancel cancels the pending request of a lock. A request for a new lock is answered immediately.
+// If another node grants that lock concurrently, it is released.
 func (s *space) cancel(c *claim) {
 	if c.held != core.None {
-		_ = s.core.Unlock(c.id, core.CancelOp, nil) // its outcome is the answer
+		_ = s.core.Unlock(c.id, core.CancelOp, nil) // the result of the conversion is the reply
 		return
 	}
 	s.say(c.se, &local.Frame{Type: local.Reply, Seq: c.op, Status: uint64(core.Cancelled)})
 	s.drop(c, 0)
 }
 
-// drop gives back a lock that nobody wants any more.
+// drop releases a lock that is no longer wanted.
 func (s *space) drop(c *claim, f core.Flags) {
 	c.op = 0
 	if s.owned[owned{c.resource, c.owner}] == c {
@@ -258,7 +259,7 @@ func (s *space) forget(c *claim) {
 	}
 }
 
-// told takes in what became of a lock, and answers its program.
+// told handles a callback from dlm/core and passes it on to the lock's client.
 func (s *space) told(x core.Call) {
 	c := s.claims[key{x.Client, x.Cookie}]
 	switch {
@@ -285,7 +286,8 @@ func (s *space) told(x core.Call) {
 		err, unsaved = nil, err.Error()
 	}
 	if err != nil && x.Status == core.Granted && seq != 0 && !was.Covers(x.Mode) {
-		// It would end with this process, and its owner counts on more.
+		// The unsaved lock would be lost when this process exits, but its owner relies on it to
+		// persist.
 		s.m.o.Log.Error("a persistent lock is not granted", zap.String("resource", c.resource), zap.Error(err))
 		if c.se != nil {
 			c.se.refuse(seq, err)
@@ -314,11 +316,11 @@ func (s *space) told(x core.Call) {
 		}
 	}
 	if c.adopted && x.Status != core.Granted && x.Mode != core.None {
-		s.orphan(c) // its program has heard that it did not get the lock
+		s.orphan(c) // the client was just notified that it did not get the lock
 	}
 	c.adopted = false
 	if x.Mode == core.None && c.owner == "" && len(s.spare) < maxSpare {
-		s.spare = append(s.spare, c) // forgotten above, and nobody else knows it
+		s.spare = append(s.spare, c) // removed above, so nothing else refers to it
 	}
 }
 
@@ -328,8 +330,9 @@ func (s *space) blocking(c *claim, wanted core.Mode) {
 	}
 }
 
-// left is that a program has gone. Its locks end: at once if it has said so, else after Grace, since
-// what it started may go on for a moment. Persistent ones stay, and those of jobs are watched.
+// left handles the disconnection of a client. If the client sent Bye, its locks are released
+// immediately. Otherwise they are released after Grace, because work that the client started may
+// continue for a moment. Persistent locks remain, and job locks are supervised by watchJob.
 func (s *space) left(se *session, bye bool) {
 	s.use(-1)
 	s.do(func() {
@@ -340,7 +343,7 @@ func (s *space) left(se *session, bye bool) {
 				s.drop(c, 0)
 			case c.owner != "":
 				if c.op != 0 {
-					_ = s.core.Unlock(c.id, core.CancelOp, nil) // it keeps what it has
+					_ = s.core.Unlock(c.id, core.CancelOp, nil) // the lock keeps its granted mode
 				}
 				s.orphan(c)
 				if c.job.id != 0 {
@@ -350,7 +353,7 @@ func (s *space) left(se *session, bye bool) {
 				s.drop(c, 0)
 			default:
 				held = true
-				if c.op != 0 { // nobody is there to get it
+				if c.op != 0 { // no client is left to receive the grant
 					_ = s.core.Unlock(c.id, core.CancelOp, nil)
 				}
 			}
@@ -365,7 +368,7 @@ func (s *space) left(se *session, bye bool) {
 	})
 }
 
-// each calls f for the locks of a program.
+// each calls f for each lock of a client.
 func (s *space) each(se *session, f func(*claim)) {
 	for k, c := range s.claims {
 		if c.se == se && k == c.at {
@@ -374,11 +377,11 @@ func (s *space) each(se *session, f func(*claim)) {
 	}
 }
 
-// list are the locks of this node on a resource, or all.
+// list returns this node's locks on a resource, or on all resources if resource is "".
 func (s *space) list(resource string) (out []local.Holder) {
 	for k, c := range s.claims {
 		if k != c.key || resource != "" && c.resource != resource || c.held == core.None && c.op == 0 {
-			continue // another one's, or it is being given back
+			continue // an alias key, another resource, or being released
 		}
 		h := local.Holder{
 			Resource: c.resource, Node: s.m.o.Node, Note: c.note, Owner: c.owner,
@@ -397,7 +400,8 @@ func (s *space) list(resource string) (out []local.Holder) {
 	return out
 }
 
-// inOrder sorts by resource: who holds a lock, by age, and then who waits.
+// inOrder orders locks by resource. Within a resource, holders come before waiters, and older
+// entries come first.
 func inOrder(a, b local.Holder) int {
 	waits := func(h *local.Holder) int {
 		if h.Held == core.None {

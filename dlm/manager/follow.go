@@ -15,13 +15,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
-// follow makes the lockspaces here what the log says. The caller of Step alone works on it.
+// follow reconciles this node's lockspaces with the cluster state. Only the caller of Step accesses
+// it.
 type follow struct {
 	m       *Manager
 	engine  *control.Engine
-	memory  control.Memory    // of engine
-	members map[string]uint64 // incarnations, as they were last
-	leaving map[string]bool   // lockspaces, by their name in the log
+	memory  control.Memory    // shared with engine
+	members map[string]uint64 // incarnation of each member in the previous view
+	leaving map[string]bool   // lockspaces being left, by their name in the Raft log
 
 	// restartLeases has the time until which the jobs of each evicted node may run.
 	restartLeases map[control.Evicted]env.Boot
@@ -38,8 +39,9 @@ func (f *follow) anew() {
 	f.engine = control.New(f, f.memory, func(control.Memory) error { return nil })
 }
 
-// Step does what the log allows, and returns what it should say, as dlm/control has it. With more it wants
-// to be called again soon. One call at a time.
+// Step applies the cluster view v, and returns the commands that should be proposed to the Raft
+// log, like Engine.Step in dlm/control. If more is true, the caller should call Step again soon.
+// Calls must not overlap.
 func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err error) {
 	f := m.follow
 	v.Now = time.Duration(m.o.Clock.Now())
@@ -52,7 +54,8 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 		}
 	}
 
-	// Where one stands still that the log has started, everybody starts again.
+	// If a lockspace has halted here although the cluster state shows it as started, all members
+	// must restart it.
 	if err := f.engine.Resume(); err != nil {
 		return nil, true, err
 	}
@@ -60,7 +63,7 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	for _, w := range all {
 		switch s := f.space(w.Space); {
 		case w.Kind == control.Leave && !m.calmed() && !fault.Off(fault.LockLeavesTime):
-			continue // whoever lost a lock here still has time
+			continue // clients that lost a lock here are still in their grace period
 		case w.Kind == control.Again && s != nil && s.look().broken != "":
 			w.Why = s.look().broken
 		}
@@ -69,7 +72,7 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	return wishes, more, err
 }
 
-// note remembers who shares which lockspace.
+// note records which nodes share each lockspace.
 func (m *Manager) note(v *control.View) {
 	all, names := map[string][]uint32{}, map[uint32]string{}
 	for name, sp := range v.Spaces {
@@ -86,10 +89,10 @@ func (m *Manager) note(v *control.View) {
 	m.mu.sharers, m.mu.names = all, names
 }
 
-// watch notes who is no member any more: its locks are lost from about now on.
+// watch detects nodes that are no longer members. Their locks count as lost from about now.
 func (f *follow) watch(v *control.View) {
 	if was := f.m.incarnation.Swap(v.Incarnation); was != v.Incarnation && was != 0 {
-		// This node was evicted, and let in again.
+		// This node was evicted and readmitted.
 		f.m.hangUp()
 		for _, s := range f.m.all() {
 			_ = s.call(s.lose)
@@ -135,7 +138,7 @@ func (f *follow) watchRestartLeases(v *control.View) {
 	}
 }
 
-// want opens what programs ask for, and closes what nobody uses.
+// want opens the lockspaces that clients have requested, and closes the unused ones.
 func (f *follow) want(v *control.View) error {
 	known := f.engine.Spaces()
 	for name, sp := range v.Spaces {
@@ -147,8 +150,8 @@ func (f *follow) want(v *control.View) error {
 		if _, here := known[name]; here {
 			continue
 		}
-		// The process before this one had it. What that has not written down is lost, and everybody
-		// starts again without it.
+		// The previous process was a member of this lockspace. The locks that it did not save are
+		// lost, and all members restart the lockspace without them.
 		s, err := f.m.open(short, 0)
 		if err == nil {
 			err = s.call(func() { s.known = true })
@@ -187,7 +190,8 @@ func (f *follow) close(name string) error {
 	return f.engine.Closed(name)
 }
 
-// open is the lockspace of a name, for so many more programs.
+// open returns the named lockspace, creates it if necessary, and adds programs to its count of
+// clients.
 func (m *Manager) open(name string, programs int) (*space, error) {
 	if err := lockspace.ValidOwn(name); err != nil {
 		return nil, err
@@ -209,7 +213,7 @@ func (m *Manager) open(name string, programs int) (*space, error) {
 	return s, nil
 }
 
-// discard forgets a lockspace that this node does not share, if nobody wants it.
+// discard removes a lockspace of which this node is not a member, unless a client wants it.
 func (m *Manager) discard(s *space) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -219,7 +223,7 @@ func (m *Manager) discard(s *space) {
 	}
 }
 
-// use counts programs.
+// use adds n to the number of clients that have the lockspace open.
 func (s *space) use(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,8 +231,9 @@ func (s *space) use(n int) {
 	s.shown.idle = s.m.o.Clock.Now()
 }
 
-// retire closes a lockspace to programs, if nobody has used it for long, or the manager leaves. One that
-// comes now waits until it was left.
+// retire closes a lockspace to clients if it has been idle for long enough, or if it is idle and
+// the manager is leaving. A client that opens it afterwards waits until the node has finished
+// leaving it.
 func (s *space) retire() (done bool) {
 	idle := func() bool {
 		x := s.look()
@@ -246,8 +251,8 @@ func (s *space) retire() (done bool) {
 	return done && err == nil
 }
 
-// tidy has the lockspaces left that nobody here uses, and returns when they are. A program that has just ended may
-// still seem to be there, and its locks stay for Grace.
+// tidy makes the node leave the lockspaces that no local client uses, and waits for that. A client
+// that has just exited may still appear to be connected, and its locks remain for Grace.
 func (m *Manager) tidy(ctx context.Context) error {
 	began := m.o.Clock.Now()
 	m.tidied.Store(int64(began.Add(2 * local.Grace)))
@@ -258,12 +263,12 @@ func (m *Manager) tidy(ctx context.Context) error {
 		took := m.o.Clock.Now().Sub(began)
 		unused := slices.ContainsFunc(m.all(), func(s *space) bool { return s.look().users == 0 })
 		if took > 3*local.Grace || !unused && took > 100*time.Millisecond {
-			return nil // what is left has persistent locks
+			return nil // any remaining lockspaces have persistent locks
 		}
 	}
 }
 
-// kept tells whether there are persistent locks, and no others.
+// kept reports whether the lockspace has detached persistent locks and no other locks.
 func (s *space) kept() (yes bool) {
 	_ = s.call(func() {
 		yes = len(s.claims) > 0
@@ -274,7 +279,8 @@ func (s *space) kept() (yes bool) {
 	return yes
 }
 
-// follow is the control.Kernel of its engine. Which nodes are members of what is in the engine's own memory.
+// The methods below make follow the control.Kernel of its engine. Lockspace membership is stored
+// only in the engine's memory.
 
 func (f *follow) space(name string) *space {
 	short, _ := lockspace.OwnName(name)
@@ -290,7 +296,7 @@ func (f *follow) Comms() (ids []int, err error) {
 	return ids, nil
 }
 
-// AddComm implements control.Kernel: addresses are Options.Dial's.
+// AddComm implements control.Kernel. It does nothing, because Options.Dial resolves addresses.
 func (f *follow) AddComm(int, netip.Addr, bool) error { return nil }
 
 // DropComm implements control.Kernel.
@@ -316,7 +322,7 @@ func (f *follow) AddMember(string, int) error { return nil }
 // DropMember implements control.Kernel.
 func (f *follow) DropMember(string, int) error { return nil }
 
-// Start implements control.Kernel. The change that is started is the generation.
+// Start implements control.Kernel. The number of the membership change becomes the generation.
 func (f *follow) Start(name string, _ uint32) error {
 	s, l := f.space(name), f.memory.Spaces[name]
 	if s == nil {

@@ -88,7 +88,7 @@ func (s *space) awaitJob(c *claim, id uint64, log *zap.Logger) bool {
 	m, warned := s.m, false
 	for wait := jobPoll; ; {
 		resumed := false
-		// A lockspace that was discarded answers no call, but its job must still be killed.
+		// A lockspace that was discarded runs no calls, but its job must still be killed.
 		_ = s.call(func() { resumed = c.se != nil })
 		if resumed {
 			return false

@@ -5,21 +5,22 @@ import (
 	"time"
 )
 
-// patience is how long what can wait does, for others to be sent with: each frame wakes a process. So does the
-// timer, though mostly for nothing: at a millisecond it was a seventh of all that woke a busy lock's master.
+// patience is how long a non-urgent frame is delayed so that it can be batched with others, because
+// each send wakes a process. The timer also causes a wakeup, which is usually needless. At one
+// millisecond, the timer caused a seventh of all wakeups on the master of a contended lock.
 const patience = 4 * time.Millisecond
 
-// late calls do when something has waited for patience.
+// late is a timer that calls do after a delay of patience.
 type late struct {
 	do func()
 
 	mu    sync.Mutex
 	t     *time.Timer
-	waits bool // t runs
+	waits bool // t is running
 	over  bool
 }
 
-// soon has do called, at the latest after patience.
+// soon schedules a call of do within patience.
 func (l *late) soon() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

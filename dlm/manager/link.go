@@ -19,47 +19,49 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Frames between managers:
+// The frames between managers have this layout:
 //
-//	length big-endian, 4 bytes, of what follows
-//	kind   byte
-//	what   uvarint: number of a lockspace on this connection, or of a question
-//	rest   messages of dlm/wire, a name, or JSON
+//	length  big-endian, 4 bytes: the length of the rest of the frame
+//	kind    byte
+//	what    uvarint: the number of a lockspace on this connection, or of a query
+//	rest    dlm/wire messages, a name, or JSON
 const (
-	frameName     byte = iota + 1 // the lockspace in rest has this number from now on
-	frameMessages                 // of a lockspace
-	frameAsk                      // a question
-	frameAnswer                   // an answer
+	frameName     byte = iota + 1 // assigns the number in what to the lockspace named in rest
+	frameMessages                 // messages of one lockspace
+	frameAsk                      // a query for locks
+	frameAnswer                   // the answer to a query
 	framePing
 )
 
 const (
 	maxFrame = 64 << 20
-	// beat is how often a link says something, and silence how long the other node may be silent.
+	// beat is the heartbeat interval of a link, and silence is how long the other node may send
+	// nothing before the link is closed.
 	beat    = time.Second
 	silence = 10 * time.Second
 	redial  = 100 * time.Millisecond
-	// answerTime is what another node has to say which locks it knows.
+	// answerTime is how long another node may take to answer a query for its locks.
 	answerTime = 5 * time.Second
 )
 
-// link brings messages to another node, in order, on one connection. When that ends some of them may be
-// lost: then the link is over, and lockspaces that used it need another generation.
+// link sends messages to another node, in order, over a single connection. If the connection
+// breaks, messages may be lost. The link is then closed, and the lockspaces that used it need a new
+// generation.
 type link struct {
 	m      *Manager
 	id     uint32
 	ctx    context.Context
 	cancel context.CancelFunc
 	kick   chan struct{}
-	shared atomic.Bool // a lockspace has used it, and would miss it
+	shared atomic.Bool // a lockspace depends on this link
 
 	mu    sync.Mutex
 	out   []byte
 	names map[string]uint64
-	late  late // has sent what can wait
+	late  late // flushes delayed frames
 }
 
-// link is the way to a node.
+// link returns the link to a node, and creates it if necessary.
 func (m *Manager) link(id uint32) *link {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -76,7 +78,7 @@ func (m *Manager) link(id uint32) *link {
 	return l
 }
 
-// unlink ends the way to a node, which is another one from now on.
+// unlink closes the link to a node, because the node's incarnation or address is no longer current.
 func (m *Manager) unlink(id uint32) {
 	m.mu.Lock()
 	l := m.mu.links[id]
@@ -86,7 +88,7 @@ func (m *Manager) unlink(id uint32) {
 	}
 }
 
-// over ends the link, and tells the lockspaces.
+// over closes the link and notifies the lockspaces.
 func (l *link) over() {
 	l.cancel()
 	l.late.stop()
@@ -100,7 +102,7 @@ func (l *link) over() {
 	}
 }
 
-// run connects, and writes until the connection ends.
+// run connects to the node and writes frames until the connection is closed.
 func (l *link) run() {
 	defer l.over()
 	c := l.dial()
@@ -109,7 +111,7 @@ func (l *link) run() {
 	}
 	defer c.Close()
 	defer context.AfterFunc(l.ctx, func() { _ = c.Close() })()
-	l.m.wg.Go(func() { // nothing comes but the end
+	l.m.wg.Go(func() { // the peer sends nothing, so Read only detects a close
 		_, _ = c.Read(make([]byte, 1))
 		l.cancel()
 	})
@@ -134,7 +136,7 @@ func (l *link) run() {
 		b, l.out = l.out, b[:0]
 		l.mu.Unlock()
 		if len(b) == 0 {
-			continue // it went with what came before
+			continue // already sent with the previous batch
 		}
 		if _, err := c.Write(b); err != nil {
 			if l.ctx.Err() == nil {
@@ -162,7 +164,8 @@ func (l *link) dial() net.Conn {
 	}
 }
 
-// frame puts one into the queue. later: it can wait for patience. Nobody hears those of a link that is over.
+// frame queues a frame. If later is true, the frame may be delayed by up to patience. Frames for a
+// closed link are dropped.
 func (l *link) frame(kind byte, what uint64, rest []byte, later bool) {
 	if l.ctx.Err() != nil {
 		return
@@ -192,7 +195,7 @@ func (l *link) append(kind byte, what uint64, rest []byte) {
 	binary.BigEndian.PutUint32(l.out[at:], uint32(len(l.out)-at-4))
 }
 
-// post sends messages of a lockspace. later: they can wait a little.
+// post sends messages of a lockspace. If later is true, they may be delayed briefly.
 func (l *link) post(space string, messages []byte, later bool) {
 	l.mu.Lock()
 	n, known := l.names[space]
@@ -205,7 +208,7 @@ func (l *link) post(space string, messages []byte, later bool) {
 	l.frame(frameMessages, n, messages, later)
 }
 
-// hearing is when something of a node was last heard, an env.Boot each.
+// hearing maps each node ID to the env.Boot at which the node's last frame arrived.
 type hearing struct{ sync.Map }
 
 func (m *Manager) heard(id uint32) env.Boot {
@@ -213,7 +216,7 @@ func (m *Manager) heard(id uint32) env.Boot {
 	return env.Boot(at.(*atomic.Int64).Load())
 }
 
-// Accept takes in what another node's manager says, until the connection ends.
+// Accept receives frames from another node's manager until the connection is closed.
 func (m *Manager) Accept(from uint32, c net.Conn) error {
 	defer c.Close()
 	defer context.AfterFunc(m.ctx, func() { _ = c.Close() })()
@@ -223,7 +226,7 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 	r := bufio.NewReaderSize(c, 64<<10)
 	var head [4]byte
 	var b []byte
-	var said *space // what it has heard, and not begun with
+	var said *space // lockspace with queued messages that are not being processed yet
 	defer func() {
 		if said != nil {
 			said.wake()
@@ -259,7 +262,8 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 		case frameName:
 			names[what] = string(rest)
 		case frameMessages:
-			// Without the lockspace this is a new process, which the others still take for the one before.
+			// If the lockspace does not exist, this is a new process that the other nodes still
+			// mistake for its predecessor.
 			s := m.space(names[what])
 			if said != nil && said != s {
 				said.now()

@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
 
-// holders are the locks on a resource of a lockspace, or all, of every node that shares it. This one need not.
+// holders returns the locks that all members of a lockspace have on a resource, or on all resources
+// if resource is "". This node does not need to be a member.
 func (m *Manager) holders(ctx context.Context, name, resource string) (all []local.Holder, err error) {
 	if s := m.space(name); s != nil {
 		if err := s.call(func() { all = s.list(resource) }); err != nil {
@@ -29,7 +30,7 @@ func (m *Manager) holders(ctx context.Context, name, resource string) (all []loc
 		more, err := l.ask(ctx, question{Space: name, Resource: resource})
 		if err != nil {
 			if !l.shared.Load() {
-				l.over() // else it would go on to call
+				l.over() // otherwise the link would keep redialing
 			}
 			return nil, err
 		}
@@ -39,7 +40,7 @@ func (m *Manager) holders(ctx context.Context, name, resource string) (all []loc
 	return all, nil
 }
 
-// question is what one manager asks another: which locks its programs have.
+// question is a query for the locks of another manager's clients.
 type question struct {
 	Space    string `json:"space"`
 	Resource string `json:"resource,omitempty"`
@@ -50,14 +51,14 @@ type answer struct {
 	Error string         `json:"error,omitempty"`
 }
 
-// questions are those without an answer.
+// questions tracks the queries that are waiting for an answer.
 type questions struct {
 	sync.Mutex
 	last    uint64
 	pending map[uint64]chan answer
 }
 
-// ask waits for the answer of the other node.
+// ask sends a query to the other node and waits for its answer.
 func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
 	b, err := json.Marshal(q)
 	if err != nil {
@@ -89,7 +90,7 @@ func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
 			return a.Locks, nil
 		case <-look.C:
 			if !slices.Contains(l.m.sharers(q.Space), l.id) {
-				return nil, nil // it was lost, or has left, and nobody can say which locks it had
+				return nil, nil // the node has failed or left, so its locks are unknown
 			}
 		case <-ctx.Done():
 			return nil, fmt.Errorf("the lock manager of %s does not answer: %w", l.m.nameOf(l.id), ctx.Err())
@@ -97,7 +98,7 @@ func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
 	}
 }
 
-// answer says which locks the programs of this node have.
+// answer responds to another manager's query with the locks of this node's clients.
 func (m *Manager) answer(to uint32, number uint64, ask []byte) {
 	var q question
 	var a answer

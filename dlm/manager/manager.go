@@ -1,14 +1,17 @@
-// Package manager runs our own lock manager on a node: dlm/core for each lockspace, the programs
-// that take locks, and the managers of the other nodes. It needs nothing of the kernel.
+// Package manager runs Blockhouse's own lock manager on a node. It connects one dlm/core instance
+// per lockspace to the local clients and to the managers on other nodes. It does not use the
+// kernel's DLM.
 //
-// One goroutine runs a lockspace (space.go). Programs come over a socket (session.go), messages of other
-// nodes over links (link.go). Which nodes share a lockspace is in the cluster's log; Step follows that
-// (follow.go).
+// One goroutine runs each lockspace (space.go). Clients connect through a socket (session.go), and
+// messages from other nodes arrive over links (link.go). The Raft log records which nodes share a
+// lockspace, and Step applies that membership (follow.go).
 //
-// It holds back what was lost: for Grace, locks whose program is gone without a word stay as they are, and
-// nothing goes on after a node's death. So whoever was told that a lock is lost ends first.
+// The manager delays the reuse of lost locks. For the duration of Grace, it keeps the locks of a
+// client that disconnected without notice, and it does not restart lockspaces after a node failure.
+// A client that was notified of a lost lock therefore has time to stop before the lock is granted
+// again.
 //
-// node/locks runs it, and dlm/dlmtest for tests.
+// Package node/locks runs the manager in clusterd, and dlm/dlmtest runs it in tests.
 package manager
 
 import (
@@ -29,47 +32,49 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Options of New.
+// Options configures New.
 type Options struct {
 	Node        string // name of this node
-	ID          uint32 // its number, as other managers know it
-	Incarnation uint64 // as whom it was admitted to the cluster
-	// Dir is a folder that ends with the machine: there the next process finds the persistent locks. They
-	// end with this one if it is empty.
+	ID          uint32 // ID by which other managers know this node
+	Incarnation uint64 // incarnation in which this node was admitted to the cluster
+	// Dir is a directory that does not survive a reboot. The manager saves persistent locks there
+	// for its successor process. If Dir is empty, persistent locks are lost when this process
+	// exits.
 	Dir   string
 	Clock env.Clock
-	// Dial connects with the manager of another node, which gives the connection to its Accept.
+	// Dial connects to another node, which passes the connection to its manager's Accept.
 	Dial func(ctx context.Context, id uint32) (net.Conn, error)
-	// News is called when Step has something to do. It must not wait.
+	// News is called when Step has work to do. It must not block.
 	News func()
-	// Since is when the manager before this one can have ended, at the latest. Zero: now.
+	// Since is the latest time at which the previous manager can have exited. Zero means now.
 	Since env.Boot
-	// Lease is how long a node lease can run on when its node was evicted, by hand for instance.
+	// Lease is how long a node lease can remain valid after its node was evicted, for example by an
+	// operator.
 	Lease time.Duration
-	// Keep is how long a lockspace is kept that nobody uses: to join and to leave it makes every node
-	// stop. Zero: a minute.
+	// Keep is how long the node stays in an unused lockspace, because each join and leave pauses
+	// the lockspace on all nodes. Zero means one minute.
 	Keep   time.Duration
-	Tokens uint64 // of dlm/core's Config
+	Tokens uint64 // see core.Config.Tokens
 	Log    *zap.Logger
 }
 
-// Manager is the lock manager of a node. Close ends it.
+// Manager is the lock manager of a node. Close stops it.
 type Manager struct {
 	o       Options
 	jobFile string // jobFile is "" if the manager has no job locks.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	end     atomic.Int64 // of the node lease, an env.Boot
-	calm    atomic.Int64 // until then no lockspace starts, an env.Boot
-	quiet   atomic.Int64 // and until then none that is new here: see disturb
+	end     atomic.Int64 // expiry of the node lease, as an env.Boot
+	calm    atomic.Int64 // no lockspace starts before this env.Boot
+	quiet   atomic.Int64 // the same for lockspaces that are new on this node; see disturb
 	follow  *follow
 	asked   questions
 	hears   hearing
-	// incarnation of this node, as it was told last.
+	// incarnation is the most recently reported incarnation of this node.
 	incarnation atomic.Uint64
 	leaving     atomic.Bool
-	tidied      atomic.Int64 // what nobody has used since is given back, an env.Boot
+	tidied      atomic.Int64 // lockspaces idle since before this env.Boot are left
 
 	// restartLeaseEnd is the env.Boot at which the last restart lease of an evicted node is over.
 	restartLeaseEnd atomic.Int64
@@ -79,15 +84,15 @@ type Manager struct {
 		closed   bool
 		spaces   map[string]*space
 		sessions map[*session]struct{}
-		clients  uint32 // sessions so far
+		clients  uint32 // number of sessions so far
 		links    map[uint32]*link
-		sharers  map[string][]uint32 // nodes of each lockspace of the cluster, as the log has them
-		names    map[uint32]string   // of all that share one
-		renewed  chan struct{}       // closed when the lease is longer
+		sharers  map[string][]uint32 // member IDs of each lockspace, from the Raft log
+		names    map[uint32]string   // names of all lockspace members, by ID
+		renewed  chan struct{}       // closed when the lease is extended
 	}
 }
 
-// New makes a manager. It has no lease, and serves nobody yet.
+// New returns a manager that has no lease and does not serve clients yet.
 func New(o Options) *Manager {
 	if o.Clock == nil {
 		o.Clock = env.Real{}
@@ -112,7 +117,8 @@ func New(o Options) *Manager {
 	return m
 }
 
-// Close ends everything. Locks of this node stay until the others know that it is gone.
+// Close stops the manager. This node's locks remain held until the other nodes learn that it is
+// gone.
 func (m *Manager) Close() error {
 	m.cancel()
 	m.mu.Lock()
@@ -123,9 +129,9 @@ func (m *Manager) Close() error {
 	return nil
 }
 
-// Leave gives back the lockspaces of this node, since it ends: with Close alone the others wait until it is
-// fenced. Programs lose their locks. Where there are persistent ones nobody may do without the node. Left
-// tells when it is done.
+// Leave starts leaving this node's lockspaces before a shutdown. After Close alone, the other nodes
+// would wait until this node is fenced. Clients lose their locks. The node stays in lockspaces in
+// which it holds persistent locks. Left reports when leaving is complete.
 func (m *Manager) Leave() {
 	if m.leaving.Swap(true) {
 		return
@@ -139,10 +145,11 @@ func (m *Manager) Leave() {
 	m.news()
 }
 
-// Leaving tells whether Leave was called.
+// Leaving reports whether Leave has been called.
 func (m *Manager) Leaving() bool { return m.leaving.Load() }
 
-// Left tells whether nothing is to be given back any more. It is for the caller of Step.
+// Left reports whether the node has left every lockspace that it can leave. It must be called by
+// the goroutine that calls Step.
 func (m *Manager) Left() bool {
 	for name := range m.follow.engine.Spaces() {
 		if s := m.follow.space(name); s == nil || !s.kept() {
@@ -152,7 +159,7 @@ func (m *Manager) Left() bool {
 	return true
 }
 
-// SetLease says until when this node is a member. It never goes back.
+// SetLease sets the expiry of the node lease. It never shortens the lease.
 func (m *Manager) SetLease(end env.Boot) {
 	if int64(end) <= m.end.Load() {
 		return
@@ -171,7 +178,7 @@ func (m *Manager) leased() bool {
 	return m.o.Clock.Now() < env.Boot(m.end.Load()) || fault.Off(fault.LockObeysLease)
 }
 
-// awaitLease returns when the node has a lease.
+// awaitLease waits until the node has a valid lease.
 func (m *Manager) awaitLease(ctx context.Context) error {
 	for {
 		m.mu.Lock()
@@ -188,7 +195,8 @@ func (m *Manager) awaitLease(ctx context.Context) error {
 	}
 }
 
-// watch tells programs that their locks are lost when the lease ends. They know it by themselves, too.
+// watch disconnects all clients when the lease expires, which signals that their locks are lost.
+// Clients also detect the expiry on their own.
 func (m *Manager) watch() {
 	for m.awaitLease(m.ctx) == nil {
 		left := env.Boot(m.end.Load()).Sub(m.o.Clock.Now())
@@ -202,7 +210,7 @@ func (m *Manager) watch() {
 	}
 }
 
-// hangUp ends the connections of all programs.
+// hangUp closes all client connections.
 func (m *Manager) hangUp() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -210,18 +218,18 @@ func (m *Manager) hangUp() {
 		_ = se.conn.Close()
 	}
 	for _, s := range m.mu.spaces {
-		s.wake() // it stands still from now on
+		s.wake() // so that it halts now
 	}
 }
 
-// Serve answers programs on a listener until that is closed.
+// Serve accepts clients on ln until ln is closed.
 func (m *Manager) Serve(ln net.Listener) error {
 	for {
 		c, err := ln.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed), err != nil && m.ctx.Err() != nil:
 			return nil
-		case err != nil: // out of descriptors, most likely
+		case err != nil: // most likely out of file descriptors
 			m.o.Log.Warn("a program that wants cluster locks was not accepted", zap.Error(err))
 			if m.o.Clock.Sleep(m.ctx, 100*time.Millisecond) != nil {
 				return nil
@@ -234,9 +242,11 @@ func (m *Manager) Serve(ln net.Listener) error {
 	}
 }
 
-// disturb is that locks were lost at that time: no lockspace starts before Grace is over. If it was by an
-// eviction, programs may have them until the lease of their node ends. Where others share a lockspace that
-// lost a member, the leader waits for that; of one that had no other member nobody remembers it.
+// disturb records that locks were lost at the given time, so that no lockspace starts until Grace
+// has passed. After an eviction, clients on the evicted node may use their locks until that node's
+// lease expires. The leader waits for the expiry if the lockspace has surviving members. If the
+// evicted node was the only member, no record of the lockspace remains, so lockspaces that are new
+// on this node also wait for Options.Lease.
 func (m *Manager) disturb(at env.Boot) {
 	calm := at.Add(local.Grace)
 	if int64(calm) <= m.calm.Load() {
@@ -275,7 +285,7 @@ func (m *Manager) news() {
 	}
 }
 
-// start runs f, unless the manager is closed.
+// start runs f in a goroutine, unless the manager is closed. It reports whether it started f.
 func (m *Manager) start(f func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -286,28 +296,28 @@ func (m *Manager) start(f func()) bool {
 	return true
 }
 
-// space is the lockspace of a name; nil: there is none here.
+// space returns the named lockspace, or nil if it does not exist on this node.
 func (m *Manager) space(name string) *space {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.spaces[name]
 }
 
-// sharers are the nodes of a lockspace.
+// sharers returns the IDs of the nodes in a lockspace.
 func (m *Manager) sharers(space string) []uint32 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.sharers[space]
 }
 
-// nameOf is what people call a node that shares a lockspace, or did.
+// nameOf returns the display name of a current or former lockspace member.
 func (m *Manager) nameOf(id uint32) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return cmp.Or(m.mu.names[id], "node "+strconv.FormatUint(uint64(id), 10))
 }
 
-// all are the lockspaces here.
+// all returns this node's lockspaces, sorted by name.
 func (m *Manager) all() (out []*space) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

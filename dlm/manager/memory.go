@@ -16,8 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// memory is a file with the persistent locks of a lockspace here, from which the next process goes on. It
-// ends with the machine, as they do, so it is never synced.
+// memory is the content of the file that stores this node's persistent locks in one lockspace, so
+// that the next process can restore them. Neither the file nor the locks survive a reboot, so the
+// file is never synced.
 type memory struct {
 	Incarnation uint64       `json:"incarnation"` // of the node
 	Locks       []remembered `json:"locks"`
@@ -25,19 +26,20 @@ type memory struct {
 	Jobs []remembered `json:"jobs,omitempty"`
 }
 
-// remembered is one of them.
+// remembered is a saved persistent lock.
 type remembered struct {
 	Resource []byte    `json:"resource"`
 	Owner    string    `json:"owner"`
 	Note     string    `json:"note,omitempty"`
-	Mode     core.Mode `json:"mode"` // as it is held at least
+	Mode     core.Mode `json:"mode"` // the mode that is certainly held
 	Token    uint64    `json:"token"`
 	Job      uint64    `json:"job,omitempty"`
 }
 
 func (s *space) path() string { return filepath.Join(s.m.o.Dir, s.name+".json") }
 
-// save remembers the persistent locks, if c is one. It comes before anybody is told of a change.
+// save writes the persistent locks to their file if c is persistent. It must be called before a
+// change is reported to a client or to another node.
 func (s *space) save(c *claim) error {
 	if c.owner == "" || s.m.o.Dir == "" {
 		return nil
@@ -86,7 +88,9 @@ func (s *space) eraseJob(id uint64) error {
 	return errors.Join(err, f.Close())
 }
 
-// lose is that others have the locks of this node by now. What was written down since it is back still names them.
+// lose discards this node's locks after an eviction, because other nodes may hold them by now. It
+// also removes the file, which would still list those locks if it has been saved since the
+// readmission.
 func (s *space) lose() {
 	s.reset()
 	if s.m.o.Dir == "" {
@@ -97,7 +101,7 @@ func (s *space) lose() {
 	}
 }
 
-// restore goes on with the locks that the process before has written down.
+// restore recreates the locks that the previous process saved.
 func (s *space) restore() {
 	b, err := os.ReadFile(s.path())
 	if s.m.o.Dir == "" || errors.Is(err, fs.ErrNotExist) {
@@ -112,7 +116,7 @@ func (s *space) restore() {
 		return
 	}
 	if x.Incarnation != s.m.incarnation.Load() {
-		return // the cluster has done without them
+		return // the cluster has released the locks of that incarnation
 	}
 	x.Jobs = slices.DeleteFunc(x.Jobs, func(l remembered) bool { return l.Job == 0 }) // see eraseJob
 	for _, l := range slices.Concat(x.Locks, x.Jobs) {

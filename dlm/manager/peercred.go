@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peerPID is the process at the other end of a unix socket; 0: it is not known.
+// peerPID returns the ID of the process at the other end of a Unix socket, or 0 if it is unknown.
 func peerPID(c net.Conn) (pid int) {
 	u, ok := c.(*net.UnixConn)
 	if !ok {

@@ -16,26 +16,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 )
 
-// maxOut is how much a program may leave unread, in bytes, before it counts as gone.
+// maxOut is the number of bytes that a client may leave unread before it is disconnected.
 const maxOut = 32 << 20
 
-// session is a program's connection.
+// session is a client's connection.
 type session struct {
 	m      *Manager
 	id     uint32
 	conn   *local.Conn
 	pid    int
 	note   string
-	spaces map[uint64]*space // by what the program calls them; of its reader alone
+	spaces map[uint64]*space // by the client's ID for them; used only by the reader
 
 	kick chan struct{}
 	mu   sync.Mutex
 	out  []byte
-	busy bool // the writer writes what came before out
-	late late // has the writer write what can wait
+	busy bool // the writer goroutine is sending earlier output
+	late late // wakes the writer goroutine for delayed frames
 }
 
-// newSession is nil when the manager is closed.
+// newSession registers a session for c. It returns nil if the manager is closed.
 func (m *Manager) newSession(c net.Conn) *session {
 	se := &session{m: m, conn: local.Quick(c), pid: peerPID(c), spaces: map[uint64]*space{}, kick: make(chan struct{}, 1)}
 	m.mu.Lock()
@@ -50,13 +50,13 @@ func (m *Manager) newSession(c net.Conn) *session {
 	return se
 }
 
-// send has the program told. It does not wait.
+// send queues a frame for the client and wakes the writer goroutine. It does not block.
 func (se *session) send(f *local.Frame) {
 	se.put(f)
 	se.wake()
 }
 
-// put has the program told with the next flush.
+// put queues a frame for the next flush.
 func (se *session) put(f *local.Frame) {
 	se.mu.Lock()
 	defer se.mu.Unlock()
@@ -66,12 +66,12 @@ func (se *session) put(f *local.Frame) {
 	}
 }
 
-// flush tells the program what it can take at once. For the rest there is the writer: who decides about
-// locks does not wait for programs.
+// flush sends as much as the client's socket accepts without blocking. The writer goroutine sends
+// the rest, so that lock decisions never wait for a client.
 func (se *session) flush() {
 	se.mu.Lock()
 	if !se.busy {
-		n, _ := se.conn.Try(se.out) // after an error the writer has it, too
+		n, _ := se.conn.Try(se.out) // the writer goroutine will get any error too
 		se.out = se.out[:copy(se.out, se.out[n:])]
 	}
 	left := len(se.out) > 0
@@ -92,7 +92,8 @@ func (se *session) refuse(seq uint64, err error) {
 	se.send(&local.Frame{Type: local.Reply, Seq: seq, Text: err.Error()})
 }
 
-// write sends what there is, all at once.
+// write runs the writer goroutine, which sends all queued frames in one batch each time it is
+// woken.
 func (se *session) write(ctx context.Context) {
 	var b []byte
 	for {
@@ -106,7 +107,7 @@ func (se *session) write(ctx context.Context) {
 		se.busy = true
 		se.mu.Unlock()
 		if _, err := se.conn.Write(b); err != nil {
-			_ = se.conn.Close() // the reader ends, too
+			_ = se.conn.Close() // this also stops the reader
 			return
 		}
 		se.mu.Lock()
@@ -119,7 +120,7 @@ func (se *session) write(ctx context.Context) {
 	}
 }
 
-// serve answers the program until it is gone.
+// serve handles the client until it disconnects.
 func (se *session) serve() {
 	ctx, cancel := context.WithCancel(se.m.ctx)
 	var wg sync.WaitGroup
@@ -141,7 +142,8 @@ func (se *session) serve() {
 	}
 }
 
-// read takes requests. bye: the program has said that it ends.
+// read receives and dispatches requests. The result bye is true if the client closed the session
+// with Bye.
 func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err error) {
 	r, names := bufio.NewReaderSize(se.conn, 32<<10), new(local.Names)
 	f, err := local.Read(r, names)
@@ -153,7 +155,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 	}
 	se.note = f.Note
 	se.beside(ctx, wg, f)
-	var asked *space // and it has not begun
+	var asked *space // lockspace with queued requests that are not being processed yet
 	for {
 		if asked != nil && !local.Ready(r) {
 			asked.now()
@@ -186,7 +188,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 	}
 }
 
-// open has the program share a lockspace. An error ends the connection.
+// open attaches the client to a lockspace. If it returns an error, the connection is closed.
 func (se *session) open(f local.Frame) error {
 	if se.spaces[f.Space] != nil {
 		return fmt.Errorf("it opens its lockspace %d twice", f.Space)
@@ -213,7 +215,7 @@ func (se *session) open(f local.Frame) error {
 	return nil
 }
 
-// beside does what takes time, beside what else the program asks for.
+// beside handles a slow request concurrently with the client's other requests.
 func (se *session) beside(ctx context.Context, wg *sync.WaitGroup, f local.Frame) {
 	wg.Go(func() {
 		switch f.Type {
@@ -229,10 +231,11 @@ func (se *session) beside(ctx context.Context, wg *sync.WaitGroup, f local.Frame
 	})
 }
 
-// moment is how long who does not want to wait does so for a lease: with a new leader there is none at first.
+// moment is how long an Impatient client waits for a node lease. It waits at all because there is
+// briefly no lease after a leader change.
 const moment = time.Second
 
-// welcome answers a program when the node has a lease.
+// welcome replies to a client's Hello once the node has a lease.
 func (se *session) welcome(ctx context.Context, f local.Frame) {
 	wait := ctx
 	if f.Flags&local.Impatient != 0 {

@@ -16,56 +16,57 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// sweep is how often resources without locks are looked at: one lives for up to twice as long, and its
-// value block with it.
+// sweep is the interval at which resources without locks are collected. Such a resource and its
+// value block live for up to twice that long.
 const sweep = 10 * time.Second
 
-// space is a lockspace of this node. Who has turning works on all that stands below it.
+// space is a lockspace on this node. The mutex turning guards all fields that are declared after
+// it.
 type space struct {
 	m    *Manager
 	name string
 	kick chan struct{}
-	// ended is closed when the lockspace is no more: nobody has it open then.
+	// ended is closed when the lockspace is discarded. No client has it open at that point.
 	ended chan struct{}
 
-	mu    sync.Mutex // guards what stands until the empty line
+	mu    sync.Mutex // guards the next three fields
 	todo  []job
-	in    []byte // messages of jobs
+	in    []byte // message bytes of the jobs in todo
 	shown shown
 
 	turning sync.Mutex
-	over    bool       // nothing is done any more
-	done    []job      // memory for the next todo
-	read    []byte     // and for the next in
-	heard   []*session // in this turn
-	posts   []byte     // memory for messages
-	asks    []byte     // and for the name in a request
-	spare   []*claim   // and for claims
+	over    bool       // the lockspace has stopped permanently
+	done    []job      // spare buffer for todo
+	read    []byte     // spare buffer for in
+	heard   []*session // sessions to flush at the end of this turn
+	posts   []byte     // buffer for outgoing messages
+	asks    []byte     // buffer for the resource name of a request
+	spare   []*claim   // released claims, for reuse
 
 	core    *core.Space
 	members []core.Member
-	links   map[uint32]*link // of this generation, by node
-	claims  map[key]*claim   // persistent ones twice, while they have a program
+	links   map[uint32]*link // of this generation, by node ID
+	claims  map[key]*claim   // an attached persistent lock has two keys
 	owned   map[owned]*claim
-	last    uint64        // number of a persistent claim
-	waits   []func(error) // who opens the lockspace
+	last    uint64        // last number given to a persistent claim
+	waits   []func(error) // callbacks of clients that wait for the open
 	opened  bool
 	halted  bool
-	known   bool   // it ran on this node before
-	broken  string // why it stands still, if the log did not say so
-	next    *start // to be made when all is calm
+	known   bool   // the lockspace has run on this node before
+	broken  string // reason for a halt that the Raft log did not order
+	next    *start // pending start, delayed by the grace period
 }
 
-// shown is what others than its goroutine know of a lockspace.
+// shown is the part of a lockspace's state that other goroutines can read.
 type shown struct {
 	status control.Status
 	broken string
-	locks  int      // of this node
-	users  int      // programs that have it open
-	idle   env.Boot // since when there is none of both
+	locks  int      // number of locks of this node
+	users  int      // number of clients that have the lockspace open
+	idle   env.Boot // time since which it has had no locks and no clients
 }
 
-// start is a generation that the log allows.
+// start is a generation that the Raft log has allowed to start.
 type start struct {
 	gen     uint64
 	members []core.Member
@@ -80,7 +81,7 @@ func newSpace(m *Manager, name string) *space {
 	return s
 }
 
-// reset forgets everything: nobody has a lock here.
+// reset discards all state of the lockspace, including its locks.
 func (s *space) reset() {
 	s.core = core.New(core.Config{Node: s.m.o.ID, ValueLen: local.ValueLen, Tokens: s.m.o.Tokens})
 	s.members, s.links = nil, map[uint32]*link{}
@@ -88,16 +89,17 @@ func (s *space) reset() {
 	s.opened, s.halted, s.broken, s.next, s.known = false, true, "", nil, false
 }
 
-// job is something that a lockspace is to do: f, or what a program asks for, or what another node says.
+// job is a unit of work for a lockspace: the function f, a client's request, or messages from
+// another node.
 type job struct {
 	f    func()
 	se   *session
 	ask  local.Frame
 	from uint32
-	end  int // of the messages in space.in; they begin where those before end
+	end  int // end of its messages in space.in; they start where the previous ones end
 }
 
-// do has the lockspace's goroutine call f, after all that was to be done before.
+// do queues f to run in the lockspace after all previously queued work.
 func (s *space) do(f func()) {
 	s.mu.Lock()
 	s.todo = append(s.todo, job{f: f})
@@ -105,14 +107,14 @@ func (s *space) do(f func()) {
 	s.wake()
 }
 
-// ask puts a request of a program into the queue. The caller sees to it with now, or wake.
+// ask queues a client's request. The caller must then call now or wake.
 func (s *space) ask(se *session, f *local.Frame) {
 	s.mu.Lock()
 	s.todo = append(s.todo, job{se: se, ask: *f})
 	s.mu.Unlock()
 }
 
-// hear does the same with messages of another node.
+// hear queues messages from another node. The caller must then call now or wake.
 func (s *space) hear(from uint32, b []byte) {
 	s.mu.Lock()
 	s.in = append(s.in, b...)
@@ -127,8 +129,8 @@ func (s *space) wake() {
 	}
 }
 
-// call does f and waits for it. Once the manager is closed nothing is done. When it returns f has ended, or never
-// begins: it writes to what is the caller's.
+// call runs f in the lockspace and waits for it. Nothing runs once the manager is closed. When call
+// returns, f has either finished or will never start, so f may write to the caller's variables.
 func (s *space) call(f func()) error {
 	var once sync.Once
 	defer once.Do(func() {})
@@ -178,8 +180,8 @@ func (s *space) finish() {
 	s.turning.Unlock()
 }
 
-// now does what there is to do here and now, which spares the way over the lockspace's goroutine. If somebody
-// else is at it, that one sees to what came meanwhile.
+// now processes the queued work in the calling goroutine, which avoids a switch to the lockspace's
+// goroutine. If a turn is already in progress, the new work is processed after that turn.
 func (s *space) now() {
 	if s.turning.TryLock() {
 		s.turn()
@@ -188,7 +190,7 @@ func (s *space) now() {
 	s.pass()
 }
 
-// pass leaves to the lockspace's goroutine what came during a turn.
+// pass wakes the lockspace's goroutine if more work was queued during a turn.
 func (s *space) pass() {
 	s.mu.Lock()
 	left := len(s.todo) > 0
@@ -198,10 +200,10 @@ func (s *space) pass() {
 	}
 }
 
-// roomy is how many bytes of memory a turn leaves to the next one.
+// roomy is the maximum size, in bytes, of a buffer that is kept for the next turn.
 const roomy = 1 << 20
 
-// work does the jobs that there are.
+// work runs the queued jobs.
 func (s *space) work() {
 	s.mu.Lock()
 	todo, in := s.todo, s.in
@@ -229,7 +231,8 @@ func (s *space) work() {
 	}
 }
 
-// turn does what there is to do, and tells everybody what came of it. The caller has turning.
+// turn processes the queued work, and sends the results to clients and to other nodes. The caller
+// must hold turning.
 func (s *space) turn() {
 	if s.over {
 		return
@@ -243,7 +246,7 @@ func (s *space) turn() {
 		s.halt("has given out many tokens")
 	}
 
-	for i := 0; i < len(s.core.Calls()); i++ { // told may cause more
+	for i := 0; i < len(s.core.Calls()); i++ { // told may append more calls
 		s.told(s.core.Calls()[i])
 	}
 	s.post()
@@ -256,7 +259,7 @@ func (s *space) turn() {
 	s.show()
 }
 
-// say has a program told at the end of this turn.
+// say queues a frame that is sent to a client at the end of this turn.
 func (s *space) say(se *session, f *local.Frame) {
 	se.put(f)
 	if n := len(s.heard); n == 0 || s.heard[n-1] != se {
@@ -264,7 +267,7 @@ func (s *space) say(se *session, f *local.Frame) {
 	}
 }
 
-// halt ends all decisions until the log allows another generation.
+// halt suspends all lock decisions until the Raft log allows a new generation.
 func (s *space) halt(why string) {
 	if s.halted {
 		return
@@ -274,13 +277,14 @@ func (s *space) halt(why string) {
 	s.m.o.Log.Info("a lockspace stands still", zap.String("lockspace", s.name), zap.String("why", why))
 }
 
-// begin makes the start that the log allows, once whoever lost a lock has had its time.
+// begin starts the generation that the Raft log has allowed, once the grace period for lost locks
+// has passed.
 func (s *space) begin() {
 	if s.next == nil || !s.m.leased() {
 		return
 	}
 	if !(s.m.calmed() && (s.known || s.m.quieted())) && !fault.Off(fault.LockLeavesTime) {
-		return // Manager.disturb has it woken
+		return // Manager.disturb wakes the lockspace later
 	}
 	next := s.next
 	s.next, s.halted, s.broken, s.members, s.known = nil, false, "", next.members, true
@@ -296,17 +300,18 @@ func (s *space) begin() {
 	}
 }
 
-// maxPost is about how many bytes of messages go into one frame.
+// maxPost is the approximate maximum number of message bytes in one frame.
 const maxPost = 1 << 20
 
-// post gives the messages to the links.
+// post passes the outgoing messages to the links.
 func (s *space) post() {
 	all := s.core.Messages()
 	if len(all) == 0 {
 		return
 	}
-	// Whose link is woken last writes first. Who gives a lock back is answered before the next one is granted it,
-	// and that one is waited for.
+	// The link that is woken last writes first, so wake the link of the last message last. The
+	// reply to an unlock is queued before the grant to the next holder, but the grant is the urgent
+	// message.
 	last := all[len(all)-1].To
 	for id, l := range s.links {
 		if id != last {
@@ -318,7 +323,7 @@ func (s *space) post() {
 	}
 }
 
-// postTo gives a link what is for it.
+// postTo passes to l the messages that are addressed to its node.
 func (s *space) postTo(l *link, all []core.Message) {
 	b, later := s.posts[:0], true
 	for i := range all {
@@ -339,7 +344,7 @@ func (s *space) postTo(l *link, all []core.Message) {
 	}
 }
 
-// receive takes in messages of another node.
+// receive decodes and handles messages from another node.
 func (s *space) receive(from uint32, b []byte) {
 	for len(b) > 0 {
 		var m core.Message
@@ -356,14 +361,14 @@ func (s *space) receive(from uint32, b []byte) {
 	}
 }
 
-// severed is that messages may be lost which were given to a link.
+// severed halts the lockspace if it uses the closed link l, because messages may have been lost.
 func (s *space) severed(l *link) {
 	if s.links[l.id] == l {
 		s.halt(fmt.Sprintf("lost its connection with node %d", l.id))
 	}
 }
 
-// show lets others see how far the lockspace is.
+// show publishes the lockspace's status for other goroutines.
 func (s *space) show() {
 	st := control.Recovering
 	switch {
@@ -378,7 +383,7 @@ func (s *space) show() {
 	s.shown.status, s.shown.broken = st, s.broken
 	if s.shown.locks > 0 && len(s.claims) == 0 {
 		s.shown.idle = s.m.o.Clock.Now()
-		news = news || s.shown.users == 0 // it may be left now
+		news = news || s.shown.users == 0 // the node may now leave the lockspace
 	}
 	s.shown.locks = len(s.claims)
 	s.mu.Unlock()
@@ -393,7 +398,7 @@ func (s *space) look() shown {
 	return s.shown
 }
 
-// await answers who opens the lockspace when this node shares it.
+// await replies to a client's Open once this node has joined the lockspace.
 func (s *space) await(se *session, seq uint64) {
 	answer := func(err error) {
 		if err != nil {
@@ -409,7 +414,7 @@ func (s *space) await(se *session, seq uint64) {
 	s.waits = append(s.waits, answer)
 }
 
-// open is that this node shares the lockspace.
+// open records that this node has joined the lockspace, and replies to the waiting clients.
 func (s *space) open() {
 	s.opened = true
 	for _, f := range s.waits {
