@@ -1,16 +1,16 @@
-// Package local is what programs of a host and its lock manager say to each other, on a
-// unix socket:
+// Package local defines the protocol between a node's lock manager and its clients, over a Unix
+// socket:
 //
-//	frame   length big-endian, 4 bytes, of what follows
-//	        type   byte
-//	        count  byte, of the values
-//	        values uvarint each, in the order of Frame.numbers
-//	        texts  uvarint length and bytes each: name, owner, note, text, value
+//	frame   length  big-endian, 4 bytes: the length of the rest of the frame
+//	        type    byte
+//	        count   byte: the number of values
+//	        values  uvarint each, in the order of Frame.numbers
+//	        texts   uvarint length and bytes each: name, owner, note, text, value
 //
-// New values and texts are appended; a reader passes over what it does not know, and what is
-// missing is empty.
+// New values and texts are appended. A reader skips the fields that it does not know, and treats
+// missing fields as empty.
 //
-// Packages dlm and dlm/manager are its two ends.
+// Package dlm implements the client, and dlm/manager implements the server.
 package local
 
 import (
@@ -24,26 +24,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// Version of the protocol, which a program says with its Hello.
+// Version is the protocol version, which a client sends in its Hello.
 const Version = 1
 
-// MaxFrame is the most that a frame takes, without its length.
+// MaxFrame is the maximum size of a frame in bytes, excluding the length prefix.
 const MaxFrame = 8 << 20
 
-// Grace is how long a lock is kept from others after its program was told that it is lost.
+// Grace is how long a lock is withheld from other clients after its holder was notified of its
+// loss.
 const Grace = time.Second
 
-// ValueLen is the length of a value block in dlm/core: its first byte says how much of the rest
-// counts. MaxValue is the most that a program can put into it.
+// ValueLen is the length of a value block in dlm/core. The first byte of a block holds the length
+// of the value. MaxValue is the maximum length of a client's value.
 const (
 	ValueLen = 128
 	MaxValue = ValueLen - 1
 )
 
-// Block puts a value of at most MaxValue bytes into a block.
+// Block encodes a value of at most MaxValue bytes as a value block.
 func Block(value []byte) []byte { return append([]byte{byte(len(value))}, value...) }
 
-// Value takes it out again; nil: there is none.
+// Value returns the value in a block, or nil if the block has none.
 func Value(block []byte) []byte {
 	if len(block) == 0 || len(block) <= int(block[0]) {
 		return nil
@@ -51,39 +52,43 @@ func Value(block []byte) []byte {
 	return block[1 : 1+block[0]]
 }
 
-// Type names a frame.
+// Type is the type of a frame.
 type Type uint8
 
-// The frames. Each that a program sends has a number, Seq, and gets one Reply; Cancel and
-// Bye have none.
+// The frame types. Each frame that a client sends has a sequence number, Seq, and gets one Reply.
+// The exceptions are Cancel and Bye, which have neither.
 const (
-	// Hello begins: Number is the program's version of the protocol. Its Reply comes when the
-	// node has a lease. With Impatient in Flags it comes soon, and says core.Again if there is none.
+	// Hello is the first frame, and Number is the client's protocol version. The Reply is sent once
+	// the node has a lease. If Flags contains Impatient, the Reply is sent promptly, with status
+	// core.Again if there is no lease.
 	Hello Type = iota + 1
-	// Open joins the lockspace Name, which the program calls Space from then on.
+	// Open joins the lockspace Name. The client refers to it by the ID in Space from then on.
 	Open
-	// Lock asks for a new lock on Name, which the program calls Lock from then on.
+	// Lock requests a new lock on Name. The client refers to it by the ID in Lock from then on.
 	Lock
-	// Convert asks for another mode.
+	// Convert requests a different mode for a lock.
 	Convert
-	// Unlock ends a lock.
+	// Unlock releases a lock.
 	Unlock
-	// Cancel ends what operation Number of Lock waits for, which then has its Reply.
+	// Cancel cancels the pending operation Number of Lock. That operation then gets its Reply.
 	Cancel
-	// List asks for the locks on Name, or for all, of the lockspace that Note names, which the node need not share:
-	// the Reply has them in Value, as a JSON list of Holder.
+	// List requests the locks on the resource Name, or on all resources, in the lockspace named by
+	// Note. The node does not need to be a member of that lockspace. The Reply has the locks in
+	// Value, as a JSON list of Holder.
 	List
-	// Bye ends the connection, and with it at once the locks. Without it they stay for Grace.
+	// Bye closes the connection and releases its locks immediately. Without Bye, the locks remain
+	// for Grace.
 	Bye
 
-	// Reply answers Seq: Status says how it ended.
+	// Reply answers the request Seq. Status is the result.
 	Reply
-	// Blocking tells that somebody waits for Mode on a resource of which Lock is in the way.
+	// Blocking notifies the client that Lock blocks a request for Mode.
 	Blocking
-	// Lease says that locks hold until Number, on CLOCK_BOOTTIME.
+	// Lease reports that locks are valid until the time Number, on CLOCK_BOOTTIME.
 	Lease
 
-	// Tidy has the node give back the lockspaces that nobody here uses. Its Reply comes when it has.
+	// Tidy makes the node leave the lockspaces that no local client uses. The Reply is sent when
+	// that is done.
 	Tidy
 
 	// Resume takes over the lock of Job on Name, in the lockspace that Note names. The client calls
@@ -95,44 +100,44 @@ const (
 // Impatient is a flag of Hello.
 const Impatient = 1
 
-// Frame is one of them. Which fields count depends on Type.
+// Frame is a protocol frame. Type determines which fields are used.
 type Frame struct {
 	Type   Type
 	Seq    uint64
 	Space  uint64
 	Lock   uint64
-	Mode   uint64 // of dlm/core, + 1
-	Flags  uint64 // of dlm/core
-	Status uint64 // of dlm/core; 0: refused, which Text explains
-	Marks  uint64 // of dlm/core
+	Mode   uint64 // core.Mode + 1
+	Flags  uint64 // core.Flags
+	Status uint64 // core.Status; 0 means rejected, with the reason in Text
+	Marks  uint64 // core.Marks
 	Token  uint64
 	Number uint64
-	Begin  uint64 // of the bytes that a new lock is on
+	Begin  uint64 // byte range of a new lock
 	End    uint64
 	Job    uint64 // Job ties a new lock to the job with this ID in the job file.
 
 	Name  string
-	Owner string // of a lock that outlives its program
-	Note  string // for people: who it is
+	Owner string // owner name of a persistent lock
+	Note  string // human-readable description of the client
 	Text  string
 	Value []byte
-	Has   bool // Value counts, also if it is empty
+	Has   bool // Value is set, even if it is empty
 }
 
-// Holder is a lock as others see it.
+// Holder describes a granted or waiting lock in a listing.
 type Holder struct {
 	Resource string    `json:"resource"`
 	Node     string    `json:"node"`
-	PID      int       `json:"pid,omitempty"`   // of its program; 0: that is gone, and the lock stays
-	Note     string    `json:"note,omitempty"`  // what the program says of itself
-	Owner    string    `json:"owner,omitempty"` // of a lock that outlives its program
-	Held     core.Mode `json:"held"`            // None: it is not granted yet
-	Wants    core.Mode `json:"wants"`           // None: it waits for nothing
-	Since    time.Time `json:"since"`           // when it was granted, or began to wait
-	Token    uint64    `json:"token,omitempty"` // of the grant
-	Client   uint32    `json:"client"`          // numbers the program on its node
-	Begin    uint64    `json:"begin,omitempty"` // of the bytes that the lock is on
-	End      uint64    `json:"end,omitempty"`   // before it they end; 0: nowhere
+	PID      int       `json:"pid,omitempty"`   // of the client; 0 if it has disconnected
+	Note     string    `json:"note,omitempty"`  // the client's description of itself
+	Owner    string    `json:"owner,omitempty"` // owner name of a persistent lock
+	Held     core.Mode `json:"held"`            // None if not granted yet
+	Wants    core.Mode `json:"wants"`           // None if not waiting
+	Since    time.Time `json:"since"`           // time of the grant, or start of the wait
+	Token    uint64    `json:"token,omitempty"` // fencing token of the grant
+	Client   uint32    `json:"client"`          // number of the client on its node
+	Begin    uint64    `json:"begin,omitempty"` // start of the locked byte range
+	End      uint64    `json:"end,omitempty"`   // exclusive end of the range; 0 if unbounded
 }
 
 const (
@@ -148,7 +153,7 @@ func (f *Frame) numbers() [numbers]uint64 {
 	return [numbers]uint64{f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status, f.Marks, f.Token, f.Number, has, f.Begin, f.End, f.Job}
 }
 
-// Append adds a frame to b.
+// Append appends the encoding of f to b.
 func Append(b []byte, f *Frame) []byte {
 	at := len(b)
 	b = append(b, 0, 0, 0, 0, byte(f.Type), numbers)
@@ -167,7 +172,8 @@ func Append(b []byte, f *Frame) []byte {
 
 var errShort = errors.New("a frame of the lock manager's socket is cut off")
 
-// Names are texts that came lately: who says the same again and again needs no memory for it. Nil: none.
+// Names caches recently decoded strings, so that repeated names need no allocation. A nil *Names
+// disables caching.
 type Names [256]string
 
 func (n *Names) text(b []byte) string {
@@ -181,7 +187,7 @@ func (n *Names) text(b []byte) string {
 	return *s
 }
 
-// Decode reads a frame without its length.
+// Decode parses a frame without its length prefix.
 func Decode(b []byte, names *Names) (f Frame, err error) {
 	if len(b) < 2 {
 		return f, errShort
@@ -218,23 +224,23 @@ func Decode(b []byte, names *Names) (f Frame, err error) {
 	return f, nil
 }
 
-// Ready tells whether Read has a whole frame without waiting for one.
+// Ready reports whether a complete frame is buffered, so that Read will not block.
 func Ready(r *bufio.Reader) bool {
 	if r.Buffered() < 4 {
 		return false
 	}
-	head, _ := r.Peek(4) // it is there
+	head, _ := r.Peek(4) // cannot fail: the bytes are buffered
 	return uint64(r.Buffered()) >= 4+uint64(binary.BigEndian.Uint32(head))
 }
 
-// Read takes the next frame from r.
+// Read reads the next frame from r.
 func Read(r *bufio.Reader, names *Names) (Frame, error) {
 	head, err := r.Peek(4)
 	if err != nil {
 		return Frame{}, err
 	}
 	n := binary.BigEndian.Uint32(head)
-	_, _ = r.Discard(4) // it is in the buffer
+	_, _ = r.Discard(4) // cannot fail: the bytes are buffered
 	if n > MaxFrame {
 		return Frame{}, fmt.Errorf("a frame of the lock manager's socket has %d bytes, and %d is the most", n, MaxFrame)
 	}
@@ -244,7 +250,7 @@ func Read(r *bufio.Reader, names *Names) (Frame, error) {
 			return Frame{}, err
 		}
 		f, err := Decode(b, names)
-		_, _ = r.Discard(int(n)) // it is in the buffer
+		_, _ = r.Discard(int(n)) // cannot fail: the bytes are buffered
 		return f, err
 	}
 	b := make([]byte, n)

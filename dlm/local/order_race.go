@@ -4,8 +4,9 @@ package local
 
 import "sync/atomic"
 
-// order tells the race detector what package syscall tells it of its reads and writes: what was done before something
-// was sent is seen by who receives it. A cluster lock protects memory, too.
+// order gives the race detector the happens-before edge that package syscall provides for its own
+// reads and writes: everything done before a send is visible to the receiver. This matters because
+// a cluster lock can protect memory too.
 var order atomic.Int64
 
 func sent()     { order.Add(1) }

@@ -10,16 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a connection with cheap reads and writes. Those of package net tell Go's scheduler that a system call
-// begins, which then wakes a thread to watch over it. Where a lock is handed on by messages of 50 bytes, that
-// costs as much as all the rest. The calls here never wait, so there is nothing to watch.
+// Conn is a connection with low-overhead reads and writes. Package net notifies the Go scheduler of
+// each system call, and the scheduler then wakes a thread to monitor the call. When locks are
+// handed over in 50-byte messages, that costs as much as everything else together. Conn's system
+// calls never block, so they need no monitoring.
 type Conn struct {
 	net.Conn
-	raw     syscall.RawConn // nil: it is no socket, and as it was
+	raw     syscall.RawConn // nil if not a socket; calls then go to the net.Conn
 	in, out way
 }
 
-// Quick has reads and writes of a connection be cheap.
+// Quick wraps c in a Conn.
 func Quick(c net.Conn) *Conn {
 	q := &Conn{Conn: c}
 	if s, ok := c.(syscall.Conn); ok {
@@ -29,14 +30,14 @@ func Quick(c net.Conn) *Conn {
 	return q
 }
 
-// way is one direction of a connection, and what is under way in it.
+// way holds the state of the current operation in one direction of a connection.
 type way struct {
 	sync.Mutex
-	try  func(fd uintptr) bool // kept: a new one each time would be an allocation
+	try  func(fd uintptr) bool // cached, because a new method value would allocate
 	p    []byte
 	n    int
 	err  error
-	once bool // what cannot be written now is left
+	once bool // return instead of waiting when the socket is full
 }
 
 // Read implements net.Conn.
@@ -59,7 +60,8 @@ func (q *Conn) Write(p []byte) (int, error) {
 	return q.out.run(p, q.raw.Write, false)
 }
 
-// Try writes what can be written without waiting, which may be nothing. No Write may be under way.
+// Try writes as much of p as it can without blocking, which may be nothing. It must not be called
+// while a Write is in progress.
 func (q *Conn) Try(p []byte) (int, error) {
 	if q.raw == nil || len(p) == 0 {
 		return 0, nil
@@ -79,7 +81,7 @@ func (w *way) run(p []byte, do func(func(uintptr) bool) error, once bool) (int, 
 	return w.n, err
 }
 
-// read is done when something has come.
+// read tries to receive, and reports whether the operation is complete.
 func (w *way) read(fd uintptr) bool {
 	n, e := now(unix.SYS_RECVFROM, fd, w.p)
 	if e == unix.EAGAIN {
@@ -94,7 +96,7 @@ func (w *way) read(fd uintptr) bool {
 	return true
 }
 
-// write is done when all is gone.
+// write tries to send the rest of p, and reports whether the operation is complete.
 func (w *way) write(fd uintptr) bool {
 	sent()
 	for w.n < len(w.p) {
@@ -111,7 +113,7 @@ func (w *way) write(fd uintptr) bool {
 	return true
 }
 
-// now sends or receives what can be at this moment.
+// now makes a nonblocking send or receive system call.
 func now(call, fd uintptr, p []byte) (int, unix.Errno) {
 	for {
 		n, _, e := unix.RawSyscall6(call, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, 0, 0)
