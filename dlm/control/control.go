@@ -1,12 +1,13 @@
-// Package control makes a node's lock manager follow the lockspaces of the cluster
-// (membership/fsm/lockspace): stop when a change begins, say so, start with the new
-// members when the log allows it. It decides and orders the steps; a Kernel takes them:
-// dlm/kctl, that of Linux, later our own lock manager.
+// Package control reconciles a node's lock manager with the cluster's lockspace membership
+// (membership/fsm/lockspace). It stops a lockspace when a change begins, reports the stop, and
+// starts the lockspace with the new members when the Raft log allows it. The package decides the
+// steps and their order, and a Kernel executes them: dlm/kctl for the Linux DLM, or dlm/manager for
+// Blockhouse's own lock manager.
 //
-// Level-triggered: each Step compares what the log says with what was done, so a state
-// that was skipped, a lost answer or a restart of the process change nothing (SAFETY §2).
+// The package is level-triggered. Each Step compares the cluster state with what has been done
+// locally, so a skipped state, a lost reply or a process restart does no harm (SAFETY §2).
 //
-// node/locks runs it.
+// Package node/locks runs it.
 package control
 
 import (
@@ -23,54 +24,56 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
-// Kernel is a lock manager under our control. Its calls do not wait for other nodes. What
-// is asked for of a lockspace that is not there any more is no error.
+// Kernel is a lock manager that an Engine controls. Its methods do not wait for other nodes. An
+// operation on a lockspace that no longer exists is not an error.
 type Kernel interface {
-	// Comms are the ids of the nodes whose address it knows.
+	// Comms returns the IDs of the nodes whose addresses the lock manager knows.
 	Comms() ([]int, error)
-	// AddComm tells where a node is; it was not known before.
+	// AddComm registers the address of a node that the lock manager does not know yet.
 	AddComm(id int, addr netip.Addr, self bool) error
-	// DropComm forgets a node and ends the connection with it. Who was a member and is none
-	// at the next Start has failed if it was dropped since it became one, else it has left.
+	// DropComm removes a node's address and closes the connection to the node. A member that is
+	// missing at the next Start counts as failed if DropComm was called for it since it joined.
+	// Otherwise it counts as having left cleanly.
 	//
-	// A lock manager of Linux that does not know its own address while somebody opens a
-	// lockspace takes the machine down, so this node's own is dropped only to change it.
+	// The Linux DLM crashes the host if a lockspace is opened while the local address is unknown,
+	// so this node's own address is dropped only in order to change it.
 	DropComm(id int) error
-	// Members are the ids that the next Start makes members.
+	// Members returns the IDs of the nodes that will be the members at the next Start.
 	Members(space string) ([]int, error)
 	AddMember(space string, id int) error
 	DropMember(space string, id int) error
-	// Start goes on with the members as they are now; Stop grants nothing from its return on.
+	// Start resumes the lockspace with its current members. After Stop returns, no locks are
+	// granted.
 	Start(space string, id uint32) error
 	Stop(space string) error
-	// Status tells how far it is since the last Start.
+	// Status returns the progress of recovery since the last Start.
 	Status(space string) (Status, error)
-	// Answer ends the wait of who opens or closes a lockspace here.
+	// Answer unblocks the local caller that is waiting to open or close the lockspace.
 	Answer(space string) error
-	// Forget ends what is kept of a lockspace that is being closed.
+	// Forget discards the remaining state of a lockspace that is being closed.
 	Forget(space string) error
 }
 
-// Status is how far a lock manager is.
+// Status is the recovery progress of a lock manager.
 type Status int
 
 // The states, in order.
 const (
-	Halted     Status = iota // it stands still, or has not looked at its members yet
-	Recovering               // it has taken its members in
-	Granting                 // its part of the recovery is over
+	Halted     Status = iota // stopped, or has not read its member list yet
+	Recovering               // has applied its member list
+	Granting                 // has completed its part of the recovery
 )
 
-// patience is how long a first recovery may take before it is made again.
+// patience is how long the first recovery attempt may take before it is restarted.
 const patience = time.Minute
 
-// View is what the log says, at one index.
+// View is the cluster state at one index of the Raft log.
 type View struct {
-	Now         time.Duration // of a clock that never goes back
+	Now         time.Duration // from a monotonic clock
 	Node        string
-	Incarnation uint64            // 0: no member
-	Leased      bool              // the node lease runs
-	Members     map[string]Member // the active ones
+	Incarnation uint64            // 0 if this node is not a member
+	Leased      bool              // the node lease is valid
+	Members     map[string]Member // active members only
 	Spaces      map[string]*lockspace.Space
 	// EvictedLeases has the restart lease of each node that is not an active member. The value is 0
 	// if the node had no such lease, or if no process can use the lease any longer.
@@ -92,19 +95,20 @@ type Member struct {
 
 func (m *Member) tag() string { return fmt.Sprintf("%d %s", m.Incarnation, m.Addr) }
 
-// at tells whether a tag has the address of m, in whatever incarnation.
+// at reports whether tag contains the address of m, regardless of the incarnation.
 func (m *Member) at(tag string) bool {
 	_, addr, _ := strings.Cut(tag, " ")
 	return addr == m.Addr.String()
 }
 
-// Memory is what must outlive the process that runs an Engine, as the lock manager does.
+// Memory is the state that must outlive the process that runs an Engine, because the lock manager
+// outlives that process too.
 type Memory struct {
-	Comms  map[int]string    `json:"comms"` // whom the lock manager knows, by id: "incarnation address"
+	Comms  map[int]string    `json:"comms"` // registered nodes, by ID: "incarnation address"
 	Spaces map[string]*Local `json:"spaces"`
 }
 
-// Self notes that the lock manager knows already where this node is.
+// Self records that the lock manager already knows this node's address.
 func (m *Memory) Self(id int, addr netip.Addr) {
 	if m.Comms == nil {
 		m.Comms = map[int]string{}
@@ -112,23 +116,23 @@ func (m *Memory) Self(id int, addr netip.Addr) {
 	m.Comms[id] = (&Member{Addr: addr}).tag()
 }
 
-// Local is what was done about a lockspace here.
+// Local is this node's state for one lockspace.
 type Local struct {
-	Seq     uint64         `json:"seq"`               // newest change that was started; 0: none
-	Members map[int]uint64 `json:"members,omitempty"` // of the last start, by id: the change that brought each
-	Joining bool           `json:"joining,omitempty"` // somebody waits for the lockspace to open
-	Leaving bool           `json:"leaving,omitempty"` // or to close
-	Taken   bool           `json:"taken,omitempty"`   // the lock manager has taken in who the members of Seq are
-	Over    bool           `json:"over,omitempty"`    // and has ended its recovery
-	Halted  bool           `json:"halted,omitempty"`  // it grants nothing before the next start
+	Seq     uint64         `json:"seq"`               // latest change that was started, or 0
+	Members map[int]uint64 `json:"members,omitempty"` // at the last start: node ID to the change in which it joined
+	Joining bool           `json:"joining,omitempty"` // a caller is waiting for the lockspace to open
+	Leaving bool           `json:"leaving,omitempty"` // a caller is waiting for the lockspace to close
+	Taken   bool           `json:"taken,omitempty"`   // the lock manager has applied the members of Seq
+	Over    bool           `json:"over,omitempty"`    // the lock manager has completed its recovery
+	Halted  bool           `json:"halted,omitempty"`  // no locks are granted until the next start
 
-	since, limit time.Duration // the recovery's begin, and how long it may take; 0 in a new process
+	since, limit time.Duration // start and timeout of the recovery; 0 in a new process
 }
 
-// Kind of a Wish.
+// Kind is the kind of a Wish.
 type Kind string
 
-// The kinds, named as the commands of package lockspace.
+// The kinds, named after the commands of package lockspace.
 const (
 	Join    Kind = "join"
 	Leave   Kind = "leave"
@@ -137,16 +141,16 @@ const (
 	Again   Kind = "again"
 )
 
-// Wish is what a node wants to be in the log. It is repeated by each Step until it is
-// there, or has no point any more.
+// Wish is a request to append a command to the Raft log. Each Step returns it again until it is
+// committed or has become obsolete.
 type Wish struct {
 	Kind  Kind
 	Space string
 	Seq   uint64
-	Why   string // of Again
+	Why   string // reason, for Again
 }
 
-// Command is what a wish is in the log; nil for a kind that is none.
+// Command returns the Raft command for the request, or nil if its kind is unknown.
 func (w *Wish) Command(node string, incarnation uint64) fsm.Command {
 	who := lockspace.Member{Node: node, Incarnation: incarnation, Space: w.Space}
 	switch w.Kind {
@@ -164,16 +168,16 @@ func (w *Wish) Command(node string, incarnation uint64) fsm.Command {
 	return nil
 }
 
-// Engine does it for one node. It is not safe for concurrent use.
+// Engine reconciles the lockspaces of one node. It is not safe for concurrent use.
 type Engine struct {
 	k    Kernel
 	save func(Memory) error
 	m    Memory
 }
 
-// New makes an engine that goes on from m, the zero value for a lock manager without
-// lockspaces. save keeps the memory; it must not wait for a disk: like the lock manager,
-// it ends with the machine.
+// New returns an engine that resumes from m. Use the zero Memory for a lock manager without
+// lockspaces. The function save stores the memory. It must not wait for a disk, and does not need
+// to, because the lock manager's state does not survive a reboot either.
 func New(k Kernel, m Memory, save func(Memory) error) *Engine {
 	if m.Comms == nil {
 		m.Comms = map[int]string{}
@@ -184,9 +188,10 @@ func New(k Kernel, m Memory, save func(Memory) error) *Engine {
 	return &Engine{k: k, save: save, m: m}
 }
 
-// Resume is for a process that goes on from another's memory, before its first Step. The
-// other may have ended between a stop or a start and the line about it: where the lock
-// manager stands still, everybody starts again.
+// Resume must be called before the first Step by a process that inherits another process's Memory.
+// The previous process may have exited between stopping or starting a lockspace and saving that
+// fact. If the lock manager is halted, Resume records that, so that all members restart the
+// lockspace.
 func (e *Engine) Resume() error {
 	for name, l := range e.m.Spaces {
 		if l.Halted {
@@ -206,10 +211,11 @@ func (e *Engine) Resume() error {
 	return nil
 }
 
-// Opened notes that somebody waits for a lockspace to open. It may be said again.
+// Opened records that a caller is waiting for a lockspace to open. It is idempotent.
 func (e *Engine) Opened(space string) error {
-	// One that was closing has closed, then: a worker has ended between its answer and the
-	// line about it, and this one must not answer who opens it now.
+	// If the lockspace is still marked as leaving, it has in fact closed, and a worker exited
+	// between calling Answer and saving that fact. Reset the state, so that this worker does not
+	// send the answer for the close to the caller that is now opening it.
 	if l := e.m.Spaces[space]; l != nil && !l.Leaving {
 		return nil
 	}
@@ -217,17 +223,18 @@ func (e *Engine) Opened(space string) error {
 	return e.save(e.m)
 }
 
-// Closed notes that somebody waits for a lockspace to close; nobody here has a lock in it.
+// Closed records that a caller is waiting for a lockspace to close. This node has no locks left in
+// that lockspace.
 func (e *Engine) Closed(space string) error {
 	l := e.m.Spaces[space]
 	if l == nil {
-		return e.k.Answer(space) // it was never ours
+		return e.k.Answer(space) // this engine never managed the lockspace
 	}
 	l.Leaving = true
 	return e.save(e.m)
 }
 
-// Spaces are the lockspaces here, by name.
+// Spaces returns a copy of this node's lockspace states, by name.
 func (e *Engine) Spaces() map[string]Local {
 	out := make(map[string]Local, len(e.m.Spaces))
 	for n, l := range e.m.Spaces {
@@ -239,10 +246,11 @@ func (e *Engine) Spaces() map[string]Local {
 	return out
 }
 
-// Step does what can be done now and returns what the log should say. With more, the
-// lock manager is at work: look again soon. After an error the next Step tries again.
+// Step performs the actions that are possible now, and returns the commands that should be proposed
+// to the Raft log. If more is true, the lock manager is still working and the caller should call
+// Step again soon. After an error, the next Step retries.
 func (e *Engine) Step(v View) (wishes []Wish, more bool, err error) {
-	// A lock manager opens no lockspace before it knows its own address.
+	// A lock manager cannot open a lockspace before it knows its own address.
 	if me, ok := v.Members[v.Node]; ok && len(e.m.Spaces) == 0 && e.m.Comms[me.ID] != me.tag() {
 		if err := e.comms(v, []string{v.Node}); err != nil {
 			return nil, true, err
@@ -290,7 +298,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 		if sp != nil {
 			err = e.meet(v, sp.Members())
 		}
-	case me == nil: // evicted: nothing of this kernel counts any more
+	case me == nil: // evicted: this lock manager's state is no longer valid
 	case sp.Seq == l.Seq && l.Halted:
 		w = Wish{Kind: Again, Seq: sp.Seq, Why: "stood still without a lease"}
 	case sp.Seq != l.Seq && sp.Started == 0:
@@ -309,7 +317,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 	return w, false, err
 }
 
-// watch looks after a lockspace that was started.
+// watch tracks the recovery of a lockspace that has been started.
 func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local) (w Wish, more bool, err error) {
 	if l.Joining {
 		if err := e.k.Answer(sp.Name); err != nil {
@@ -341,9 +349,9 @@ func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local
 	return w, !l.Taken, nil
 }
 
-// late tells whether a recovery has had its time. A lock manager of Linux waits for the answer
-// of another without an end, and until somebody restarts one of them nobody gets a lock. So
-// the change is made again, each time with twice the time: the lockspace may just be large.
+// late reports whether a recovery has timed out. The Linux DLM waits indefinitely for a reply from
+// another node, and grants no locks until one of the two is restarted. A recovery that times out is
+// therefore repeated. The timeout doubles each time, because the lockspace may simply be large.
 func (l *Local) late(now time.Duration) bool {
 	if l.limit == 0 {
 		l.since, l.limit = now, patience
@@ -362,7 +370,7 @@ func (e *Engine) halt(name string, l *Local) error {
 	return e.save(e.m)
 }
 
-// start goes on with the members of sp. Nothing is granted before its last line.
+// start restarts the lockspace with the members of sp. No lock is granted before its final step.
 func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 	if err := e.comms(v, sp.Members()); err != nil {
 		return err
@@ -406,15 +414,15 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 		return err
 	}
 	if err := e.k.Start(sp.Name, sp.ID); err != nil {
-		l.Seq, l.Halted = 0, true // the next Step makes this start
+		l.Seq, l.Halted = 0, true // the next Step retries this start
 		return errors.Join(fmt.Errorf("start: %w", err), e.save(e.m))
 	}
 	return nil
 }
 
-// comms makes the lock manager know nodes, and forget whoever was evicted since: to it, a
-// member that is gone while its address stands has left in peace, and gfs2 would never
-// replay its journal.
+// comms registers the given nodes with the lock manager, and removes the nodes that have been
+// evicted since they were registered. The lock manager treats a missing member whose address is
+// still registered as having left cleanly, so gfs2 would never replay that member's journal.
 func (e *Engine) comms(v View, nodes []string) error {
 	want := map[int]string{}
 	for _, m := range v.Members {
@@ -444,9 +452,9 @@ func (e *Engine) comms(v View, nodes []string) error {
 	return e.meet(v, nodes)
 }
 
-// meet makes the lock manager know those of the nodes that are members of the cluster. It
-// is done before anybody starts with them: Linux refuses the connection of a stranger, and
-// who was refused tries again only after 5 s.
+// meet registers those of the given nodes that are cluster members with the lock manager. This must
+// happen before any member starts the lockspace with them, because Linux rejects connections from
+// unknown nodes, and a rejected node retries only after 5 s.
 func (e *Engine) meet(v View, nodes []string) error {
 	have, err := e.k.Comms()
 	if err != nil {
@@ -469,7 +477,7 @@ func (e *Engine) meet(v View, nodes []string) error {
 	return e.save(e.m)
 }
 
-// close ends what was left: the others go on without us.
+// close cleans up a lockspace that this node has left. The other members continue without it.
 func (e *Engine) close(name string) error {
 	have, err := e.k.Members(name)
 	if err != nil {
