@@ -1,18 +1,17 @@
-// Package wire puts the messages of dlm/core into bytes, for nodes that run our own lock
-// manager:
+// Package wire encodes the dlm/core messages that nodes of Blockhouse's own lock manager exchange:
 //
-//	message   length uvarint, of what follows
-//	          type   byte
-//	          fields uvarint: bit n is set if value n is there
-//	          values uvarint each, in the order of the list in values, without those that are 0
-//	          name, value block: if there, length uvarint and bytes; they count as values 18 and 19
-//	          later values uvarint each, from 20 on: begin and end of the lock's part
+//	message   length  uvarint: the length of the rest of the message
+//	          type    byte
+//	          fields  uvarint: bit n is set if value n is present
+//	          values  uvarint each, in the order of the function values; zeros are omitted
+//	          name, value block: if present, uvarint length and bytes; these are values 18 and 19
+//	          later values: uvarint each, from 20 on: begin and end of the lock's byte range
 //
-// Who sends and who receives is known from the connection. A value that a version does not
-// know makes the message unreadable for it: new ones are appended, and used when every
-// member knows them.
+// The sender and the receiver are implied by the connection. A version cannot decode a message that
+// contains a value it does not know, so new values are appended, and are used only when every
+// member supports them.
 //
-// It opens no connection. It imports dlm/core alone; everyone may import it.
+// The package opens no connections.
 package wire
 
 import (
@@ -23,10 +22,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// MaxMessage is the most that a message takes, its length included.
+// MaxMessage is the maximum size of a message in bytes, including its length prefix.
 const MaxMessage = 3 + 1 + 4 + (numbers+laters)*binary.MaxVarintLen64 + 2*2 + core.MaxName + core.MaxValue
 
-// ErrShort says that the rest of a message is still to come.
+// ErrShort means that the buffer does not contain a complete message yet.
 var ErrShort = errors.New("the message is not complete")
 
 const (
@@ -38,7 +37,8 @@ const (
 	fields  = later + laters
 )
 
-// values are the first numbers of a message: those that came later are in more.
+// values returns the original numeric fields of a message. Fields that were added later are
+// returned by more.
 func values(m *core.Message) [numbers]uint64 {
 	again := uint64(0)
 	if m.Again {
@@ -51,10 +51,10 @@ func values(m *core.Message) [numbers]uint64 {
 	}
 }
 
-// more are the numbers that came later. The list is only ever appended.
+// more returns the numeric fields that were added later. The list is append-only.
 func more(m *core.Message) [laters]uint64 { return [laters]uint64{m.Begin, m.End} }
 
-// Append adds a message to b.
+// Append appends the encoding of m to b.
 func Append(b []byte, m *core.Message) []byte {
 	at := len(b)
 	b = append(b, 0, 0, byte(m.Type)) // two bytes hold a length below 16384
@@ -100,8 +100,8 @@ func Append(b []byte, m *core.Message) []byte {
 	return b
 }
 
-// Decode reads the first message of b, and tells how many bytes it takes. Name and Value
-// lie in b. From and To are for the caller to fill in.
+// Decode parses the first message in b and returns its size in bytes. Name and Value point into b.
+// The caller must set From and To.
 func Decode(b []byte, m *core.Message) (int, error) {
 	length, n := binary.Uvarint(b)
 	switch {
@@ -141,14 +141,15 @@ func Decode(b []byte, m *core.Message) (int, error) {
 			*v = r.number()
 		}
 	}
-	// A number that is too large for its field would be read as another one.
+	// The comparison with values detects numbers that were too large for their field and were
+	// truncated.
 	if r.bad || len(r.b) > 0 || values(m) != all {
 		return 0, fmt.Errorf("message %d of a lockspace is damaged", kind)
 	}
 	return end, nil
 }
 
-// reader takes values from the front of b. bad: there were too few.
+// reader consumes values from the front of b. It sets bad if b is too short.
 type reader struct {
 	b   []byte
 	bad bool
