@@ -1,18 +1,19 @@
-// Package lockspace is sub-machine 5: which nodes share which DLM lockspace, and
-// how a change of that goes. Locks themselves are never here.
+// Package lockspace is sub-machine 5 of the replicated state machine. It records which nodes share
+// each DLM lockspace, and the progress of membership changes. It never stores locks.
 //
-// A change stops the lockspace on every node that has it, and starts it with the new
-// members when all of them have said so and no fence is open (SAFETY §5):
+// A change stops the lockspace on every member. The lockspace starts with the new members when all
+// of them have reported the stop and no fence is open (SAFETY §5):
 //
 //	join, leave, a death ──▶ stopping ──every member stopped, every eviction Fenced──▶ started
 //	        ▲                                                                             │
 //	        └─────────────────────────────── the next change ◀────────────────────────────┘
 //
-// So no two nodes ever grant locks under different members. When to start follows from
-// the state in the same log entry that allows it: nobody has to propose it.
+// This ensures that no two nodes ever grant locks under different memberships. The start is derived
+// from the state while applying the log entry that satisfies the last condition, so no node has to
+// propose it.
 //
-// It is pure. dlm/control says what a node has to do about it, dlm/kctl does it in the
-// kernel.
+// The package is pure. Package dlm/control decides what a node must do in response, and dlm/kctl
+// does it in the kernel.
 package lockspace
 
 import (
@@ -33,33 +34,33 @@ import (
 type Space struct {
 	Name string `json:"name"`
 	ID   uint32 `json:"id"` // the same on every node; unique among lockspaces
-	// Seq is the newest change; numbers are never used twice, also not by another lockspace.
+	// Seq is the number of the latest change. Numbers are never reused, even across lockspaces.
 	Seq   uint64 `json:"seq"`
-	Index uint64 `json:"index"` // log index of the change
+	Index uint64 `json:"index"` // Raft log index of the change
 	Why   string `json:"why"`   // "n2 joined"
-	// Started is the log index at which its members may start; 0 while they stop.
+	// Started is the Raft log index from which the members may start, or 0 while they are stopping.
 	Started uint64           `json:"started,omitempty"`
 	Nodes   map[string]*Node `json:"nodes"`
-	// Gone are former members whose end not every member has taken in.
+	// Gone lists the former members whose departure some member has not processed yet.
 	Gone []Gone `json:"gone,omitempty"`
-	// Replays are the last replays of journals by members, by journal.
+	// Replays holds the latest replay of each gfs2 journal, by journal number.
 	Replays map[int]Replay `json:"replays,omitempty"`
 }
 
-// Replay is that a node brought what a dead one had in a journal of gfs2 to its place.
+// Replay records that a node replayed the gfs2 journal of a failed node.
 type Replay struct {
-	Node string    `json:"node"` // who did it
+	Node string    `json:"node"` // the node that replayed the journal
 	At   time.Time `json:"at"`
-	Done bool      `json:"done"` // else it failed: the filesystem needs a check
+	Done bool      `json:"done"` // if false, the replay failed and the filesystem needs a check
 }
 
 // Node is a member of a lockspace.
 type Node struct {
 	ID          int    `json:"id"` // DLM nodeid: members.Record.Index
 	Incarnation uint64 `json:"incarnation"`
-	Joined      uint64 `json:"joined"`  // the change that brought it
-	Stopped     uint64 `json:"stopped"` // newest change for which it grants nothing; that of its joining counts
-	Running     uint64 `json:"running"` // newest change whose members its lock manager has taken in
+	Joined      uint64 `json:"joined"`  // the change in which the node joined
+	Stopped     uint64 `json:"stopped"` // latest change for which it has stopped; its join counts
+	Running     uint64 `json:"running"` // latest change whose members its lock manager has applied
 }
 
 // Gone is a former member.
@@ -67,19 +68,19 @@ type Gone struct {
 	Node        string `json:"node"`
 	ID          int    `json:"id"`
 	Incarnation uint64 `json:"incarnation"`
-	Seq         uint64 `json:"seq"` // the change that took it out
+	Seq         uint64 `json:"seq"` // the change that removed the node
 	Failed      bool   `json:"failed,omitempty"`
 }
 
-// State is all of machine 5.
+// State is the complete state of sub-machine 5.
 type State struct {
 	Last   uint64            `json:"last"`   // number of the last change
-	Spaces map[string]*Space `json:"spaces"` // by name; a lockspace without members is gone
+	Spaces map[string]*Space `json:"spaces"` // by name; a lockspace without members is removed
 }
 
 func newState() *State { return &State{Spaces: map[string]*Space{}} }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *Space) Clone() *Space {
 	c := *s
 	c.Gone, c.Replays = slices.Clone(s.Gone), maps.Clone(s.Replays)
@@ -91,7 +92,7 @@ func (s *Space) Clone() *Space {
 	return &c
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := &State{Last: s.Last, Spaces: make(map[string]*Space, len(s.Spaces))}
 	for k, v := range s.Spaces {
@@ -100,17 +101,17 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// Names are the lockspaces, sorted.
+// Names returns the sorted names of the lockspaces.
 func (s *State) Names() []string { return slices.Sorted(maps.Keys(s.Spaces)) }
 
-// Members are the names of a lockspace's nodes, by DLM nodeid.
+// Members returns the names of the lockspace's nodes, sorted by DLM nodeid.
 func (s *Space) Members() []string {
 	return slices.SortedFunc(maps.Keys(s.Nodes), func(a, b string) int { return s.Nodes[a].ID - s.Nodes[b].ID })
 }
 
-// LetGo tells whether every member has stopped since the node was taken out. Before that a
-// lock manager of Linux that is in its recovery may still ask the node how far it is, and one
-// that is asked while it closes its connections waits for minutes with umount.
+// LetGo reports whether every member has stopped the lockspace since the node was removed. Until
+// then, a Linux DLM that is in recovery may still query the node's status. If that query arrives
+// while the node is closing its connections, umount hangs for minutes.
 func (s *Space) LetGo(node string) bool {
 	for _, g := range s.Gone {
 		if g.Node != node {
@@ -125,7 +126,7 @@ func (s *Space) LetGo(node string) bool {
 	return true
 }
 
-// Kind numbers of machine 5. Append only.
+// Command kind numbers of sub-machine 5. The list is append-only.
 const (
 	kindJoin uint16 = iota + 1
 	kindLeave
@@ -135,8 +136,8 @@ const (
 	kindReplayed
 )
 
-// Member names one incarnation of a node in one lockspace: what every command of this
-// machine is about. A command of another incarnation than the admitted one is
+// Member identifies one incarnation of a node in one lockspace, and is the subject of every command
+// of this sub-machine. A command for any incarnation other than the admitted one fails with
 // fsm.ErrConflict.
 type Member struct {
 	Node        string `json:"node"`
@@ -144,39 +145,39 @@ type Member struct {
 	Space       string `json:"space"`
 }
 
-// Join adds the node; a lockspace that nobody has is made. Who is a member already
-// stays as it is. fsm.ErrConflict while a former incarnation is not taken out
-// everywhere: try again. Value: Space.
+// Join adds the node to a lockspace, and creates the lockspace if necessary. It has no effect if
+// the node is already a member. It fails with fsm.ErrConflict until every member has processed the
+// node's previous departure, and the caller should then retry. The result is a Space.
 type Join struct{ Member }
 
-// Leave takes the node out, which has no lock any more. Who is no member: no change.
-// Value: nil.
+// Leave removes the node, which no longer holds any locks, from a lockspace. It has no effect if
+// the node is not a member. The result is nil.
 type Leave struct{ Member }
 
-// Stopped says that the node grants nothing before it is told to start change Seq or a
-// later one. Value: nil.
+// Stopped reports that the node will grant no locks until it is allowed to start change Seq or a
+// later one. The result is nil.
 type Stopped struct {
 	Member
 	Seq uint64 `json:"seq"`
 }
 
-// Running says that the node's lock manager has taken in the members of change Seq.
-// Value: nil.
+// Running reports that the node's lock manager has applied the members of change Seq. The result is
+// nil.
 type Running struct {
 	Member
 	Seq uint64 `json:"seq"`
 }
 
-// Again begins a change without new members, because the node's lock manager stopped by
-// itself after it had started Seq. Where Seq is not the newest change, one is under way
-// already. Value: nil.
+// Again begins a change with the same members, because the node's lock manager halted on its own
+// after it had started Seq. It has no effect if Seq is not the latest change, because another
+// change is then already in progress. The result is nil.
 type Again struct {
 	Member
 	Seq uint64 `json:"seq"`
 	Why string `json:"why"`
 }
 
-// Replayed tells of a journal's replay, for people. Value: nil.
+// Replayed records a journal replay, for display to operators. The result is nil.
 type Replayed struct {
 	Member
 	Journal int       `json:"journal"`
@@ -194,7 +195,7 @@ func (Again) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Lockspace, kindAg
 // FSMKind implements fsm.Command.
 func (Replayed) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Lockspace, kindReplayed, 1 }
 
-// MaxName is the length of a lockspace's name in bytes (DLM_LOCKSPACE_LEN).
+// MaxName is the maximum length of a lockspace name in bytes (DLM_LOCKSPACE_LEN).
 const MaxName = 64
 
 // Validate implements fsm.Validator.
@@ -213,7 +214,7 @@ func validName(name string, most int) error {
 	return nil
 }
 
-// maxJournal is more than any gfs2 has in use.
+// maxJournal is an upper bound on the journal numbers that any gfs2 filesystem uses.
 const maxJournal = 4096
 
 // Validate implements fsm.Validator.
@@ -224,28 +225,28 @@ func (c *Replayed) Validate() error {
 	return c.Member.Validate()
 }
 
-// Members is what this machine needs of machine 1, inside the same Apply.
+// Members is the part of sub-machine 1 (members) that this sub-machine reads during Apply.
 type Members interface {
-	// Host is the node number of an active member in its incarnation.
+	// Host returns the node number and the incarnation of an active member.
 	Host(node string) (index int, incarnation uint64, ok bool)
 }
 
-// Fences is what this machine needs of machine 2.
+// Fences is the part of sub-machine 2 (fence) that this sub-machine reads.
 type Fences interface {
-	AnyOpen() bool // an eviction without Fenced
+	AnyOpen() bool // reports whether any eviction is still waiting for Fenced
 }
 
-// Machine is sub-machine 5. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 5. It has no mutex of its own, because fsm.FSM holds one.
 type Machine struct {
 	s       *State
 	members Members
 	fences  Fences
 }
 
-// New makes the machine with empty state.
+// New returns a Machine with empty state.
 func New(m Members, f Fences) *Machine { return &Machine{s: newState(), members: m, fences: f} }
 
-// State is a deep copy; call it inside fsm.FSM.View.
+// State returns a deep copy of the state. It must be called inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 
 // ID implements fsm.Machine.
@@ -334,7 +335,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	return nil, fmt.Errorf("lockspace: command %T has no handler", cmd)
 }
 
-// find gives the lockspace and the node's membership, nil if it has none.
+// find returns the lockspace and the node's membership in it. Each is nil if it does not exist.
 func (m *Machine) find(op string, c *Member) (*Space, *Node, error) {
 	_, inc, ok := m.members.Host(c.Node)
 	if !ok || inc != c.Incarnation {
@@ -371,7 +372,8 @@ func (m *Machine) join(index uint64, c *Join) (any, error) {
 	return *sp.Clone(), nil
 }
 
-// newID is what dlm_controld gives a lockspace, so that its tools show the same number.
+// newID returns the ID that dlm_controld would assign to the lockspace, so that its tools show the
+// same number. The ID is incremented if it is already in use.
 func (m *Machine) newID(name string) uint32 {
 	id := crc32.ChecksumIEEE([]byte("dlm:ls:" + name + "\x00"))
 	for slices.ContainsFunc(slices.Collect(maps.Values(m.s.Spaces)), func(s *Space) bool { return s.ID == id }) {
@@ -380,7 +382,7 @@ func (m *Machine) newID(name string) uint32 {
 	return id
 }
 
-// out takes a node out of a lockspace.
+// out removes a node from a lockspace.
 func (m *Machine) out(index uint64, sp *Space, node string, failed bool) {
 	n, why := sp.Nodes[node], " left"
 	if failed {
@@ -402,7 +404,7 @@ func (m *Machine) change(index uint64, sp *Space, why string) {
 	m.settle(index, sp)
 }
 
-// settle lets a change start when nothing is in its way.
+// settle starts a change once all members have stopped and no fence is open.
 func (m *Machine) settle(index uint64, sp *Space) {
 	if sp.Started != 0 || m.fences.AnyOpen() && !fault.Off(fault.LockspaceWaitsForFence) {
 		return
@@ -415,11 +417,11 @@ func (m *Machine) settle(index uint64, sp *Space) {
 	sp.Started = index
 }
 
-// prune forgets who is gone everywhere.
+// prune drops the former members whose departure every member has processed.
 func (s *Space) prune() {
 	s.Gone = slices.DeleteFunc(s.Gone, func(g Gone) bool {
 		for _, n := range s.Nodes {
-			// Who joined later never had it as a member.
+			// A node that joined later never saw the departed node as a member.
 			if n.Joined <= g.Seq && n.Running < g.Seq {
 				return false
 			}
@@ -427,12 +429,12 @@ func (s *Space) prune() {
 		return true
 	})
 	if len(s.Gone) == 0 {
-		s.Gone = nil // one form of nothing, also after a snapshot
+		s.Gone = nil // so that the state is the same after restoring a snapshot
 	}
 }
 
-// NodeChanged implements fsm.NodeWatcher: a node that is lost is in no lockspace any more, and
-// when its fence is closed the changes start that waited for it.
+// NodeChanged implements fsm.NodeWatcher. It removes a lost node from all lockspaces. When the
+// node's fence is closed, it starts the changes that were waiting for the fence.
 func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	for _, name := range m.s.Names() {
 		sp := m.s.Spaces[name]
@@ -462,7 +464,7 @@ func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	return "", ""
 }
 
-// Of lists the lockspaces of a node.
+// Of returns the names of the lockspaces of which node is a member.
 func (m *Machine) Of(node string) (names []string) {
 	for _, name := range m.s.Names() {
 		if m.s.Spaces[name].Nodes[node] != nil {
