@@ -1,14 +1,15 @@
-// Package kctl drives the lock manager of the Linux kernel (fs/dlm) in the place of
-// dlm_controld: through configfs for who is where, through sysfs for what each lockspace
-// does, through uevents for what its users want. dlm/control says what is to be done.
+// Package kctl drives the Linux kernel's lock manager (fs/dlm) in place of dlm_controld. It
+// configures node addresses and members through configfs, controls each lockspace through sysfs,
+// and receives open and close requests as uevents. Package dlm/control decides what to do.
 //
-//	/sys/kernel/config/dlm/cluster/comms/ID/{nodeid,addr,local}          where nodes are
-//	/sys/kernel/config/dlm/cluster/spaces/LS/nodes/ID/{nodeid,weight}    members of the next start
-//	/sys/kernel/dlm/LS/{id,nodir,control,event_done,recover_status}      the lockspace
+//	/sys/kernel/config/dlm/cluster/comms/ID/{nodeid,addr,local}        node addresses
+//	/sys/kernel/config/dlm/cluster/spaces/LS/nodes/ID/{nodeid,weight}  members at the next start
+//	/sys/kernel/dlm/LS/{id,nodir,control,event_done,recover_status}    the lockspace
 //
-// A small process holds what the kernel must not lose when our worker ends: Keeper.
+// A small keeper process holds the file descriptors that must stay open when the locks worker
+// exits; see Keep.
 //
-// node/locks uses it.
+// Package node/locks uses kctl.
 package kctl
 
 import (
@@ -40,12 +41,11 @@ const (
 	sysfs    = "/sys/kernel/dlm"
 )
 
-// ErrNone is a machine whose kernel has no lock manager, or none for us.
+// ErrNone means that the kernel has no lock manager, or that this node cannot use it.
 var ErrNone = errors.New("no lock manager of the kernel")
 
-// Usable loads the lock manager and tells whether this process may drive it: ErrNone with
-// the reason where it may not. The kernel speaks to other nodes in the first network
-// namespace only.
+// Usable loads the dlm module and checks that this process may drive it. If not, it returns ErrNone
+// with the reason. The kernel communicates with other nodes only in the initial network namespace.
 func Usable() error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("%w: only root may drive it", ErrNone)
@@ -73,12 +73,12 @@ func Usable() error {
 	return nil
 }
 
-// Lockspaces are those that the kernel has, by name.
+// Lockspaces returns the names of the kernel's lockspaces.
 func Lockspaces() ([]string, error) { return names(sysfs) }
 
-// Open prepares the lock manager for a cluster. Without lockspaces, what an earlier
-// program left is taken away first, but for the address of this node: who mounts in that
-// moment would find none, and Linux 6.12 does not survive that.
+// Open prepares the kernel's lock manager for a cluster. If no lockspace exists, it first removes
+// the configuration that an earlier process left behind. It keeps this node's own address, because
+// a concurrent mount would otherwise find no local address, which crashes Linux 6.12.
 func Open(cluster string) (*Kernel, error) {
 	k := &Kernel{cluster: filepath.Join(configfs, "dlm/cluster"), spaces: sysfs}
 	have, err := Lockspaces()
@@ -96,7 +96,7 @@ func Open(cluster string) (*Kernel, error) {
 	}
 	for _, o := range [][2]string{
 		{"cluster_name", cluster},
-		{"recover_callbacks", "1"}, // gfs2 then gives out journals and replays them by itself
+		{"recover_callbacks", "1"}, // makes gfs2 assign and replay journals on its own
 		{"log_info", "1"},
 	} {
 		if err := write(filepath.Join(k.cluster, o[0]), []byte(o[1])); err != nil && (o[0] != "log_info" || !errors.Is(err, fs.ErrNotExist)) {
@@ -106,7 +106,7 @@ func Open(cluster string) (*Kernel, error) {
 	return k, nil
 }
 
-// Self is this node as the lock manager knows it.
+// Self returns the ID and address that the lock manager has for the local node.
 func (k *Kernel) Self() (id int, addr netip.Addr, ok bool) {
 	have, err := k.Comms()
 	if err != nil {
@@ -121,7 +121,7 @@ func (k *Kernel) Self() (id int, addr netip.Addr, ok bool) {
 		if err != nil {
 			continue
 		}
-		// "AF_INET 192.0.2.1", a line for each address.
+		// The file has one line for each address, such as "AF_INET 192.0.2.1".
 		f := strings.Fields(string(list))
 		if len(f) != 2 {
 			continue
@@ -133,7 +133,8 @@ func (k *Kernel) Self() (id int, addr netip.Addr, ok bool) {
 	return 0, netip.Addr{}, false
 }
 
-// ours is the folder of this node's address, if what is there was made for the cluster.
+// ours returns the configfs directory of this node's address, or "" if there is none or the
+// existing configuration is for another cluster.
 func (k *Kernel) ours(cluster string) string {
 	name, err := os.ReadFile(filepath.Join(k.cluster, "cluster_name"))
 	id, _, ok := k.Self()
@@ -143,7 +144,7 @@ func (k *Kernel) ours(cluster string) string {
 	return k.comm(id)
 }
 
-// clear takes everything away, or everything but the folder keep.
+// clear removes the whole configuration, except for the directory keep if that is not "".
 func (k *Kernel) clear(keep string) error {
 	ps := []string{"spaces/*/nodes/*", "spaces/*", "comms/*"}
 	if keep == "" {
@@ -166,7 +167,7 @@ func (k *Kernel) clear(keep string) error {
 	return nil
 }
 
-// names lists the folders in dir; none if it does not exist.
+// names returns the subdirectories of dir, or nil if dir does not exist.
 func names(dir string) ([]string, error) {
 	es, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -193,7 +194,7 @@ func ids(dir string) ([]int, error) {
 	return out, err
 }
 
-// write gives the kernel a value, whole and at once.
+// write passes a value to the kernel in a single write.
 func write(path string, b []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -203,7 +204,7 @@ func write(path string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// rmdir takes away a folder of configfs, with what the kernel put into it.
+// rmdir removes a configfs directory, including the entries that the kernel created in it.
 func rmdir(path string) error {
 	if err := unix.Rmdir(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return &fs.PathError{Op: "rmdir", Path: path, Err: err}
@@ -217,7 +218,7 @@ func (k *Kernel) member(space string, id int) string {
 	return filepath.Join(k.cluster, "spaces", space, "nodes", strconv.Itoa(id))
 }
 
-// tell writes to a lockspace; one that is gone needs nothing.
+// tell writes to a sysfs file of a lockspace. It is not an error if the lockspace no longer exists.
 func (k *Kernel) tell(space, file, value string) error {
 	err := write(filepath.Join(k.spaces, space, file), []byte(value))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) {
@@ -250,7 +251,7 @@ func (k *Kernel) AddComm(id int, addr netip.Addr, self bool) error {
 	return nil
 }
 
-// sockaddr is a struct sockaddr_storage with port 0.
+// sockaddr returns the address as a struct sockaddr_storage with port 0.
 func sockaddr(a netip.Addr) []byte {
 	b := make([]byte, 128)
 	if a = a.Unmap(); a.Is4() {
@@ -294,8 +295,8 @@ func (k *Kernel) Start(space string, id uint32) error {
 // Stop implements control.Kernel.
 func (k *Kernel) Stop(space string) error { return k.tell(space, "control", "0") }
 
-// Bits of recover_status (fs/dlm/dlm_internal.h). That all nodes are done stands only in the
-// one with the lowest number.
+// Bits of recover_status (fs/dlm/dlm_internal.h). The bit that means that all nodes are done is set
+// only on the node with the lowest ID.
 const (
 	statusNodes = 0x01 // DLM_RS_NODES
 	statusDone  = 0x40 // DLM_RS_DONE

@@ -20,17 +20,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
-// Owner says for whom the kernel's lock manager is kept.
+// Owner identifies the keeper process and the node for which it holds the kernel's lock manager.
 type Owner struct {
 	PID    int    `json:"pid"`
 	RunDir string `json:"run_dir"` // of the node
 }
 
-// Keep is the keeper: it holds /dev/dlm-monitor open, without which the kernel stops every
-// lockspace for good (fs/dlm/user.c), and the socket on which the kernel says what the
-// users of lockspaces want, so that nothing of that is lost while a worker is replaced. It
-// does nothing else, so there is nothing to upgrade in it. It ends with ctx, or when its
-// owner says that nothing is left to keep.
+// Keep runs the keeper. The keeper holds /dev/dlm-monitor open, because the kernel permanently
+// stops every lockspace when that device is closed (fs/dlm/user.c). It also holds the uevent socket
+// on which the kernel reports requests to open and close lockspaces, so that no request is lost
+// while a worker is replaced. The keeper does nothing else, so it never needs an upgrade. Keep
+// returns when ctx is done, or when its owner calls Release.
 func Keep(ctx context.Context, runDir string) error {
 	sockets, err := listenAsKeeper(keeperName)
 	if err != nil {
@@ -57,7 +57,8 @@ func Keep(ctx context.Context, runDir string) error {
 	return nil
 }
 
-// serve tells whether the keeper was sent home.
+// serve passes the uevent socket to a client, and reports whether the client requested that the
+// keeper exit.
 func serve(c *net.UnixConn, hello []byte, events int) bool {
 	if !sockname.IsRoot(c) {
 		return false
@@ -71,9 +72,10 @@ func serve(c *net.UnixConn, hello []byte, events int) bool {
 	return string(b[:n]) == "end"
 }
 
-// Hold asks the keeper for the kernel's events, and starts it with start if there is none.
-// fresh: it was started now, so whatever the kernel did before was nobody's.
-// ErrNone where it keeps the lock manager for another node of this machine.
+// Hold obtains the kernel's event socket from the keeper, and calls start if no keeper is running.
+// The result fresh is true if the keeper was just started, which means that the kernel's lock
+// manager was unattended before. Hold returns ErrNone if the keeper belongs to another node on this
+// host.
 func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, fresh bool, err error) {
 	for try := range 100 {
 		ev, err = ask(runDir)
@@ -125,7 +127,7 @@ func ask(runDir string) (*Events, error) {
 	return &Events{f}, nil
 }
 
-// Release sends the keeper home: there is no lockspace any more.
+// Release makes the keeper exit. It is called when no lockspace is left.
 func Release() error {
 	c, err := dialKeeper(keeperName)
 	if err != nil {
@@ -146,33 +148,33 @@ func release(c net.Conn) error {
 	return err
 }
 
-// Events is what the users of lockspaces want.
+// Events is the stream of kernel events about lockspaces and gfs2 filesystems.
 type Events struct{ f *os.File }
 
-// Event is what the kernel says. Of a lockspace it is a wish that waits for
-// control.Kernel.Answer.
+// Event is a kernel uevent. A lockspace event is a request that blocks until control.Kernel.Answer
+// is called.
 type Event struct {
 	Kind  EventKind
-	Space string // of gfs2: its lock table, CLUSTER:LOCKSPACE
-	// Journal that was replayed, and whether it was brought to an end.
+	Space string // for gfs2 events: the lock table, CLUSTER:LOCKSPACE
+	// Journal is the journal that was replayed, and Done is true if the replay succeeded.
 	Journal int
 	Done    bool
 }
 
-// EventKind is what an Event is about.
+// EventKind is the kind of an Event.
 type EventKind int
 
 // The kinds.
 const (
-	Opens     EventKind = iota + 1 // somebody opens a lockspace
-	Closes                         // or closes it
+	Opens     EventKind = iota + 1 // a lockspace is being opened
+	Closes                         // a lockspace is being closed
 	Replayed                       // gfs2 has replayed a journal
-	Withdrawn                      // gfs2 has given up a filesystem after an error
-	Unmounted                      // gfs2 has let go of a filesystem
+	Withdrawn                      // gfs2 has withdrawn from a filesystem after an error
+	Unmounted                      // gfs2 has released a filesystem
 )
 
-// Next waits for the oldest event and leaves it there until Done: who is killed meanwhile
-// has lost nothing. It ends with an error when Close is called.
+// Next waits for the oldest event and returns it. The event stays queued until Done is called, so
+// it is not lost if the process is killed in between. Next returns an error when Close is called.
 func (e *Events) Next() (Event, error) {
 	for {
 		b, err := e.recv(unix.MSG_PEEK)
@@ -188,7 +190,7 @@ func (e *Events) Next() (Event, error) {
 	}
 }
 
-// Done takes the event of the last Next away.
+// Done removes the event that the last Next returned.
 func (e *Events) Done() error {
 	_, err := e.recv(0)
 	return err
@@ -212,11 +214,11 @@ func (e *Events) recv(flags int) ([]byte, error) {
 	return b[:n], nil
 }
 
-// Close ends Next; the keeper has the socket still.
+// Close makes Next return. The keeper still holds the socket.
 func (e *Events) Close() error { return e.f.Close() }
 
-// parseEvent reads "online@/kernel/dlm/LS", "offline@…", "change@/fs/gfs2/TABLE", "offline@…"
-// and "remove@…", each with variables behind it.
+// parseEvent parses the uevents "online@/kernel/dlm/LS", "offline@…", "change@/fs/gfs2/TABLE",
+// "offline@…" and "remove@…", each of which is followed by its variables.
 func parseEvent(b []byte) (Event, bool) {
 	head, vars, _ := bytes.Cut(b, []byte{0})
 	what, path, _ := strings.Cut(string(head), "@")
@@ -250,9 +252,9 @@ func parseEvent(b []byte) (Event, bool) {
 	return Event{}, false
 }
 
-// filter lets the events through that parseEvent knows, and few others. What begins with a
-// word of 6 letters, "online@", "change@" or "remove@", has its path at 7, one of 7 letters at 8:
-// "/kernel/dlm/" or "/fs/gfs2/".
+// filter is a BPF program that accepts the events that parseEvent knows, and few others. It matches
+// the paths "/kernel/dlm/" and "/fs/gfs2/". The path starts at offset 7 after a 6-letter action
+// ("online@", "change@" or "remove@"), and at offset 8 after a 7-letter action.
 var filter = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 8, Size: 4},
 	bpf.JumpIf{Cond: bpf.JumpEqual, Val: 0x66732f67, SkipTrue: 7}, // "fs/g"
@@ -266,8 +268,8 @@ var filter = []bpf.Instruction{
 	bpf.RetConstant{Val: 1 << 16},
 }
 
-// uevents is a socket that gets the events of lockspaces, and no others: nobody may read it
-// for a while.
+// uevents returns a netlink socket that receives only lockspace and gfs2 events. The filter is
+// needed because the socket may go unread for a while.
 func uevents() (int, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_KOBJECT_UEVENT)
 	if err != nil {
@@ -291,8 +293,8 @@ func uevents() (int, error) {
 	return fd, nil
 }
 
-// Device opens a device of the lock manager: dlm-control, dlm-monitor, dlm_plock. Without
-// udev there may be no node.
+// Device opens a device of the lock manager: dlm-control, dlm-monitor or dlm_plock. It creates the
+// device node if that is missing, which can happen without udev.
 func Device(name string) (*os.File, error) {
 	for _, p := range []string{"/dev/misc/" + name, "/dev/" + name} {
 		if f, err := os.OpenFile(p, os.O_RDWR, 0); err == nil || !errors.Is(err, fs.ErrNotExist) {
