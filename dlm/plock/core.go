@@ -7,40 +7,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Kind of a Message.
+// Kind is the kind of a Message.
 type Kind uint8
 
-// The kinds, as on the wire: only ever appended.
+// The message kinds, with their wire values. The list is append-only.
 const (
-	Begin   Kind = iota + 1 // member → master: forget what I said, my locks follow
-	Claim                   // a lock that I have
-	Claimed                 // those were all
-	Request                 // what my kernel asks for
+	Begin   Kind = iota + 1 // member → master: discard my earlier state; my locks follow
+	Claim                   // member → master: a lock that the member holds
+	Claimed                 // member → master: all claims have been sent
+	Request                 // member → master: a request from the member's kernel
 	Answer                  // master → member
 )
 
-// Message goes between a member and the master of a lockspace, in order.
+// Message is sent between a member and the master of a lockspace. Messages are delivered in order.
 type Message struct {
 	Kind Kind
-	Seq  uint64 // change of the lockspace under which it counts
-	Info        // of Begin and Claimed only Space
+	Seq  uint64 // the lockspace change in which the message is valid
+	Info        // Begin and Claimed use only Space
 }
 
-// Epoch is a started change of a lockspace.
+// Epoch is a lockspace membership change that has been started.
 type Epoch struct {
-	Space uint32 // its id
+	Space uint32 // lockspace ID
 	Seq   uint64
 	Nodes []int32 // sorted; the first is the master
 }
 
-// Out is what a Core wants done.
+// Out is a message that the caller of a Core must deliver.
 type Out struct {
-	To      int32 // node, which may be this one; 0: the kernel gets Message.Info
+	To      int32 // destination node, possibly this one; 0 sends Message.Info to the kernel
 	Message Message
 }
 
-// Core keeps the POSIX locks of one node, and decides for the lockspaces that it masters.
-// Every call appends to what Take returns. It is not safe for concurrent use.
+// Core tracks the POSIX locks of one node, and grants locks for the lockspaces that the node
+// masters. Calls queue their output for Take. Core is not safe for concurrent use.
 type Core struct {
 	me     int32
 	spaces map[uint32]*space
@@ -49,24 +49,24 @@ type Core struct {
 
 type space struct {
 	Epoch
-	live bool // locks are granted; else the lockspace stands still
+	live bool // locks are being granted; false while the lockspace is stopped
 
-	// As a member.
-	own  map[uint64]file // granted to this node, by inode
-	asks []Info          // of the kernel, without an answer, oldest first
+	// State as a member.
+	own  map[uint64]file // locks granted to this node, by inode
+	asks []Info          // unanswered kernel requests, oldest first
 
-	// As the master.
+	// State as the master.
 	all     map[uint64]file
-	waits   []Info              // for a lock, oldest first
-	claims  map[int32][]Info    // being told
-	claimed map[int32]bool      // told
-	held    map[int32][]Message // requests that came before everybody had told, or of a later epoch
+	waits   []Info              // blocked lock requests, oldest first
+	claims  map[int32][]Info    // claims that are still being received, by node
+	claimed map[int32]bool      // nodes whose claims are complete
+	held    map[int32][]Message // received before all claims were complete, or for a later epoch
 }
 
-// NewCore makes the core of the node with the DLM nodeid me.
+// NewCore returns the Core for the node whose DLM nodeid is me.
 func NewCore(me int32) *Core { return &Core{me: me, spaces: map[uint32]*space{}} }
 
-// Take returns what is to be done since the last call, in order.
+// Take returns the output that was queued since the last call, in order.
 func (c *Core) Take() []Out {
 	out := c.out
 	c.out = nil
@@ -89,31 +89,32 @@ func (c *Core) send(to int32, k Kind, s *space, i Info) {
 	c.out = append(c.out, Out{to, Message{k, s.Seq, i}})
 }
 
-// Halt stops a lockspace: nothing is granted before the next Start.
+// Halt stops a lockspace. No locks are granted until the next Start.
 func (c *Core) Halt(id uint32) {
 	if s := c.spaces[id]; s != nil {
 		s.live = false
 	}
 }
 
-// Record is a line of what a node must know again after its process was replaced: the
-// kernel does not ask twice, and tells nobody who has which lock.
+// Record is a journal entry from which a new process restores the node's state. The journal is
+// needed because the kernel neither repeats a request nor reports which locks are held.
 type Record struct {
 	Kind RecordKind
 	Info
 }
 
-// RecordKind is what a Record says.
+// RecordKind is the kind of a Record.
 type RecordKind uint8
 
 // The kinds.
 const (
-	Asked    RecordKind = 'a' // by the kernel
+	Asked    RecordKind = 'a' // a request from the kernel
 	Answered RecordKind = 'w'
-	Owned    RecordKind = 'o' // a lock, without how it came
+	Owned    RecordKind = 'o' // a held lock, without its history
 )
 
-// Restore takes a record of the process before, in order, ahead of the first Start.
+// Restore applies a record that the previous process wrote. Records must be restored in order,
+// before the first Start.
 func (c *Core) Restore(r Record) {
 	s := c.space(r.Space)
 	switch r.Kind {
@@ -127,7 +128,7 @@ func (c *Core) Restore(r Record) {
 	c.out = nil
 }
 
-// Records are what Restore needs to make the same of an empty core.
+// Records returns the records from which Restore can rebuild this node's state in an empty Core.
 func (c *Core) Records() []Record {
 	var out []Record
 	for _, id := range slices.Sorted(maps.Keys(c.spaces)) {
@@ -142,7 +143,7 @@ func (c *Core) Records() []Record {
 	return out
 }
 
-// locks are those of this node.
+// locks returns the locks that this node holds.
 func (s *space) locks() (out []Info) {
 	for _, inode := range slices.Sorted(maps.Keys(s.own)) {
 		for _, r := range s.own[inode] {
@@ -152,8 +153,8 @@ func (s *space) locks() (out []Info) {
 	return out
 }
 
-// List is the locks of a lockspace as far as this node knows them: all as the master, else
-// its own; and who waits here.
+// List returns the locks and waiting requests of a lockspace that this node knows. The master knows
+// those of all nodes, and other nodes know only their own.
 func (c *Core) List(id uint32) (locks, waits []Info) {
 	s := c.spaces[id]
 	if s == nil {
@@ -177,10 +178,10 @@ func (c *Core) List(id uint32) (locks, waits []Info) {
 	return locks, waits
 }
 
-// Forget ends a lockspace that this node has left.
+// Forget discards a lockspace that this node has left.
 func (c *Core) Forget(id uint32) { delete(c.spaces, id) }
 
-// Start goes on under a new epoch.
+// Start resumes a lockspace in a new epoch.
 func (c *Core) Start(e Epoch) {
 	s := c.space(e.Space)
 	s.Epoch, s.live = e, true
@@ -195,7 +196,7 @@ func (c *Core) Start(e Epoch) {
 	}
 }
 
-// introduce tells the master what we have and what we wait for.
+// introduce sends this node's locks and pending requests to the master.
 func (c *Core) introduce(s *space) {
 	c.send(s.master(), Begin, s, Info{})
 	for _, i := range s.locks() {
@@ -207,9 +208,9 @@ func (c *Core) introduce(s *space) {
 	}
 }
 
-// Reconnected is a new stream to a node: what was on the way to it and back is lost. The
-// node says all of it again; an answer to what it said before must not reach it any more,
-// for what it claims now is without that.
+// Reconnected handles a new stream to a node. Messages that were in flight in either direction are
+// lost, so the member resends its whole state. Answers to its earlier requests must no longer reach
+// it, because its new claims do not include those grants.
 func (c *Core) Reconnected(node int32) {
 	for _, id := range slices.Sorted(maps.Keys(c.spaces)) {
 		s := c.spaces[id]
@@ -222,7 +223,7 @@ func (c *Core) Reconnected(node int32) {
 	}
 }
 
-// Ask is a request of this node's kernel.
+// Ask handles a request from this node's kernel.
 func (c *Core) Ask(i Info) {
 	i.Node = c.me
 	s := c.space(i.Space)
@@ -232,10 +233,11 @@ func (c *Core) Ask(i Info) {
 	c.ask(s, i)
 }
 
-// giveUp takes a lock back that is waited for in a lockspace that stands still, perhaps for as
-// long as a fence takes: whoever waits shall die when it is killed. Nothing can grant the lock
-// before the next Start, which does not ask for it any more. The kernel takes answers to requests
-// that do not wait in the order in which it sent them, so with an older one this one has to wait.
+// giveUp cancels a waiting lock request locally while the lockspace is stopped, and reports whether
+// it did. A stop can last as long as a fence, and a waiting process must still exit when it is
+// killed. This is safe because nothing can grant the lock before the next Start, which no longer
+// requests it. The kernel expects the answers to non-waiting requests in the order in which it sent
+// them, so the cancellation has to wait if an older such request is pending.
 func (c *Core) giveUp(s *space, i Info) bool {
 	at := slices.IndexFunc(s.asks, func(a Info) bool { return i.cancels(&a) })
 	if at < 0 || slices.ContainsFunc(s.asks, func(a Info) bool { return !a.Wait }) {
@@ -249,7 +251,7 @@ func (c *Core) giveUp(s *space, i Info) bool {
 func (c *Core) ask(s *space, i Info) {
 	i.Node = c.me
 	if i.Op == OpUnlock {
-		// It cannot fail, and from now on this node must not claim the lock any more.
+		// An unlock cannot fail, and this node must not claim the lock from now on.
 		s.own[i.Inode] = s.own[i.Inode].clear(i.owner(), i.Start, i.End)
 		if i.Close {
 			s.asks = slices.DeleteFunc(s.asks, func(a Info) bool { return a.Wait && a.Op == OpLock && a.Inode == i.Inode && a.owner() == i.owner() })
@@ -266,7 +268,7 @@ func (c *Core) ask(s *space, i Info) {
 	}
 }
 
-// Receive is a message of a node, which may be this one.
+// Receive handles a message from a node, which may be this node.
 func (c *Core) Receive(from int32, m Message) {
 	s := c.space(m.Space)
 	switch {
@@ -275,9 +277,9 @@ func (c *Core) Receive(from int32, m Message) {
 			c.answered(s, m.Info)
 		}
 		return
-	case m.Seq < s.Seq: // its sender tells it again, or is gone
+	case m.Seq < s.Seq: // stale: the sender will resend it, or has left
 		return
-	case m.Seq > s.Seq: // we are behind
+	case m.Seq > s.Seq: // this node has not started that epoch yet
 		if m.Kind == Begin {
 			delete(s.held, from)
 		}
@@ -304,8 +306,9 @@ func (c *Core) Receive(from int32, m Message) {
 	}
 }
 
-// claimed puts what a node has said in the place of what was known of it. Within an epoch
-// that is never more: a node has a lock only after the master gave it.
+// claimed replaces the locks recorded for a node with the node's claims. Within an epoch, the
+// claims never exceed the recorded locks, because a node holds a lock only after the master has
+// granted it.
 func (c *Core) claimed(s *space, from int32) {
 	for inode, f := range s.all {
 		s.all[inode] = slices.DeleteFunc(f, func(r Range) bool { return r.Owner.Node == from })
@@ -330,7 +333,7 @@ func (c *Core) claimed(s *space, from int32) {
 	c.grant(s)
 }
 
-// decide is the master's part.
+// decide handles a request on the master.
 func (c *Core) decide(s *space, from int32, i Info) {
 	i.Node = from
 	f := s.all[i.Inode]
@@ -354,7 +357,7 @@ func (c *Core) decide(s *space, from int32, i Info) {
 		case f.conflict(&r) == nil:
 			s.all[i.Inode] = f.set(r)
 			c.send(from, Answer, s, i)
-			c.grant(s) // a lock that became weaker, too
+			c.grant(s) // a downgrade may unblock waiters
 		case i.Wait:
 			s.waits = append(s.waits, i)
 		default:
@@ -378,7 +381,7 @@ func (c *Core) decide(s *space, from int32, i Info) {
 	}
 }
 
-// grant gives locks to who waited for them, the oldest first.
+// grant grants the waiting requests that no longer conflict, oldest first.
 func (c *Core) grant(s *space) {
 	s.waits = slices.DeleteFunc(s.waits, func(i Info) bool {
 		r := i.lock()
@@ -391,16 +394,16 @@ func (c *Core) grant(s *space) {
 	})
 }
 
-// answered hands an answer to the kernel.
+// answered passes the master's answer to the kernel.
 func (c *Core) answered(s *space, i Info) {
 	at := slices.IndexFunc(s.asks, func(a Info) bool {
-		if a.Op == OpGet && i.Op == OpGet { // the answer describes another lock
+		if a.Op == OpGet && i.Op == OpGet { // the answer describes the conflicting lock
 			return a.Inode == i.Inode && a.Owner == i.Owner
 		}
 		return a.same(i)
 	})
 	if at < 0 {
-		return // given up meanwhile
+		return // the request was canceled meanwhile
 	}
 	s.asks = slices.Delete(s.asks, at, at+1)
 	switch {

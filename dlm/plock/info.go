@@ -1,5 +1,6 @@
-// struct dlm_plock_info of the kernel (include/uapi/linux/dlm_plock.h), version 1.2, in
-// host byte order. It travels between nodes as it is: all hosts of a gfs2 have one.
+// This file encodes the kernel's struct dlm_plock_info (include/uapi/linux/dlm_plock.h), version
+// 1.2, in host byte order. The structure is sent between nodes unchanged, so all hosts that mount
+// one gfs2 filesystem are assumed to have the same byte order.
 //
 //	 0            12     13  14   15    16   20     24  28    32      40     48   56     64
 //	+------------+------+---+----+-----+----+------+---+-----+-------+------+----+------+
@@ -21,17 +22,18 @@ const (
 	OpLock   = 1
 	OpUnlock = 2
 	OpGet    = 3
-	// OpCancel takes back a lock that is waited for; otherwise its Info is that of the lock.
-	// Linux 6.6 and newer send it for any signal to the process that waits. Result 0: the lock
-	// will not be granted any more. -ENOENT: it was, and the answer to the lock says so.
+	// OpCancel cancels a waiting lock request. The rest of its Info is that of the request. Linux
+	// 6.6 and later send it whenever the waiting process receives a signal. Result 0 means that the
+	// lock will not be granted. Result -ENOENT means that the lock has already been granted, as the
+	// answer to the lock request reports.
 	OpCancel = 4
 )
 
-// flagClose marks an unlock that comes from close(2): nobody waits for the answer, and
-// what the owner still waits for is given up.
+// flagClose marks an unlock that close(2) caused. The kernel does not wait for an answer, and the
+// owner's waiting requests are canceled.
 const flagClose = 1
 
-// Info is a request of the kernel, and its answer.
+// Info is a request from the kernel, or the answer to one.
 type Info struct {
 	Op     uint8
 	Ex     bool
@@ -39,7 +41,7 @@ type Info struct {
 	Close  bool
 	PID    uint32
 	Node   int32 // DLM nodeid of the owner
-	Result int32 // 0, or a negative errno; of OpGet: 1 there is a conflict, which the Info then describes
+	Result int32 // 0 or a negative errno; for OpGet, 1 means that Info describes a conflict
 	Space  uint32
 	Inode  uint64
 	Start  uint64
@@ -51,18 +53,18 @@ func (i *Info) owner() Owner { return Owner{i.Node, i.Owner} }
 
 func (i *Info) lock() Range { return Range{i.Start, i.End, i.Ex, i.owner(), i.PID} }
 
-// same tells whether two are the same request, whatever became of them.
+// same reports whether i and o are the same request, ignoring their results.
 func (i Info) same(o Info) bool {
 	i.Result, o.Result = 0, 0
 	return i == o
 }
 
-// cancels tells whether i takes back what w waits for.
+// cancels reports whether i cancels the waiting request w.
 func (i *Info) cancels(w *Info) bool {
 	return i.Op == OpCancel && w.Op == OpLock && w.Wait && i.PID == w.PID && i.Inode == w.Inode && i.lock() == w.lock()
 }
 
-// Append appends the kernel's form.
+// Append appends i to b in the kernel's format.
 func (i *Info) Append(b []byte) []byte {
 	ne := binary.NativeEndian
 	for _, v := range []uint32{1, 2, 0} {
@@ -89,7 +91,7 @@ func bit(b bool) byte {
 	return 0
 }
 
-// ParseInfo reads the kernel's form.
+// ParseInfo parses an Info in the kernel's format.
 func ParseInfo(b []byte) (Info, error) {
 	ne := binary.NativeEndian
 	if len(b) != InfoLen {

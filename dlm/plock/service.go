@@ -18,24 +18,24 @@ import (
 	"go.uber.org/zap"
 )
 
-// Options of NewService.
+// Options configures NewService.
 type Options struct {
 	Me     int32              // DLM nodeid
-	Device io.ReadWriteCloser // /dev/misc/dlm_plock: InfoLen bytes a call; Close ends a Read
-	// Journal is a file from which a later process goes on. It ends with the machine, as the
-	// locks do, so it is never synced.
+	Device io.ReadWriteCloser // /dev/misc/dlm_plock; InfoLen bytes per call; Close interrupts Read
+	// Journal is the file from which a later process restores the locks. Neither the file nor the
+	// locks survive a reboot, so the file is never synced.
 	Journal string
 	Listen  net.Listener
-	Server  *tls.Config // for connections of Listen that are not greeted yet
+	Server  *tls.Config // for connections from Listen that do not use TLS yet
 	Client  func(node string) *tls.Config
-	Peer    func(tls.ConnectionState) (node string, err error) // who called
-	Node    func(id int32) (name, addr string, ok bool)        // where another node listens
+	Peer    func(tls.ConnectionState) (node string, err error) // identifies the connecting node
+	Node    func(id int32) (name, addr string, ok bool)        // returns another node's listen address
 	ID      func(node string) (id int32, ok bool)
 	Log     *zap.Logger
 }
 
-// Service runs a Core between the kernel and the other nodes. Of two nodes the one with the
-// lower id dials. Close ends it.
+// Service connects a Core to the kernel and to the other nodes. In each pair of nodes, the node
+// with the lower ID dials. Close stops the service.
 type Service struct {
 	o      Options
 	ctx    context.Context
@@ -48,10 +48,10 @@ type Service struct {
 	written int64
 	streams map[int32]*stream
 	dials   map[int32]context.CancelFunc
-	spaces  map[uint32][]int32 // members
+	spaces  map[uint32][]int32 // member IDs, by lockspace ID
 }
 
-// NewService goes on from the journal, and begins to serve.
+// NewService restores the state from the journal and starts the service.
 func NewService(o Options) (*Service, error) {
 	s := &Service{o: o, core: NewCore(o.Me), streams: map[int32]*stream{}, dials: map[int32]context.CancelFunc{}, spaces: map[uint32][]int32{}}
 	b, err := os.ReadFile(o.Journal)
@@ -60,7 +60,7 @@ func NewService(o Options) (*Service, error) {
 	}
 	for r := range slices.Chunk(b, 1+InfoLen) {
 		if len(r) < 1+InfoLen {
-			break // it was killed while it wrote: nobody acted on that yet
+			break // torn write by a killed process; nothing has acted on it
 		}
 		i, err := ParseInfo(r[1:])
 		if err != nil {
@@ -77,7 +77,8 @@ func NewService(o Options) (*Service, error) {
 	return s, nil
 }
 
-// Close ends the service. The kernel keeps what it was given, the journal what that is.
+// Close stops the service. The kernel keeps the locks that it was granted, and the journal keeps
+// the record of them.
 func (s *Service) Close() error {
 	s.cancel()
 	err := errors.Join(s.o.Listen.Close(), s.o.Device.Close())
@@ -90,7 +91,7 @@ func (s *Service) Close() error {
 	return errors.Join(err, s.journal.Close())
 }
 
-// Start goes on under a started change of a lockspace.
+// Start resumes a lockspace in a new epoch.
 func (s *Service) Start(e Epoch) {
 	s.do(func(c *Core) {
 		s.spaces[e.Space] = e.Nodes
@@ -99,10 +100,10 @@ func (s *Service) Start(e Epoch) {
 	})
 }
 
-// Halt stops a lockspace: when it returns, nothing is granted here any more.
+// Halt stops a lockspace. After Halt returns, this node grants no more locks in it.
 func (s *Service) Halt(id uint32) { s.do(func(c *Core) { c.Halt(id) }) }
 
-// Forget ends a lockspace that this node has left.
+// Forget discards a lockspace that this node has left.
 func (s *Service) Forget(id uint32) {
 	s.do(func(c *Core) {
 		c.Forget(id)
@@ -111,13 +112,13 @@ func (s *Service) Forget(id uint32) {
 	})
 }
 
-// List is Core.List.
+// List returns the result of Core.List.
 func (s *Service) List(id uint32) (locks, waits []Info) {
 	s.do(func(c *Core) { locks, waits = c.List(id) })
 	return locks, waits
 }
 
-// do changes the core and carries out what follows.
+// do calls f on the core and delivers the resulting output.
 func (s *Service) do(f func(*Core)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,13 +132,13 @@ func (s *Service) do(f func(*Core)) {
 				s.core.Receive(s.o.Me, o.Message)
 			case s.streams[o.To] != nil:
 				s.streams[o.To].send(o.Message)
-			} // without a stream: Reconnected says it again
+			} // without a stream, Reconnected resends the state later
 		}
 	}
 }
 
-// answer tells the kernel. It is written down before: of two evils a process that waits for
-// ever is better than an answer that the kernel takes for another's.
+// answer writes an answer to the kernel. It journals the answer first, because a process that waits
+// indefinitely is less harmful than a repeated answer that the kernel matches to another request.
 func (s *Service) answer(i Info) {
 	s.record(Record{Answered, i})
 	if _, err := s.o.Device.Write(i.Append(nil)); err != nil {
@@ -145,7 +146,7 @@ func (s *Service) answer(i Info) {
 	}
 }
 
-// maxJournal is when the journal is written anew, in bytes.
+// maxJournal is the number of appended bytes after which the journal is compacted.
 const maxJournal = 4 << 20
 
 func (s *Service) record(r Record) {
@@ -159,7 +160,7 @@ func (s *Service) record(r Record) {
 	}
 }
 
-// compact begins a new journal with what is.
+// compact replaces the journal with one that contains only the current state.
 func (s *Service) compact() error {
 	var b []byte
 	for _, r := range s.core.Records() {
@@ -185,7 +186,7 @@ func (s *Service) compact() error {
 	return nil
 }
 
-// listen takes requests of the kernel.
+// listen reads requests from the kernel.
 func (s *Service) listen() {
 	b := make([]byte, InfoLen)
 	for {
@@ -205,7 +206,8 @@ func (s *Service) listen() {
 			continue
 		}
 		s.do(func(c *Core) {
-			// In this order: record may begin a new journal, which has only what the core knows.
+			// The order matters, because record may compact the journal, which keeps only what the
+			// core already knows.
 			c.Ask(i)
 			s.record(Record{Asked, i})
 		})
@@ -229,13 +231,13 @@ func (s *Service) pause(ctx context.Context) bool {
 //	+------+----------+------+-------+
 const frameLen = 16 + InfoLen
 
-// stream is the connection with a node.
+// stream is the connection to another node.
 type stream struct {
 	c    net.Conn
 	kick chan struct{}
 
 	mu  sync.Mutex
-	buf []byte // to be sent
+	buf []byte // queued output
 }
 
 func (st *stream) send(m Message) {
@@ -250,7 +252,7 @@ func (st *stream) send(m Message) {
 	}
 }
 
-// write sends what there is, all at once.
+// write sends all queued output in one batch each time it is woken, until done is closed.
 func (st *stream) write(done <-chan struct{}) {
 	var b []byte
 	for {
@@ -263,13 +265,13 @@ func (st *stream) write(done <-chan struct{}) {
 		b, st.buf = st.buf, b[:0]
 		st.mu.Unlock()
 		if _, err := st.c.Write(b); err != nil {
-			_ = st.c.Close() // the reader ends, too
+			_ = st.c.Close() // this also stops the reader
 			return
 		}
 	}
 }
 
-// talk serves a connection until it ends.
+// talk serves a connection until it is closed.
 func (s *Service) talk(id int32, c net.Conn) {
 	st := &stream{c: c, kick: make(chan struct{}, 1)}
 	done := make(chan struct{})
@@ -299,7 +301,7 @@ func (s *Service) talk(id int32, c net.Conn) {
 		ours := false
 		s.do(func(core *Core) {
 			if ours = s.streams[id] == st; !ours {
-				return // what an older stream brings late counts no more
+				return // ignore late messages from a replaced stream
 			}
 			if err != nil {
 				delete(s.streams, id)
@@ -359,7 +361,8 @@ func (s *Service) greet(c *tls.Conn) (int32, error) {
 	return id, nil
 }
 
-// reach keeps streams to the members with higher ids, and to nobody else; s.mu is held.
+// reach maintains outgoing connections to exactly those members that have a higher ID. The caller
+// must hold s.mu.
 func (s *Service) reach() {
 	want := map[int32]bool{}
 	for _, ns := range s.spaces {

@@ -1,10 +1,12 @@
-// Package plock keeps the POSIX locks (fcntl) of a gfs2 that several hosts have mounted.
-// The kernel hands them to user space (/dev/misc/dlm_plock); dlm_controld replicated each
-// of them to everybody. Here one node, the master, decides for a lockspace, and every node
-// remembers its own locks: after a change of the lockspace the master, the same or another,
-// learns them from their owners. Those of the dead have nobody who tells them.
+// Package plock manages the POSIX (fcntl) locks of a gfs2 filesystem that several hosts have
+// mounted. The kernel passes these locks to user space through /dev/misc/dlm_plock. Unlike
+// dlm_controld, which replicated every lock to all nodes, this package has one master node grant
+// the locks of a lockspace, and each node records its own locks. After a membership change, the
+// master, whether old or new, rebuilds the lock table from the owners. The locks of failed nodes
+// disappear because no node claims them.
 //
-// Core decides and is pure; Service runs it. DLM's changes are dlm/control's.
+// Core makes the decisions and is pure, and Service runs it. Package dlm/control handles the DLM
+// membership changes.
 package plock
 
 import (
@@ -12,13 +14,13 @@ import (
 	"slices"
 )
 
-// Owner of a lock: a process, or an open file (OFD lock), on a node.
+// Owner is the owner of a lock: a process, or an open file (OFD lock), on a node.
 type Owner struct {
 	Node int32
 	ID   uint64
 }
 
-// Range is a lock on the bytes Start to End of a file, both included.
+// Range is a lock on the bytes from Start to End of a file, inclusive.
 type Range struct {
 	Start, End uint64
 	Ex         bool // a write lock
@@ -28,11 +30,11 @@ type Range struct {
 
 func (r *Range) overlaps(start, end uint64) bool { return r.Start <= end && start <= r.End }
 
-// file has the locks of one inode, in no order. Those of one owner do not overlap.
+// file holds the locks of one inode, unordered. The locks of one owner do not overlap.
 type file []Range
 
-// conflict is a lock that keeps r away, nil if none does. Of several it is the one that
-// begins first, as fcntl(F_GETLK) of Linux gives it.
+// conflict returns a lock that conflicts with r, or nil. If there are several, it returns the one
+// with the lowest start, as fcntl(F_GETLK) does on Linux.
 func (f file) conflict(r *Range) *Range {
 	var out *Range
 	for i := range f {
@@ -44,7 +46,7 @@ func (f file) conflict(r *Range) *Range {
 	return out
 }
 
-// clear takes the bytes from an owner's locks and splits what is left.
+// clear removes a byte range from an owner's locks, and splits locks that extend beyond the range.
 func (f file) clear(o Owner, start, end uint64) file {
 	var rest []Range
 	f = slices.DeleteFunc(f, func(r Range) bool {
@@ -66,8 +68,8 @@ func (f file) clear(o Owner, start, end uint64) file {
 	return append(f, rest...)
 }
 
-// set gives an owner a lock in the place of what it had there. Neighbours of the same kind
-// become one, as F_GETLK shows them.
+// set adds a lock, which replaces the owner's existing locks in that range. Adjacent locks of the
+// same type are merged, as F_GETLK shows them.
 func (f file) set(r Range) file {
 	f = f.clear(r.Owner, r.Start, r.End)
 	f = slices.DeleteFunc(f, func(o Range) bool {
