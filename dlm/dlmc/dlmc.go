@@ -1,19 +1,19 @@
-// Package dlmc answers dlm_tool, and what else uses libdlmcontrol, in the place of
-// dlm_controld (protocol version 1.1, as libdlmcontrol.so.3 speaks it). A request and the
-// head of its answer are the same 96 bytes, in host byte order:
+// Package dlmc serves dlm_tool and other users of libdlmcontrol in place of dlm_controld. It
+// implements protocol version 1.1, as used by libdlmcontrol.so.3. A request and the header of its
+// reply have the same 96-byte layout, in host byte order:
 //
 //	 0       4       8       12      16      20      24              32              96
 //	+-------+-------+-------+-------+-------+-------+---------------+---------------+
 //	| magic |version|command|option |length | data  | 0             | name          |
 //	+-------+-------+-------+-------+-------+-------+---------------+---------------+
 //
-//	length  of head and what follows it
-//	data    result of an answer: a count, or a negative errno
-//	name    of the lockspace, or the argument; NUL-padded, not terminated
+//	length  size of the header and of the data that follows it
+//	data    result of a reply: a count, or a negative errno
+//	name    lockspace name or argument; NUL-padded, not necessarily NUL-terminated
 //
-// Questions come to the abstract socket dlmc_query_sock, orders to dlmc_sock.
+// Queries arrive on the abstract socket dlmc_query_sock, and commands on dlmc_sock.
 //
-// node/locks serves it.
+// Package node/locks runs the server.
 package dlmc
 
 import (
@@ -38,7 +38,7 @@ const (
 	version = 0x00010001
 	headLen = 96
 	nameLen = 64
-	// maxDump is DLMC_DUMP_SIZE: callers have room for no more.
+	// maxDump is DLMC_DUMP_SIZE, the size of the client's buffer for a dump.
 	maxDump = 1 << 20
 	// nodeLen and spaceLen are the sizes of struct dlmc_node and dlmc_lockspace.
 	nodeLen, spaceLen = 40, 140
@@ -58,7 +58,7 @@ const (
 	cmdDumpConfig     = 14
 )
 
-// Options of cmdLockspaceNodes: which change they mean.
+// Options of cmdLockspaceNodes, which select the membership change whose nodes are listed.
 const (
 	nodesAll     = 1
 	nodesMembers = 2
@@ -72,7 +72,7 @@ const (
 	flagFencing = 0x8
 )
 
-// Records of the status.
+// Record types in the status reply.
 const (
 	stateDaemon     = 1
 	stateDaemonNode = 2
@@ -84,16 +84,16 @@ const (
 	OrderSocket = "@dlmc_sock"
 )
 
-// Change is a change of the members of a lockspace.
+// Change is a membership change of a lockspace.
 type Change struct {
 	Seq                              uint64
 	Members, Joined, Removed, Failed int
-	Wait                             int // what it waits for: WaitFencing, or with Messages how many nodes
+	Wait                             int // WaitFencing, or the number of awaited nodes if Messages is set
 	Messages                         bool
 	Nodes                            []Node
 }
 
-// What a change can wait for.
+// Conditions that a change can wait for.
 const (
 	WaitQuorum  = 2
 	WaitFencing = 3
@@ -103,15 +103,16 @@ const (
 const (
 	Joining = 0x1
 	Leaving = 0x2
-	Stopped = 0x4 // the lock manager stands still
+	Stopped = 0x4 // the lock manager is stopped
 )
 
-// Lockspace is one that this host has.
+// Lockspace is a lockspace on this host.
 type Lockspace struct {
 	Name  string
 	ID    uint32
 	Flags uint32
-	// Done is the change that the host runs under, Next the one under way; nil without.
+	// Done is the change that is in effect on this host, and Next is the change in progress. Each
+	// is nil if there is none.
 	Done, Next *Change
 }
 
@@ -119,7 +120,7 @@ type Lockspace struct {
 type Node struct {
 	ID             int
 	Started        bool
-	Added, Removed uint64 // changes
+	Added, Removed uint64 // numbers of the changes that added and removed it
 	Failed         bool
 }
 
@@ -127,7 +128,7 @@ type Node struct {
 type Member struct {
 	ID      int
 	Member  bool
-	Fencing bool // it is lost and not fenced yet
+	Fencing bool // the node has failed and is not fenced yet
 }
 
 // Status is what "dlm_tool status" shows.
@@ -138,19 +139,20 @@ type Status struct {
 	Members []Member
 }
 
-// Source is who knows. Its methods are called by several goroutines.
+// Source supplies the data for replies. Its methods are called concurrently.
 type Source interface {
 	Status() Status
 	Lockspaces() []Lockspace
-	// Plocks lists the POSIX locks of a lockspace, a line each.
+	// Plocks returns the POSIX locks of a lockspace, one per line.
 	Plocks(space string) string
-	// Log is what happened lately.
+	// Log returns the recent log lines.
 	Log() string
-	// FenceAck is an operator's word that a node, by id or name, was reset.
+	// FenceAck submits an operator's manual confirmation that a node, given by ID or name, was
+	// reset.
 	FenceAck(node string)
 }
 
-// Serve answers until ctx ends.
+// Serve handles requests until ctx is done.
 func Serve(ctx context.Context, s Source) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -164,7 +166,7 @@ func Serve(ctx context.Context, s Source) error {
 		wg.Go(func() {
 			accept(ln, func(c *net.UnixConn) {
 				_ = c.SetDeadline(time.Now().Add(5 * time.Second))
-				_ = answer(c, s, a == OrderSocket) // whoever asked has gone
+				_ = answer(c, s, a == OrderSocket) // the client has disconnected
 			})
 		})
 	}
@@ -222,7 +224,7 @@ func (h *head) decode(b []byte) error {
 	return nil
 }
 
-// reply is the answer to h with a body.
+// reply returns the encoded reply to h, with the given result and body.
 func (h *head) reply(data int, body []byte) []byte {
 	le := binary.NativeEndian
 	b := make([]byte, headLen, headLen+len(body))
@@ -282,7 +284,7 @@ func answer(c *net.UnixConn, s Source, orders bool) error {
 	return err
 }
 
-// dump is the end of a text that is too long for the caller.
+// dump returns s, truncated at the front if it does not fit into the client's buffer.
 func dump(s string) []byte { return []byte(s[max(0, len(s)-maxDump+1):]) }
 
 func (h *head) lockspace(l *Lockspace) []byte {
@@ -304,7 +306,8 @@ func (h *head) lockspace(l *Lockspace) []byte {
 			switch {
 			case h.command == cmdNodeInfo && x.ID == int(h.data):
 				return h.reply(0, x.append(nil))
-			case h.command == cmdNodeInfo, h.option != nodesAll && x.Removed != 0, n == int(h.data): // data: room of the caller
+			// data is the client's capacity
+			case h.command == cmdNodeInfo, h.option != nodesAll && x.Removed != 0, n == int(h.data):
 				continue
 			}
 			body = x.append(body)
@@ -314,11 +317,11 @@ func (h *head) lockspace(l *Lockspace) []byte {
 	if h.command == cmdNodeInfo {
 		return h.reply(-int(unix.ENOENT), nil)
 	}
-	// The caller reads room for all that it asked for.
+	// The client reads as many entries as it requested, so pad the reply.
 	return h.reply(n, append(body, make([]byte, max(0, int(h.data)-n)*nodeLen)...))
 }
 
-// append is struct dlmc_lockspace.
+// append appends l to b as a struct dlmc_lockspace.
 func (l *Lockspace) append(b []byte) []byte {
 	at := len(b)
 	for _, c := range []*Change{l.Done, l.Next} {
@@ -339,7 +342,7 @@ func (l *Lockspace) append(b []byte) []byte {
 	return append(b, make([]byte, spaceLen-(len(b)-at))...)
 }
 
-// append is struct dlmc_node.
+// append appends n to b as a struct dlmc_node.
 func (n *Node) append(b []byte) []byte {
 	f := 0
 	if n.Removed == 0 {
@@ -358,11 +361,12 @@ func (n *Node) append(b []byte) []byte {
 	for _, v := range []int{n.ID, f, int(n.Added), int(n.Removed), reason, 0} { // the last is padding
 		b = binary.NativeEndian.AppendUint32(b, uint32(v))
 	}
-	return append(b, make([]byte, 16)...) // times of the failure
+	return append(b, make([]byte, 16)...) // failure timestamps
 }
 
-// status is a stream of records, each {type, flags, nodeid, 0, 0, length of text, length of
-// bytes} and a text "key=value …", up to the end of the connection.
+// status encodes the status as a stream of records that ends when the connection is closed. Each
+// record has the header {type, flags, nodeid, 0, 0, text length, binary length}, followed by a text
+// of the form "key=value …".
 func status(s Status) []byte {
 	var out []byte
 	rec := func(kind, id int, text string) {
