@@ -1,10 +1,9 @@
-// Package dlmtest has cluster locks for tests, without a cluster: lock managers of one or more nodes in this
-// process, real ones, and between them the state machines of the cluster's log.
+// Package dlmtest provides cluster locks for tests that have no cluster. It runs real lock managers
+// for one or more nodes in the test process, and connects them through the cluster's real state
+// machines.
 //
 //	c := dlmtest.New(t, 3)
 //	a, err := dlm.Open(ctx, c.Socket(1))
-//
-// Tests import it, and nothing else.
 package dlmtest
 
 import (
@@ -35,46 +34,47 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Cluster is some nodes with a lock manager each, called n1, n2 and so on. They end with the test.
+// Cluster is a set of nodes named n1, n2 and so on, each with a lock manager. The nodes are stopped
+// when the test ends.
 type Cluster struct {
 	t     testing.TB
 	dir   string
 	log   *machines.Cluster
 	nodes []*node
-	short int           // the node that can be cut off; 0: none
-	lease time.Duration // that it has
+	short int           // the node with a short lease, which can be cut off; 0 for none
+	lease time.Duration // lease duration of that node
 	grant uint64
 
 	mu    sync.Mutex
 	index uint64
-	news  chan struct{} // closed when the log is longer
+	news  chan struct{} // closed when an entry is appended to the log
 }
 
-// node is one of them.
+// node is one node of a Cluster.
 type node struct {
 	c    *Cluster
 	id   int
 	name string
 
 	mu   sync.Mutex
-	stop context.CancelFunc // of its process; nil: none runs
-	last env.Boot           // when the process before can have ended
+	stop context.CancelFunc // stops its simulated process; nil if none is running
+	last env.Boot           // latest time at which the previous process can have exited
 	wg   sync.WaitGroup
 	m    *manager.Manager
-	left chan struct{} // closed when m has given back its lockspaces
+	left chan struct{} // closed when m has left its lockspaces
 	cut  atomic.Bool
 }
 
-// Option of New.
+// Option configures New.
 type Option func(*Cluster)
 
-// Lease sets how long one of the nodes is a member without hearing of the others: see Cut.
+// Lease sets the lease duration of one node, which is how long the node remains a member after Cut.
 func Lease(node int, d time.Duration) Option { return func(c *Cluster) { c.short, c.lease = node, d } }
 
-// Tokens has lockspaces begin another generation after so many grants of a node.
+// Tokens makes lockspaces start a new generation after a node has issued n tokens.
 func Tokens(n uint64) Option { return func(c *Cluster) { c.grant = n } }
 
-// New starts nodes.
+// New starts a cluster with the given number of nodes.
 func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "dlm") // t.TempDir is too long for a socket
@@ -106,7 +106,7 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	return c
 }
 
-// Socket is where node 1, 2 … serves its programs.
+// Socket returns the path of a node's client socket. Nodes are numbered from 1.
 func (c *Cluster) Socket(node int) string {
 	return filepath.Join(c.dir, fmt.Sprintf("n%d.%s", node, dlm.SocketName))
 }
@@ -119,10 +119,12 @@ func (c *Cluster) Start(node int) {
 	}
 }
 
-// Stop ends the lock manager of a node, whose programs lose their locks. The node stays a member.
+// Stop stops the lock manager of a node, so its clients lose their locks. The node remains a
+// member.
 func (c *Cluster) Stop(node int) { c.nodes[node-1].end() }
 
-// Leave ends the lock manager of a node as a planned stop does: the others need not wait for a fence.
+// Leave shuts down the lock manager of a node cleanly, so the other nodes do not have to wait for a
+// fence.
 func (c *Cluster) Leave(node int) {
 	n := c.nodes[node-1]
 	n.m.Leave()
@@ -130,7 +132,7 @@ func (c *Cluster) Leave(node int) {
 	n.end()
 }
 
-// Kill has a node die: it is evicted and fenced.
+// Kill simulates the failure of a node, which is then evicted and fenced.
 func (c *Cluster) Kill(node int) {
 	c.t.Helper()
 	n := c.nodes[node-1]
@@ -139,10 +141,11 @@ func (c *Cluster) Kill(node int) {
 	c.Fence(node)
 }
 
-// Cut keeps everything from a node that the others decide. The lease that Lease gave it ends.
+// Cut partitions a node from the cluster state. The lease that the Lease option gave it then
+// expires.
 func (c *Cluster) Cut(node int) { c.nodes[node-1].cut.Store(true) }
 
-// Heal undoes Cut. A node that was evicted meanwhile, and fenced, is a member again.
+// Heal undoes Cut. If the node was evicted and fenced in the meantime, it is readmitted.
 func (c *Cluster) Heal(node int) {
 	c.t.Helper()
 	if r := c.record(node); !r.Active() {
@@ -151,7 +154,8 @@ func (c *Cluster) Heal(node int) {
 	c.nodes[node-1].cut.Store(false)
 }
 
-// Evict takes a node out of the cluster, whatever it does. Nobody gets what it had before Fence.
+// Evict removes a node from the cluster, even if it is still running. Its locks are not granted to
+// others before Fence.
 func (c *Cluster) Evict(node int) {
 	c.t.Helper()
 	r := c.record(node)
@@ -177,7 +181,7 @@ func (c *Cluster) Fence(node int) {
 	}
 }
 
-// Sharers are the nodes that share a lockspace, as the log has them.
+// Sharers returns the members of a lockspace according to the cluster state.
 func (c *Cluster) Sharers(space string) (nodes []string) {
 	c.log.Read(func(v machines.View) {
 		if sp := v.Locks.State().Spaces[lockspace.Own(space)]; sp != nil {
@@ -192,7 +196,7 @@ func (c *Cluster) record(node int) (r members.Record) {
 	return r
 }
 
-// apply adds an entry to the log.
+// apply appends an entry to the simulated Raft log.
 func (c *Cluster) apply(cmd fsm.Command) error {
 	b, err := fsm.Encode(cmd)
 	if err != nil {
@@ -232,7 +236,7 @@ func (c *Cluster) found(nodes int) {
 	}
 }
 
-// leased is until when the node is a member, as it hears now.
+// leased returns the expiry of a lease that is granted to the node now.
 func (n *node) leased() env.Boot {
 	if n.id == n.c.short {
 		return env.Real{}.Now().Add(n.c.lease)
@@ -240,7 +244,8 @@ func (n *node) leased() env.Boot {
 	return env.Real{}.Now().Add(time.Hour)
 }
 
-// view is what the log says to a node.
+// view returns the node's view of the cluster state, and a channel that is closed when the state
+// changes.
 func (n *node) view() (v control.View, news <-chan struct{}) {
 	n.c.mu.Lock()
 	news = n.c.news
@@ -263,7 +268,7 @@ func (n *node) view() (v control.View, news <-chan struct{}) {
 
 func (n *node) peers() string { return filepath.Join(n.c.dir, n.name+".peers") }
 
-// begin is the start of a node's process.
+// begin starts a node's simulated process.
 func (n *node) begin() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -320,7 +325,7 @@ func (n *node) end() {
 	}
 }
 
-// dial connects with the lock manager of another node, and says who calls.
+// dial connects to another node's lock manager and sends this node's ID.
 func (n *node) dial(ctx context.Context, id uint32) (net.Conn, error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", n.c.nodes[id-1].peers())
 	if err != nil {
@@ -342,12 +347,12 @@ func (n *node) accept(ln net.Listener, m *manager.Manager) {
 				_ = c.Close()
 				return
 			}
-			_ = m.Accept(binary.BigEndian.Uint32(id[:]), c) // until the other one ends
+			_ = m.Accept(binary.BigEndian.Uint32(id[:]), c) // returns when the peer disconnects
 		})
 	}
 }
 
-// follow has the manager do what the log says, and the log hear what it wishes.
+// follow passes the cluster state to the manager, and applies the manager's requests to the log.
 func (n *node) follow(ctx context.Context, m *manager.Manager, kick <-chan struct{}, left chan struct{}) {
 	v, news := n.view()
 	for ctx.Err() == nil {
@@ -363,7 +368,7 @@ func (n *node) follow(ctx context.Context, m *manager.Manager, kick <-chan struc
 			if n.cut.Load() {
 				break
 			}
-			_ = n.c.apply(w.Command(n.name, v.Incarnation)) // refused: it is wished again
+			_ = n.c.apply(w.Command(n.name, v.Incarnation)) // a rejected request is repeated
 		}
 		if left != nil && m.Leaving() && m.Left() {
 			close(left)
