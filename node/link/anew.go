@@ -2,9 +2,9 @@ package link
 
 import "path/filepath"
 
-// AnewFile exists below a node's data folder when its log was set aside for one that is not
-// its continuation. The storage worker then forgets what its copies and its promises know of
-// the old one, and removes the file.
+// AnewFile returns the path of a marker file in a node's data directory. The file exists if the
+// node's Raft log was replaced by a log that does not continue it. The storage worker then discards
+// what its replicas and its promises have recorded about the old log, and removes the file.
 func AnewFile(dataDir string) string { return filepath.Join(dataDir, "begin-anew") }
 
 // DiscardedSuffix follows the UUID of a volume in the name of a file next to its replica. The file

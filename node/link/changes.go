@@ -8,24 +8,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Changes is a list that is told again and again, of which only that travels which differs from
-// the list before on the same connection. K sorts the list and names its elements.
+// Changes is the delta encoding of a list that is sent repeatedly. It contains only the differences
+// from the previous list on the same connection. K is the key that identifies and orders the
+// elements.
 type Changes[K cmp.Ordered, T any] struct {
-	// Number counts what was told on the connection, from 1. Who misses one ends the connection,
-	// and is told everything on the next.
+	// Number counts the lists sent on the connection, starting at 1. A receiver that detects a gap
+	// closes the connection, and receives the full list on the next one.
 	Number uint64 `json:"number"`
-	Other  []T    `json:"other,omitempty"` // new, or not as before
+	Other  []T    `json:"other,omitempty"` // added or changed elements
 	Gone   []K    `json:"gone,omitempty"`
 }
 
-// VolumeChanges are of what a node says of its copies.
+// VolumeChanges is the delta of a node's replica reports.
 type VolumeChanges = Changes[string, VolumeReport]
 
-// SessionChanges are of what it says of its sessions.
+// SessionChanges is the delta of a node's iSCSI sessions.
 type SessionChanges = Changes[uint16, api.Session]
 
-// Listed is what both ends of a connection remember of such a list. It is replaced, never
-// written to.
+// Listed is the state that each end of a connection keeps for a delta-encoded list. The list is
+// always replaced, never modified in place.
 type Listed[K cmp.Ordered, T any] struct {
 	key    func(*T) K
 	same   func(a, b *T) bool
@@ -33,13 +34,13 @@ type Listed[K cmp.Ordered, T any] struct {
 	list   []T
 }
 
-// ListVolumes and ListSessions are for the beginning of a connection.
+// ListVolumes returns the initial state of the volume list for a new connection.
 func ListVolumes() Listed[string, VolumeReport] {
 	return Listed[string, VolumeReport]{key: func(r *VolumeReport) string { return r.UUID },
 		same: func(a, b *VolumeReport) bool { return *a == *b }}
 }
 
-// ListSessions is ListVolumes for sessions, by TSIH.
+// ListSessions returns the initial state of the session list, which is keyed by TSIH.
 func ListSessions() Listed[uint16, api.Session] {
 	return Listed[uint16, api.Session]{key: func(s *api.Session) uint16 { return s.TSIH }, same: func(a, b *api.Session) bool {
 		return a.Node == b.Node && a.Target == b.Target && a.Initiator == b.Initiator && a.Address == b.Address && a.ISID == b.ISID &&
@@ -47,7 +48,7 @@ func ListSessions() Listed[uint16, api.Session] {
 	}}
 }
 
-// Tell gives what is to be sent of now, which is sorted.
+// Tell returns the changes to send for the current list now, which must be sorted by key.
 func (l *Listed[K, T]) Tell(now []T) *Changes[K, T] {
 	l.number++
 	c := &Changes[K, T]{Number: l.number}
@@ -79,7 +80,8 @@ func (l *Listed[K, T]) differ(now []T, c *Changes[K, T]) {
 	}
 }
 
-// Hear gives the list that was told. It is the same slice as long as nothing in it changes.
+// Hear applies received changes and returns the full list. It returns the same slice for as long as
+// the list does not change.
 func (l *Listed[K, T]) Hear(c *Changes[K, T]) ([]T, error) {
 	if c.Number != l.number+1 {
 		return nil, fmt.Errorf("list %d came behind list %d: what is between them is missing", c.Number, l.number)
@@ -124,5 +126,5 @@ func (l *Listed[K, T]) Hear(c *Changes[K, T]) ([]T, error) {
 	return next, nil
 }
 
-// Same tells that two lists are one, in which nothing can have changed.
+// Same reports whether a and b are the same slice, which implies that nothing has changed.
 func Same[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }

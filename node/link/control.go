@@ -10,21 +10,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Control is control's end of the link to one worker.
+// Control is the control process's end of the connection to one worker.
 type Control struct {
 	conn  *Conn
-	sent  State  // last
-	heard *Lists // in reports
+	sent  State  // the last state that was sent
+	heard *Lists // lists received in reports
 	Hello WorkerHello
 }
 
-// helloTimeout bounds the first exchange; a worker answers from memory.
+// helloTimeout limits the hello exchange. A worker responds from memory.
 const helloTimeout = 3 * time.Second
 
-// ErrRefused tells that the worker obeys somebody else, or knows more than we do.
+// ErrRefused means that the worker follows another control process, or has already seen a newer
+// state.
 var ErrRefused = errors.New("refused by the worker")
 
-// Connect dials a worker and says hello.
+// Connect dials a worker and performs the hello exchange.
 func Connect(ctx context.Context, path string, h ControlHello) (*Control, error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {
@@ -64,7 +65,7 @@ func (c *Control) hello(h ControlHello) error {
 				return err
 			}
 			return fmt.Errorf("%w: %s", ErrRefused, r.Reason)
-		case TReport: // may cross; the next one says what has changed since
+		case TReport: // may overtake the hello; the next report is a delta against it
 			var r Report
 			if err := c.report(body, &r); err != nil {
 				return err
@@ -75,7 +76,7 @@ func (c *Control) hello(h ControlHello) error {
 	}
 }
 
-// report reads a report, and fills in what did not change since the last one.
+// report decodes a report, and fills in the parts that have not changed since the previous one.
 func (c *Control) report(body func(any) error, r *Report) error {
 	err := body(r)
 	if err == nil && r.VolumeChanges != nil && r.SessionChanges != nil {
@@ -85,7 +86,7 @@ func (c *Control) report(body func(any) error, r *Report) error {
 	return err
 }
 
-// State hands over a picture of the FSM. One call at a time.
+// State sends a snapshot of the FSM. Calls must not overlap.
 func (c *Control) State(s State) error {
 	s.Number = c.sent.Number + 1
 	if c.Hello.Protocol < 1 {
@@ -101,26 +102,26 @@ func (c *Control) State(s State) error {
 	return nil
 }
 
-// Lease hands over a lease.
+// Lease sends a node lease.
 func (c *Control) Lease(l Lease) error { return c.conn.Send(TLease, l) }
 
-// Reply answers a request.
+// Reply sends the reply to a request.
 func (c *Control) Reply(r Reply) error { return c.conn.Send(TReply, r) }
 
-// Shutdown asks the worker to drain and to end.
+// Shutdown requests that the worker drain and exit.
 func (c *Control) Shutdown() error { return c.conn.Send(TShutdown, struct{}{}) }
 
-// Kill asks the storage worker to end a session.
+// Kill requests that the storage worker close a session.
 func (c *Control) Kill(k Kill) error { return c.conn.Send(TKill, k) }
 
-// Scrub asks the storage worker to verify a volume.
+// Scrub requests that the storage worker verify a volume.
 func (c *Control) Scrub(s Scrub) error { return c.conn.Send(TScrub, s) }
 
-// Close ends the connection; the worker goes on.
+// Close closes the connection. The worker keeps running.
 func (c *Control) Close() error { return c.conn.Close() }
 
-// Run reads what the worker says until the connection ends. Both functions are
-// called from this goroutine.
+// Run reads the worker's frames until the connection is closed. It calls report and request from
+// the calling goroutine.
 func (c *Control) Run(report func(Report), request func(Request)) error {
 	for {
 		t, body, err := c.conn.Recv()
@@ -152,7 +153,7 @@ func (c *Control) Run(report func(Report), request func(Request)) error {
 	}
 }
 
-// Status asks a worker for one report without becoming its control.
+// Status fetches one report from a worker without becoming its control process.
 func Status(ctx context.Context, path string) (Report, error) {
 	var r Report
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
@@ -179,9 +180,9 @@ func Status(ctx context.Context, path string) (Report, error) {
 	return r, body(&r)
 }
 
-// Ask asks a worker for numbers or events (TStats, TEvents) over a connection of
-// its own, without becoming its control. A worker that is older than the question
-// closes the connection.
+// Ask queries a worker for statistics or events (TStats, TEvents) over a separate connection,
+// without becoming its control process. A worker that is too old to know the query closes the
+// connection.
 func Ask(ctx context.Context, path string, t Type, in, out any) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {

@@ -1,25 +1,24 @@
-// Package link is the one protocol between control and its workers: one unix
-// socket a worker, JSON frames, and the rules of SAFETY §2 on both ends.
+// Package link implements the protocol between the control process and its workers. It uses one
+// Unix socket per worker and JSON frames, and enforces the rules of SAFETY §2 on both ends.
 //
-// The worker listens, so that it lives on when control does not; control dials,
-// and dials again. A frame is
+// The worker listens, so that it can outlive the control process. The control process dials, and
+// redials when necessary. A frame has this layout:
 //
 //	+----------------+----------------------------------+
 //	| u32 big-endian | JSON {"t": type, "b": body}      |
 //	| length of JSON | at most MaxFrame bytes           |
 //	+----------------+----------------------------------+
 //
-// Control → worker: hello, state, lease, reply, shutdown. Worker → control: hello,
-// refused, report, request. What control says is stamped {FSM index, view, epoch};
-// a worker keeps the highest stamp it has seen and refuses lower ones, and of two
-// controls it obeys the one with the higher control incarnation. State is a whole
-// picture, never a step: a worker compares it with what is and acts on the
-// difference, so a repeated frame changes nothing. What the other end of the
-// connection has already is left out on the wire, and frames that do so are numbered:
-// one that is missing ends the connection, and the next one begins with everything.
+// The control process sends hello, state, lease, reply and shutdown frames. The worker sends hello,
+// refused, report and request frames. States and leases carry a stamp {FSM index, view, epoch}. A
+// worker remembers the highest stamp it has seen and rejects lower ones. If two control processes
+// connect, it follows the one with the higher control incarnation.
 //
-// What nothing is decided by (numbers, events, status) is asked for with Ask and
-// Status over connections of their own, without a hello.
+// A State is a complete snapshot, not an incremental step. The worker reconciles its actual state
+// with it, so a repeated frame has no effect. To save bandwidth, data that the other end of the
+// connection already has is omitted on the wire, and such frames are numbered. A gap in the numbers
+// closes the connection, and the next connection starts with the full data.
 //
-// Only node/{control,storage,locks} import it.
+// Informational data (statistics, events and status) is queried with Ask and Status, over separate
+// connections that need no hello.
 package link

@@ -11,13 +11,14 @@ import (
 	"time"
 )
 
-// MaxFrame bounds a frame: the state of thousands of volumes is a few MiB.
+// MaxFrame is the maximum size of a frame in bytes. The state of thousands of volumes takes a few
+// MiB.
 const MaxFrame = 64 << 20
 
-// Type of a frame. Types are only ever appended.
+// Type is the type of a frame. The list of types is append-only.
 type Type string
 
-// The frames.
+// The frame types.
 const (
 	THello    Type = "hello"
 	TRefused  Type = "refused"
@@ -29,9 +30,9 @@ const (
 	TShutdown Type = "shutdown"
 	TKill     Type = "kill"
 	TScrub    Type = "scrub"
-	TStatus   Type = "status" // asks for one report, without a hello: for status commands and tests
-	TStats    Type = "stats"  // asks for numbers, without a hello; answered with the same type
-	TEvents   Type = "events" // asks for events, without a hello; answered with the same type
+	TStatus   Type = "status" // requests one report, without a hello; for status commands and tests
+	TStats    Type = "stats"  // requests statistics, without a hello; the reply has the same type
+	TEvents   Type = "events" // requests events, without a hello; the reply has the same type
 )
 
 type frame struct {
@@ -39,8 +40,8 @@ type frame struct {
 	B json.RawMessage `json:"b,omitempty"`
 }
 
-// Conn sends and receives frames. Send may be called by many goroutines, Recv by
-// one. A frame is sent whole or the connection is closed.
+// Conn sends and receives frames. Send is safe for concurrent use, but only one goroutine may call
+// Recv. If a frame cannot be sent completely, the connection is closed.
 type Conn struct {
 	c net.Conn
 	w sync.Mutex
@@ -49,7 +50,7 @@ type Conn struct {
 // NewConn wraps a connection.
 func NewConn(c net.Conn) *Conn { return &Conn{c: c} }
 
-// sendTimeout bounds a send to a peer that does not read.
+// sendTimeout limits how long a send blocks if the peer does not read.
 const sendTimeout = 5 * time.Second
 
 // Send writes one frame.
@@ -58,7 +59,7 @@ func (c *Conn) Send(t Type, body any) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", t, err)
 	}
-	// As json.Marshal(frame{t, b}), which would go through b once more.
+	// This is equivalent to json.Marshal(frame{t, b}), but avoids scanning b again.
 	buf := fmt.Appendf(make([]byte, 4, len(b)+64), `{"t":%q,"b":%s}`, t, b)
 	n := len(buf) - 4
 	if n > MaxFrame {
@@ -71,7 +72,7 @@ func (c *Conn) Send(t Type, body any) error {
 		return fmt.Errorf("send %s: %w", t, err)
 	}
 	if _, err := c.c.Write(buf); err != nil {
-		_ = c.c.Close() // half a frame may be on the wire
+		_ = c.c.Close() // a partial frame may have been sent
 		return fmt.Errorf("send %s: %w", t, err)
 	}
 	return nil
@@ -103,10 +104,10 @@ func (c *Conn) Recv() (Type, func(any) error, error) {
 	}, nil
 }
 
-// SetReadDeadline bounds the next Recv.
+// SetReadDeadline sets the deadline for Recv.
 func (c *Conn) SetReadDeadline(t time.Time) error { return c.c.SetReadDeadline(t) }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Conn) Close() error {
 	if err := c.c.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 		return err

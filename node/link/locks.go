@@ -1,15 +1,15 @@
 package link
 
-// Lockspace begins the kinds of all requests of a locks worker. Behind it stands a kind
-// of dlm/control (join, stopped ...), or it is one of the kinds below.
+// Lockspace is the prefix of all request kinds of the locks worker. A kind consists of this prefix
+// and a kind from dlm/control (join, stopped, ...), or is one of the constants below.
 const Lockspace = "lockspace."
 
-// Requests of a locks worker that are no wish of dlm/control.
+// Requests of the locks worker that do not correspond to a Wish of dlm/control.
 const (
-	LocksLost     = Lockspace + "lost"      // the kernel's lock manager stopped for good, which Why explains
-	LocksReplayed = Lockspace + "replayed"  // a journal of a filesystem was replayed here
-	LocksBeyond   = Lockspace + "beyond"    // this node writes to what is in Why, perhaps on disks that the targets do not serve
-	LocksFenceAck = Lockspace + "fence-ack" // an operator of this node says that the node in Why is fenced
+	LocksLost     = Lockspace + "lost"      // the kernel's DLM has stopped permanently; Why has the reason
+	LocksReplayed = Lockspace + "replayed"  // this node has replayed a filesystem journal
+	LocksBeyond   = Lockspace + "beyond"    // this node writes to the object in Why, possibly on foreign disks
+	LocksFenceAck = Lockspace + "fence-ack" // a local operator confirms that the node in Why is fenced
 )
 
 func init() {
@@ -22,18 +22,19 @@ func init() {
 		WorkerRequest{Kind: LocksReplayed, Worker: Locks},
 		WorkerRequest{Kind: LocksBeyond, Worker: Locks},
 		WorkerRequest{Kind: LocksFenceAck, Worker: Locks},
-		WorkerRequest{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node gives itself up
+		WorkerRequest{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
 	)
 }
 
 // LockspaceRequest is the body of a locks worker's requests.
 type LockspaceRequest struct {
-	Incarnation uint64 `json:"incarnation"` // of the node, as the worker knows it
+	Incarnation uint64 `json:"incarnation"` // of the node, as known to the worker
 	Space       string `json:"space,omitempty"`
 	Seq         uint64 `json:"seq,omitempty"`
 	Why         string `json:"why,omitempty"`
-	Journal     int    `json:"journal,omitempty"` // that was replayed
-	Done        bool   `json:"done,omitempty"`    // to its end
-	// LUNs are the NAA identifiers of all disks that have what is in Why, if those are LUNs of Blockhouse.
+	Journal     int    `json:"journal,omitempty"` // the journal that was replayed
+	Done        bool   `json:"done,omitempty"`    // the replay succeeded
+	// LUNs lists the NAA identifiers of all disks that store the object in Why, if all of them are
+	// Blockhouse LUNs. Disks that this cluster's targets do not serve are called foreign.
 	LUNs []string `json:"luns,omitempty"`
 }

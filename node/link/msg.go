@@ -11,33 +11,34 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
-// Kind of a worker.
+// Kind is the kind of a worker.
 type Kind string
 
 // The workers of a node.
 const (
 	Storage Kind = "storage"
 	Locks   Kind = "locks"
-	// Services runs only where the cluster has services.
+	// Services runs only if the cluster has services.
 	Services Kind = "services"
 )
 
-// Protocol is what this program understands of its peer. Both ends say it with hello, and are
-// told in the way of before what they do not understand:
+// Protocol is the protocol version of this binary. Each end announces its version in its hello, and
+// the other end falls back to the older encoding where necessary:
 //
 //	0  the first release
-//	1  states are numbered, and targets travel by themselves; so do the changes of what a node
-//	   says of its volumes and sessions
-//	2  a storage worker knows cluster format 3
+//	1  states are numbered, and targets are sent individually; a node's volume and session
+//	   reports are sent as deltas
+//	2  a storage worker supports cluster format 3
 const Protocol = 2
 
-// FormatOf returns the highest cluster format that a storage worker with a protocol is sure to know.
+// FormatOf returns the highest cluster format that a storage worker with the given protocol version
+// is certain to support.
 func FormatOf(protocol int) uint32 { return uint32(min(protocol, Protocol)) + 1 }
 
-// ControlHello is control's first frame.
+// ControlHello is the control process's first frame.
 type ControlHello struct {
 	Protocol    int    `json:"protocol,omitempty"` // set by Connect
-	Incarnation uint64 `json:"incarnation"`        // of the control process, taken under flock
+	Incarnation uint64 `json:"incarnation"`        // of the control process, assigned under flock
 	Node        string `json:"node"`
 	Cluster     string `json:"cluster"` // uuid
 	PID         int    `json:"pid"`
@@ -47,70 +48,74 @@ type ControlHello struct {
 type WorkerHello struct {
 	Protocol    int    `json:"protocol,omitempty"` // set by Listen
 	Kind        Kind   `json:"kind"`
-	Incarnation string `json:"incarnation"` // random, of this worker process
+	Incarnation string `json:"incarnation"` // random ID of this worker process
 	PID         int    `json:"pid"`
-	Start       uint64 `json:"start"` // field 22 of /proc/PID/stat: pid and start name one process
+	Start       uint64 `json:"start"` // field 22 of /proc/PID/stat; identifies the process together with PID
 	Highest     Stamp  `json:"highest"`
-	Control     uint64 `json:"control"` // incarnation of the control that it obeys
+	Control     uint64 `json:"control"` // incarnation of the control process that it follows
 }
 
-// Refused says why a frame was not obeyed. The connection is closed after it.
+// Refused explains why a frame was rejected. The connection is closed after it.
 type Refused struct {
 	Reason string `json:"reason"`
 }
 
-// State is the whole picture that a worker needs of the FSM.
+// State is a complete snapshot of the parts of the FSM that a worker needs.
 type State struct {
 	Stamp
-	// Number counts the states on a connection, from 1. A worker that misses one ends the
-	// connection, and is sent everything on the next. 0: this control does not count.
+	// Number counts the states on a connection, starting at 1. A worker that detects a gap closes
+	// the connection, and receives the full state on the next one. Zero means that the control
+	// process does not number its states.
 	Number      uint64          `json:"number,omitempty"`
 	Node        string          `json:"node"`
-	Index       int             `json:"node_index"` // 1.., the target port group tag
+	Index       int             `json:"node_index"` // from 1; also the target port group tag
 	Incarnation uint64          `json:"node_incarnation"`
 	Cluster     string          `json:"cluster"` // name
 	UUID        string          `json:"uuid"`
-	Format      uint32          `json:"format,omitempty"`       // of the cluster, in force
-	Members     json.RawMessage `json:"members,omitempty"`      // state of machine 1
-	Storage     json.RawMessage `json:"storage_rest,omitempty"` // state of machine 3 without its volumes and targets
-	// Reservations is the state of machine 4. It and the two above travel only when
-	// they differ from those of the State before on the same connection: a PERSISTENT
-	// RESERVE OUT must not cost the whole LUN map. Handlers get them whole.
+	Format      uint32          `json:"format,omitempty"`       // the cluster format in effect
+	Members     json.RawMessage `json:"members,omitempty"`      // state of sub-machine 1
+	Storage     json.RawMessage `json:"storage_rest,omitempty"` // state of sub-machine 3, without volumes and targets
+	// Reservations is the state of sub-machine 4. Like Members and Storage, it is sent only if it
+	// differs from the previous State on the same connection, so that a PERSISTENT RESERVE OUT does
+	// not resend the whole LUN map. Handlers always receive all three.
 	Reservations json.RawMessage `json:"reservations,omitempty"`
-	// Volumes are those of machine 3, by uuid. Only those travel that differ, and in
-	// Deleted the names of those that are gone: with hundreds of them one changes at a
-	// time. Handlers get all, and what did not change is the very slice of the State before.
+	// Volumes holds the volumes of sub-machine 3, by UUID. Only changed volumes are sent, and
+	// Deleted lists the removed ones, because typically only one of hundreds changes at a time.
+	// Handlers receive all volumes, and an unchanged volume is the same slice as in the previous
+	// State.
 	Volumes map[string]json.RawMessage `json:"volumes,omitempty"`
 	Deleted []string                   `json:"deleted,omitempty"`
-	// Targets are those of machine 3, by IQN, and travel like its volumes. From a control with
-	// protocol 0 there are none: Storage has them.
+	// Targets holds the targets of sub-machine 3, by IQN, and is sent like Volumes. A control
+	// process with protocol 0 leaves it empty and includes the targets in Storage.
 	Targets        map[string]json.RawMessage `json:"targets,omitempty"`
 	DeletedTargets []string                   `json:"deleted_targets,omitempty"`
-	// Lockspaces is the state of machine 5; it travels likewise.
+	// Lockspaces is the state of sub-machine 5. It is sent only when it changes.
 	Lockspaces json.RawMessage `json:"lockspaces,omitempty"`
-	// Nouns is what workers are told of others, by name (part.Part.Tell). It travels like Volumes.
+	// Nouns holds the state that other features publish to workers, by feature name
+	// (part.Part.Tell). It is sent like Volumes.
 	Nouns        map[string]json.RawMessage `json:"nouns,omitempty"`
 	DeletedNouns []string                   `json:"deleted_nouns,omitempty"`
-	// Services is the state of machine 6, which travels likewise; none while no service was ever placed.
+	// Services is the state of sub-machine 6. It is sent only when it changes, and is empty if no
+	// service has ever been placed.
 	Services json.RawMessage `json:"services,omitempty"`
-	// SealingKey opens the secrets in Storage; empty if this node has none yet.
+	// SealingKey decrypts the secrets in Storage. It is empty if this node has no key yet.
 	SealingKey seal.Key `json:"sealing_key,omitempty"`
 }
 
 // Section is a set of parts of a State. Not every worker needs all of them.
 type Section uint8
 
-// The parts, in the order of State.sections.
+// The sections, in the order of State.sections.
 const (
 	SectionMembers Section = 1 << iota
-	SectionStorage         // with the volumes and targets
+	SectionStorage         // includes the volumes and targets
 	SectionReservations
 	SectionLockspaces
 	SectionServices
 	SectionNouns
 )
 
-// Only gives s without the parts that are not in have.
+// Only returns s with only the sections in have.
 func (s State) Only(have Section) State {
 	for i, p := range s.sections() {
 		if have&(1<<i) == 0 {
@@ -126,12 +131,12 @@ func (s State) Only(have Section) State {
 	return s
 }
 
-// sections are the parts that are left out when they did not change.
+// sections returns the fields that are omitted when they have not changed.
 func (s *State) sections() []*json.RawMessage {
 	return []*json.RawMessage{&s.Members, &s.Storage, &s.Reservations, &s.Lockspaces, &s.Services}
 }
 
-// without leaves out what old has alike.
+// without returns s with everything omitted that is unchanged from old.
 func (s State) without(old *State) State {
 	have := old.sections()
 	for i, p := range s.sections() {
@@ -145,7 +150,7 @@ func (s State) without(old *State) State {
 	return s
 }
 
-// with fills in what was left out.
+// with fills in the omitted parts from old.
 func (s *State) with(old *State) {
 	have := old.sections()
 	for i, p := range s.sections() {
@@ -158,7 +163,8 @@ func (s *State) with(old *State) {
 	s.Nouns, s.DeletedNouns = changed(old.Nouns, s.Nouns, s.DeletedNouns), nil
 }
 
-// changes are the records of now that are not in old, and the names of those that are gone.
+// changes returns the records of now that are new or differ from old, and the keys of the removed
+// records.
 func changes(old, now map[string]json.RawMessage) (other map[string]json.RawMessage, gone []string) {
 	other = map[string]json.RawMessage{}
 	both := 0
@@ -182,7 +188,7 @@ func changes(old, now map[string]json.RawMessage) (other map[string]json.RawMess
 	return other, gone
 }
 
-// changed is old with what changes has given: the very map, if that is nothing.
+// changed applies the results of changes to old. If there are no changes, it returns old itself.
 func changed(old, other map[string]json.RawMessage, gone []string) map[string]json.RawMessage {
 	if old != nil && len(other) == 0 && len(gone) == 0 {
 		return old
@@ -198,7 +204,7 @@ func changed(old, other map[string]json.RawMessage, gone []string) map[string]js
 	return all
 }
 
-// first gives s as protocol 0 has it, with the targets among the rest of machine 3.
+// first converts s to protocol 0, in which the targets are part of Storage.
 func (s State) first() (State, error) {
 	s.Number = 0
 	if len(s.Storage) == 0 {
@@ -210,67 +216,68 @@ func (s State) first() (State, error) {
 	return s, err
 }
 
-// Kill asks the storage worker to end sessions; initiators may log in again.
+// Kill requests that the storage worker close sessions. The initiators may log in again.
 type Kill struct {
 	TSIH uint16 `json:"tsih"`
 }
 
-// Scrub asks the storage worker to verify its copy of a volume, or to stop that.
+// Scrub requests that the storage worker start or stop verifying its replica of a volume.
 type Scrub struct {
 	UUID string `json:"uuid"`
-	Rate int64  `json:"rate"` // bytes a second, 0 = no limit
+	Rate int64  `json:"rate"` // bytes per second; 0 means unlimited
 	Stop bool   `json:"stop,omitempty"`
-	// Copies: the in-sync copies are compared with each other (replica.Volume.Verify), not
-	// one with its checksums.
+	// Copies compares the in-sync replicas with each other (replica.Volume.Verify), instead of
+	// comparing one replica with its checksums.
 	Copies bool `json:"copies,omitempty"`
-	// From: the same, and this node's copy is right wherever they differ. Copies is not set
-	// with it: a worker that does not know From would overwrite that very copy.
+	// From also compares the replicas, and names the node whose replica is authoritative wherever
+	// they differ. Copies is not set together with From, because a worker that does not know From
+	// could overwrite exactly that replica.
 	From string `json:"from,omitempty"`
 }
 
-// Compares tells whether copies are compared with each other.
+// Compares reports whether the replicas are compared with each other.
 func (s *Scrub) Compares() bool { return s.Copies || s.From != "" }
 
-// Lease says until when this node is a member, on CLOCK_BOOTTIME of this kernel.
-// Its stamp is the leader's; its Index is the minimum that the state must have
-// reached before a gate opens.
+// Lease is a node lease: the time until which this node is a member, on this kernel's
+// CLOCK_BOOTTIME. The stamp comes from the leader, and the state must reach at least its Index
+// before a gate opens.
 type Lease struct {
 	Stamp
 	End env.Boot `json:"end"`
 }
 
-// Report is what a worker does. It is sent when it changes and once a second.
+// Report is the status of a worker. It is sent whenever it changes, and once per second.
 type Report struct {
 	WorkerHello
 	Gate      string          `json:"gate"`       // serving, waiting, orphaned, shut
-	LeaseEnd  env.Boot        `json:"lease_end"`  // 0: never had one
-	Refusals  uint64          `json:"refusals"`   // frames that were older than what was obeyed
+	LeaseEnd  env.Boot        `json:"lease_end"`  // 0 if the worker has never had a lease
+	Refusals  uint64          `json:"refusals"`   // number of frames rejected as outdated
 	GateOpens uint64          `json:"gate_opens"` // incarnation of the gate
 	Detail    json.RawMessage `json:"detail,omitempty"`
 
-	// Volumes and Sessions are the storage worker's, sorted by uuid and by TSIH. They travel as
-	// changes, or in Detail to a control with protocol 0.
+	// Volumes and Sessions are set by the storage worker, and are sorted by UUID and by TSIH. They
+	// are sent as deltas, or inside Detail to a control process with protocol 0.
 	Volumes        []VolumeReport  `json:"-"`
 	Sessions       []api.Session   `json:"-"`
 	VolumeChanges  *VolumeChanges  `json:"volume_changes,omitempty"`
 	SessionChanges *SessionChanges `json:"session_changes,omitempty"`
 }
 
-// Lists is what the ends of a connection remember of Volumes and Sessions.
+// Lists is the delta-encoding state that each end of a connection keeps for Volumes and Sessions.
 type Lists struct {
 	volumes  Listed[string, VolumeReport]
 	sessions Listed[uint16, api.Session]
 }
 
-// NewLists is for the beginning of a connection.
+// NewLists returns the initial state for a new connection.
 func NewLists() *Lists { return &Lists{ListVolumes(), ListSessions()} }
 
-// Tell gives what is to be sent of both.
+// Tell returns the changes to send for both lists.
 func (l *Lists) Tell(vols []VolumeReport, sessions []api.Session) (*VolumeChanges, *SessionChanges) {
 	return l.volumes.Tell(vols), l.sessions.Tell(sessions)
 }
 
-// Hear gives both as they are now.
+// Hear applies received changes and returns both full lists.
 func (l *Lists) Hear(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, sessions []api.Session, err error) {
 	if vols, err = l.volumes.Hear(v); err != nil {
 		return nil, nil, fmt.Errorf("volumes: %w", err)
@@ -281,7 +288,7 @@ func (l *Lists) Hear(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, 
 	return vols, sessions, nil
 }
 
-// first gives r as protocol 0 has it, with the volumes and sessions in Detail.
+// first converts r to protocol 0, in which the volumes and sessions are part of Detail.
 func (r Report) first() (Report, error) {
 	if r.Volumes == nil {
 		return r, nil
@@ -291,7 +298,7 @@ func (r Report) first() (Report, error) {
 	return r, err
 }
 
-// with sets keys of a JSON object.
+// with returns the JSON object with the given keys set.
 func with(object json.RawMessage, keys map[string]any) (json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
 	if err := json.Unmarshal(object, &all); err != nil {
@@ -307,8 +314,8 @@ func with(object json.RawMessage, keys map[string]any) (json.RawMessage, error) 
 	return json.Marshal(all)
 }
 
-// Request asks control for a change of the FSM. It is repeated until answered, so
-// it is idempotent by (worker incarnation, Seq).
+// Request is a worker's request for a change to the FSM. It is resent until it is answered, so it
+// is idempotent by (worker incarnation, Seq).
 type Request struct {
 	Worker string          `json:"worker"`
 	Seq    uint64          `json:"seq"`
@@ -316,23 +323,24 @@ type Request struct {
 	Body   json.RawMessage `json:"body"`
 }
 
-// Reply answers a request.
+// Reply is the response to a Request.
 type Reply struct {
 	Seq   uint64 `json:"seq"`
 	Error string `json:"error,omitempty"`
-	// Code of the error, as of package api ("conflict"), for callers that branch.
+	// Code is the error code as defined in package api ("conflict"), for callers that branch on it.
 	Code  string `json:"code,omitempty"`
 	Index uint64 `json:"index"`
 }
 
-// EventsAfter asks (TEvents) for the events behind number After of a worker
-// process; with another process's name, for all that are still remembered.
+// EventsAfter is the body of a TEvents query. It requests the events after number After from the
+// worker process Worker. If Worker names a different process, all retained events are returned.
 type EventsAfter struct {
 	Worker string `json:"worker"`
 	After  uint64 `json:"after"`
 }
 
-// Events is the answer: the events in order, the last one with number Last.
+// Events is the reply to EventsAfter. The events are in order, and the last one has the number
+// Last.
 type Events struct {
 	Worker string      `json:"worker"`
 	Last   uint64      `json:"last"`

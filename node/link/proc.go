@@ -12,43 +12,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Proc names one process: a pid may be given to another later, pid and start
-// time may not.
+// Proc identifies a process. A PID can be reused, but the combination of PID and start time cannot.
 type Proc struct {
 	PID         int    `json:"pid"`
 	Start       uint64 `json:"start"`       // field 22 of /proc/PID/stat, clock ticks after boot
-	Incarnation string `json:"incarnation"` // of a worker, or the number of a control
+	Incarnation string `json:"incarnation"` // of a worker, or the number of a control process
 }
 
-// Socket is where a worker of a kind listens below runDir.
+// Socket returns the path in runDir on which the worker of kind k listens.
 func Socket(runDir string, k Kind) string {
 	return filepath.Join(runDir, "clusterd-"+string(k)+".sock")
 }
 
-// PIDFile is where a process of a node writes its Proc; name is "clusterd",
-// "storage" or "locks".
+// PIDFile returns the path of the file to which a node's process writes its Proc. The name is
+// "clusterd", "storage" or "locks".
 func PIDFile(runDir, name string) string { return filepath.Join(runDir, name+".pid") }
 
-// Self describes this process.
+// Self returns the Proc of the current process.
 func Self(incarnation string) (Proc, error) {
 	st, err := StartTime(os.Getpid())
 	return Proc{os.Getpid(), st, incarnation}, err
 }
 
-// Alive tells whether p still runs.
+// Alive reports whether p is still running.
 func (p Proc) Alive() bool {
 	st, err := StartTime(p.PID)
 	return err == nil && st == p.Start
 }
 
-// StartTime reads field 22 of /proc/PID/stat. A process that is dead but not yet
-// waited for is an error.
+// StartTime returns field 22 of /proc/PID/stat. It returns an error for a zombie process.
 func StartTime(pid int) (uint64, error) {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return 0, fmt.Errorf("start time of %d: %w", pid, err)
 	}
-	// comm may hold blanks and brackets: count from the last ')'.
+	// The comm field may contain spaces and parentheses, so count from the last ')'.
 	i := strings.LastIndexByte(string(b), ')')
 	f := strings.Fields(string(b[i+1:]))
 	if i < 0 || len(f) < 20 {
@@ -73,9 +71,9 @@ func ReadPID(path string) (Proc, error) {
 	return p, nil
 }
 
-// Hold takes the lock that only one process of this name on this node may have,
-// and writes the pid file beside it. The lock lives until the returned file is
-// closed. When it is taken, the error names the holder.
+// Hold acquires the lock file that allows only one process with this name per node, and writes the
+// pid file next to it. The lock is held until the returned file is closed. If another process holds
+// the lock, the error names that process.
 func Hold(runDir, name, incarnation string) (*os.File, error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
 		return nil, fmt.Errorf("hold %s: %w", name, err)
@@ -107,8 +105,8 @@ func Hold(runDir, name, incarnation string) (*os.File, error) {
 	return f, nil
 }
 
-// replaceFile is for run-time files, which need no fsync: they mean nothing
-// after a power cut.
+// replaceFile atomically replaces a runtime file. It does not fsync, because such files are
+// meaningless after a power loss.
 func replaceFile(path string, b []byte) error {
 	tmp := path + ".new"
 	if err := os.WriteFile(tmp, b, 0o600); err != nil {

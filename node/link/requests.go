@@ -1,16 +1,16 @@
 package link
 
-// WorkerRequest is a change that workers may ask for (Request.Kind).
+// WorkerRequest describes a kind of change that workers may request (Request.Kind).
 type WorkerRequest struct {
 	Kind   string
-	Worker Kind // that asks; its node must have the role for it
-	// Evicted: also on a node that was evicted. Anything else is asked again when the node
-	// is a member again.
+	Worker Kind // the worker that sends it; the node must have the matching role
+	// Evicted allows the request on a node that was evicted. Other requests are repeated when the
+	// node is a member again.
 	Evicted bool
 }
 
-// WorkerRequests are all of them. What is not here is refused. A noun with a file of its own adds
-// its rows there (asks).
+// WorkerRequests lists all allowed requests, and any other request is rejected. A feature that has
+// its own file adds its entries from that file by calling asks.
 var WorkerRequests = []WorkerRequest{
 	{Kind: VolumeReady, Worker: Storage},
 	{Kind: VolumeCAS, Worker: Storage},
@@ -26,10 +26,10 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: ReserveBarrier, Worker: Storage},
 }
 
-// asks adds what workers ask for a noun. Its file calls it from init.
+// asks registers the worker requests of a feature. The feature's file calls it from init.
 func asks(r ...WorkerRequest) { WorkerRequests = append(WorkerRequests, r...) }
 
-// FindRequest gives the request of a kind.
+// FindRequest returns the entry for a request kind.
 func FindRequest(kind string) (WorkerRequest, bool) {
 	for _, r := range WorkerRequests {
 		if r.Kind == kind {

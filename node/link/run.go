@@ -8,9 +8,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// Run is the frame of a worker process: it takes the node's lock for this kind,
-// listens, and serves controls until ctx ends or work returns. work is the
-// worker's own loop, which gets the server for its requests.
+// Run is the common main function of a worker process. It acquires the node's lock file for this
+// kind of worker, listens, and serves control processes until ctx is done or work returns. The
+// function work is the worker's own loop, and uses the Server to send requests.
 func Run(ctx context.Context, runDir string, k Kind, h Handler, work func(context.Context, *Server) error, log *zap.Logger) error {
 	inc := uuid.NewString()
 	lock, err := Hold(runDir, string(k), inc)

@@ -2,10 +2,10 @@ package link
 
 import "encoding/json"
 
-// Said is what a worker, or its node, says of nouns, by their names.
+// Said holds the per-feature reports of a worker or its node, by feature name.
 type Said map[string]json.RawMessage
 
-// Say adds what there is to say of a noun; nil is nothing.
+// Say adds the report of a feature. It does nothing if v is nil.
 func (s *Said) Say(noun string, v any) {
 	b, err := json.Marshal(v)
 	if err != nil || string(b) == "null" {

@@ -2,13 +2,13 @@ package link
 
 import "github.com/blockhouse-san/blockhouse/membership/fsm/service"
 
-// ServiceReport is what the worker for services says of one: how far this node is with it. The
-// body is a ServiceSaid.
+// ServiceReport is the request with which the services worker reports the local state of a service.
+// The body is a ServiceSaid.
 const ServiceReport = "service.report"
 
 func init() { asks(WorkerRequest{Kind: ServiceReport, Worker: Services}) }
 
-// ServiceSaid is the body of ServiceReport. The leader fills in node and time.
+// ServiceSaid is the body of ServiceReport. The leader fills in the node and the time.
 type ServiceSaid struct {
 	Report service.Report `json:"report"`
 }

@@ -11,52 +11,55 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// StorageDetail is Report.Detail of the storage worker. Volumes and Sessions travel by
-// themselves.
+// StorageDetail is the Report.Detail of the storage worker. Volumes and Sessions are sent
+// separately.
 type StorageDetail struct {
 	Volumes  []VolumeReport `json:"volumes"`
 	Sessions []api.Session  `json:"sessions"`
 	Portals  []api.Portal   `json:"portals"`
-	Applied  uint64         `json:"applied"` // index of the state that the worker has acted on
+	Applied  uint64         `json:"applied"` // index of the state that the worker has applied
 	Error    string         `json:"error,omitempty"`
-	Events   uint64         `json:"events"` // number of the newest event; control fetches them when it rises
-	// Said is what the worker says of other nouns, by name. Control passes it on as it is.
+	Events   uint64         `json:"events"` // number of the latest event; control fetches events when it increases
+	// Said holds the worker's reports for other features, by name. The control process forwards it
+	// unchanged.
 	Said Said `json:"said,omitempty"`
 }
 
-// VolumeReport is what a node says of its copy of a volume. Control passes it on to the
-// leader with each renewal of the node lease.
+// VolumeReport is a node's report on its replica of a volume. The control process forwards it to
+// the leader with each renewal of the node lease.
 type VolumeReport struct {
 	UUID  string `json:"uuid"`
 	State string `json:"state"` // serving, standby, missing, error, opening, failed
-	// Error is why the replica cannot be used. With the state serving, it says that the disk hangs.
+	// Error is the reason why the replica cannot be used. In the state serving, it reports that the
+	// disk hangs.
 	Error string `json:"error,omitempty"`
-	// Lost is that the node does not reach the disks of a volume that another one could serve.
+	// Lost is true if this node cannot reach the disks of a volume that another node could serve.
 	Lost bool `json:"lost,omitempty"`
-	// Checks are the checksums of the copy, nil if it has none. They are coarse, so that
-	// they do not change with each command.
+	// Checks holds the replica's checksum statistics, or nil if it has no checksums. The numbers
+	// are coarse, so that they do not change with every command.
 	Checks *integrity.Stats `json:"checks,omitempty"`
-	// Engine does the I/O of a store that is a file or a disk: "aio" the kernel, without a thread for
-	// each command, or "threads".
+	// Engine is the I/O engine of a file or disk backing store: "aio" for kernel asynchronous I/O,
+	// which needs no thread per command, or "threads".
 	Engine string `json:"engine,omitempty"`
-	// PageCache is why the store uses the page cache although direct I/O is configured. It is
-	// reported since cluster format 3.
+	// PageCache is the reason why the backing store uses the page cache although direct I/O is
+	// configured. It is reported since cluster format 3.
 	PageCache string `json:"page_cache,omitempty"`
 	// Draining is set while commands of a session that has lost its access may still be in the
 	// backend. It is reported since cluster format 3.
 	Draining bool `json:"draining,omitempty"`
-	// Replica is there for volumes with several copies.
+	// Replica is set for volumes with several replicas.
 	Replica *replica.State `json:"replica,omitempty"`
-	// LeaseLeft is what was left of the volume's lease when control heard of it. The worker does
-	// not set it.
+	// LeaseLeft is the time that remained of the volume's lease when the control process received
+	// the report. The worker does not set it.
 	LeaseLeft time.Duration `json:"lease_left,omitempty"`
 }
 
-// Shut tells whether a node runs and cannot open its copy, so that no process of it serves the volume.
+// Shut reports whether the node is running but cannot open its replica, which implies that none of
+// its processes serves the volume.
 func (r *VolumeReport) Shut() bool { return r != nil && r.State == "error" && r.Replica == nil }
 
-// LeasesLeft turns the ends of volume leases, which only this machine's clock knows, into what is
-// left of them at now.
+// LeasesLeft converts the expiry times of volume leases, which are meaningful only on this node's
+// clock, to the durations that remain at now.
 func LeasesLeft(vols []VolumeReport, now env.Boot) {
 	for i := range vols {
 		if r := vols[i].Replica; r != nil && r.LeaseEnd > now && r.LeaseEnd != math.MaxInt64 {
@@ -65,9 +68,9 @@ func LeasesLeft(vols []VolumeReport, now env.Boot) {
 	}
 }
 
-// CutAck is the kind of the request by which a target says that an evicted node is cut
-// off from volumes that it serves, and that nothing of the node is in flight to them any
-// more. The body is a CutAcked.
+// CutAck is the request with which a target confirms target-level fencing. It states that an
+// evicted node's access to volumes that the target serves has been revoked, and that none of the
+// node's I/O to them is still in flight. The body is a CutAcked.
 const CutAck = "cut.ack"
 
 // CutAcked is the body of CutAck.
@@ -77,17 +80,17 @@ type CutAcked struct {
 	Volumes []string `json:"volumes"` // uuids
 }
 
-// What a storage worker asks for the reservations of a volume. The body is a
-// ReserveRequest; the outcome stands in the record that follows.
+// Requests of the storage worker about the reservations of a volume. The body is a ReserveRequest,
+// and the result appears in the volume's next reservation record.
 const (
 	ReserveChange  = "pr.change"
-	ReserveBarrier = "pr.barrier" // makes every earlier request void that is not decided yet
+	ReserveBarrier = "pr.barrier" // voids every earlier request that is still undecided
 )
 
 // ReserveRequest is the body of the requests above.
 type ReserveRequest struct {
 	Volume    string      `json:"volume"` // uuid
-	Epoch     uint64      `json:"epoch"`  // of the volume, in which the sender is its primary
+	Epoch     uint64      `json:"epoch"`  // volume epoch in which the sender is the primary
 	Request   *pr.Request `json:"request,omitempty"`
 	LegacySeq uint64      `json:"legacy_seq,omitempty"`
 }

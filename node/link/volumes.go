@@ -5,35 +5,38 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// What a storage worker asks for a volume (Request.Kind); the body is a
-// VolumeRequest. The leader answers; the new record follows as state, which is at
-// Reply.Index or behind it. A refusal has the code "conflict" when the record is not
-// what was expected, and "refused" when the change is not allowed; both are final for
-// this request id, whose effect, if any, stands in the record's last_cas.
+// Requests of the storage worker about a volume (Request.Kind). The body is a VolumeRequest. The
+// leader replies, and the new record follows in a State whose index is at least Reply.Index. A
+// rejection has the code "conflict" if the record is not as expected, and "refused" if the change
+// is not allowed. Both are final for this request ID, whose effect, if any, is recorded in the
+// record's last_cas.
 const (
-	VolumeReady        = "volume.ready"         // {uuid, epoch}: this node has made its copy
-	VolumeCAS          = "volume.cas"           // {uuid, request, epoch, config}
-	VolumeRead         = "volume.read"          // {}: the last change of all records by now
-	VolumeRemoved      = "volume.removed"       // {uuid, epoch}: the primary of a volume in removal has drained
-	VolumeErased       = "volume.erased"        // {uuid, epoch}: this node has no copy of epoch or older any more
-	VolumeAges         = "volume.ages"          // an AgesRequest
-	VolumeGiven        = "volume.given"         // {uuid, epoch}: this node has closed a volume for the one that is to serve it
-	VolumeGrown        = "volume.grown"         // {uuid, epoch, size}: the store of a volume that this node serves was made larger
+	VolumeReady = "volume.ready" // {uuid, epoch}: this node has created its replica
+	VolumeCAS   = "volume.cas"   // {uuid, request, epoch, config}
+	VolumeRead  = "volume.read"  // {}: get the index of the latest change to any record
+	// {uuid, epoch}: the primary of a volume that is being removed has drained
+	VolumeRemoved = "volume.removed"
+	// {uuid, epoch}: this node no longer has a replica of this or an older epoch
+	VolumeErased = "volume.erased"
+	VolumeAges   = "volume.ages" // an AgesRequest
+	// {uuid, epoch}: this node has closed the volume for a handover to another node
+	VolumeGiven = "volume.given"
+	// {uuid, epoch, size}: the backing store of a volume served here has grown
+	VolumeGrown        = "volume.grown"
 	VolumeWriteThrough = "volume.write-through" // {uuid, epoch}: the primary has storage.cache = "sync"; since cluster format 3
 )
 
-// AgesRequest is the body of VolumeAges: how old the in-sync copies are of volumes that this
-// node serves.
+// AgesRequest is the body of VolumeAges. It reports the data generations of the in-sync replicas of
+// the volumes that this node serves.
 type AgesRequest struct {
 	Volumes []storage.CopiesAges `json:"volumes"`
 }
 
-// VolumeRequest is the body of the requests above. What the worker says of its part in
-// a volume with several copies, replica.State, stands as "replica" in the volume's entry
-// of Report.Detail.
+// VolumeRequest is the body of the requests above. For a volume with several replicas, the worker
+// reports its replica.State separately, as "replica" in the volume's entry in Report.Detail.
 type VolumeRequest struct {
 	UUID    string          `json:"uuid"`
-	Epoch   uint64          `json:"epoch,omitempty"` // the record's that the worker has seen
+	Epoch   uint64          `json:"epoch,omitempty"` // epoch of the record that the worker has seen
 	Request string          `json:"request,omitempty"`
 	Config  *replica.Config `json:"config,omitempty"`
 	Size    int64           `json:"size,omitempty"` // bytes

@@ -16,31 +16,30 @@ import (
 	"go.uber.org/zap"
 )
 
-// Handler is what a worker does with what it is told. OnState and OnLease are
-// called one at a time, already admitted by the guard, and must not block on
-// I/O: they note the wish and wake the worker's own loop.
+// Handler is implemented by a worker to handle the frames from the control process. OnState and
+// OnLease are called one at a time, after the Guard has accepted the frame. They must not block on
+// I/O, and should only record the desired state and wake the worker's own loop.
 type Handler interface {
 	OnState(State)
-	OnLease(l Lease, ready bool) // ready: the state has reached the lease's minimum
+	OnLease(l Lease, ready bool) // ready is true if the state has reached the lease's minimum
 	OnShutdown()
 	// Report fills in Gate, LeaseEnd, GateOpens and Detail.
 	Report(*Report)
 }
 
-// Killer is a Handler that has sessions to end. OnKill must not block.
+// Killer is a Handler that can close sessions. OnKill must not block.
 type Killer interface{ OnKill(Kill) }
 
-// Answerer is a Handler that is asked for what nothing is decided by: numbers and
-// events. Answer is called by many goroutines at a time, of connections of their
-// own, so that it holds up neither states nor leases.
+// Answerer is a Handler that responds to informational queries for statistics and events. Answer is
+// called concurrently, on separate connections, so that it delays neither states nor leases.
 type Answerer interface {
 	Answer(t Type, body func(any) error) (any, error)
 }
 
-// Scrubber is a Handler that has volumes to verify. OnScrub must not block.
+// Scrubber is a Handler that can verify volumes. OnScrub must not block.
 type Scrubber interface{ OnScrub(Scrub) }
 
-// Server is the worker's end. It outlives every control.
+// Server is the worker's end of the link. It outlives every control process.
 type Server struct {
 	hello WorkerHello
 	h     Handler
@@ -60,7 +59,8 @@ type Server struct {
 	}
 }
 
-// obeyed is the control at the other end of a connection, zero before its hello.
+// obeyed describes the control process at the other end of a connection. It is zero before the
+// hello.
 type obeyed struct {
 	incarnation uint64
 	protocol    int
@@ -68,25 +68,26 @@ type obeyed struct {
 
 type pending struct {
 	req  Request
-	sent bool // to a control; guarded by Server.mu
+	sent bool // sent to a control process; guarded by Server.mu
 	done chan Reply
 }
 
-// ErrNotSent is a request that was given up before any control got it: it has no
-// effect.
+// ErrNotSent means that a request was abandoned before it was sent to any control process, so it
+// has no effect.
 var ErrNotSent = errors.New("no control took the request")
 
-// RefusedError is a request that control, or the cluster, refused: it has no effect.
+// RefusedError means that the control process or the cluster rejected a request, so it has no
+// effect.
 type RefusedError struct {
 	Kind string // of the request
-	Code string // as of package api
+	Code string // error code from package api
 	Text string
 }
 
 func (e *RefusedError) Error() string { return "request " + e.Kind + ": " + e.Text }
 
-// Listen opens the worker's socket. A stale socket of a dead worker is replaced;
-// the caller holds the worker's lock file, so nobody else serves it.
+// Listen opens the worker's socket, and replaces a stale socket left by a dead worker. The caller
+// must hold the worker's lock file, which ensures that no other process serves the socket.
 func Listen(path string, hello WorkerHello, h Handler, log *zap.Logger) (*Server, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
@@ -109,8 +110,8 @@ func Listen(path string, hello WorkerHello, h Handler, log *zap.Logger) (*Server
 	return s, nil
 }
 
-// Serve answers controls until ctx ends, then closes every connection and
-// returns when all of its goroutines have.
+// Serve handles control connections until ctx is done. It then closes all connections and waits for
+// its goroutines to exit.
 func (s *Server) Serve(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = s.ln.Close() })
 	defer stop()
@@ -135,7 +136,7 @@ func (s *Server) Serve(ctx context.Context) {
 			case ctx.Err() != nil:
 			case control != 0:
 				s.log.Info("control connection ended", zap.String("worker", string(s.hello.Kind)), zap.Uint64("control", control), zap.Error(err))
-			case !errors.Is(err, io.EOF): // who only asked for a report has it, and hangs up
+			case !errors.Is(err, io.EOF): // EOF is normal after a one-time query
 				s.log.Info("connection ended", zap.Error(err))
 			}
 		})
@@ -149,10 +150,10 @@ func (s *Server) Serve(ctx context.Context) {
 	s.wg.Wait()
 }
 
-// serve answers one connection; it returns why it ended, never nil.
+// serve handles one connection and returns the reason why it ended, which is never nil.
 func (s *Server) serve(c *Conn) error {
 	var me uint64
-	var last State // on this connection
+	var last State // previous state on this connection
 	for {
 		t, body, err := c.Recv()
 		if err != nil {
@@ -193,7 +194,7 @@ func (s *Server) serve(c *Conn) error {
 				s.mu.conns[c] = obeyed{me, h.Protocol}
 				for o, x := range s.mu.conns {
 					if o != c && x.incarnation != 0 && x.incarnation <= me {
-						_ = o.Close() // an older control, or our own earlier connection
+						_ = o.Close() // an older control process, or this one's earlier connection
 					}
 				}
 			} else {
@@ -302,10 +303,10 @@ func (s *Server) obey(me uint64, t Type, body func(any) error, last *State) erro
 	return nil
 }
 
-// Request asks control for a change and waits for the answer, across restarts of
-// control. The error of a refused change is a *RefusedError with the FSM's text;
-// with ErrNotSent it did not leave this process before ctx ended; any other error
-// leaves it open whether the change is made.
+// Request sends a change request to the control process and waits for the reply, even across
+// restarts of that process. A rejected change returns a *RefusedError with the FSM's message.
+// ErrNotSent means that ctx was done before the request left this process. After any other error,
+// it is unknown whether the change was made.
 func (s *Server) Request(ctx context.Context, kind string, body any) (Reply, error) {
 	b, err := json.Marshal(body)
 	if err != nil {
@@ -324,7 +325,7 @@ func (s *Server) Request(ctx context.Context, kind string, body any) (Reply, err
 	}
 	s.mu.Unlock()
 	for _, c := range to {
-		_ = c.Send(TRequest, p.req) // a failed send closes the connection; the next hello repeats it
+		_ = c.Send(TRequest, p.req) // a failed send closes the connection; resent after the next hello
 	}
 	select {
 	case r := <-p.done:
@@ -344,7 +345,7 @@ func (s *Server) Request(ctx context.Context, kind string, body any) (Reply, err
 	}
 }
 
-// Changed makes the next report go out at once.
+// Changed causes the next report to be sent immediately.
 func (s *Server) Changed() {
 	select {
 	case s.kick <- struct{}{}:
@@ -392,7 +393,7 @@ func (s *Server) reports(ctx context.Context) {
 	}
 }
 
-// tell sends a report as the control at the other end understands it.
+// tell sends a report in the protocol version of the control process at the other end.
 func (c *Conn) tell(r Report, protocol int, told *Lists) error {
 	if protocol < 1 {
 		old, err := r.first()
@@ -407,5 +408,5 @@ func (c *Conn) tell(r Report, protocol int, told *Lists) error {
 	return c.Send(TReport, r)
 }
 
-// Incarnation names this worker process.
+// Incarnation returns the ID of this worker process.
 func (s *Server) Incarnation() string { return s.hello.Incarnation }
