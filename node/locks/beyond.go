@@ -13,26 +13,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// beyond tells the cluster of what this node shares with other hosts on disks that the targets do not serve: their cut
-// does not keep it from those. The node gets no lock for that before the cluster knows (fencing.BeyondKey).
+// beyond reports to the cluster that this node shares data with other hosts on foreign disks, which
+// are disks that the cluster's targets do not serve. Target-level fencing cannot revoke the node's
+// access to those disks. The node gets no lock for such data until the cluster has recorded that
+// fact (fencing.BeyondKey).
 type beyond struct {
 	w   *worker
 	srv requester
 
 	mu struct {
 		sync.Mutex
-		life  uint64          // the incarnation of this node in which the cluster heard
-		disks map[string]bool // of these LUNs: it serves them, or knows that it does not
-		all   bool            // of others, and that is enough for all
+		life  uint64          // the node incarnation in which the reports were made
+		disks map[string]bool // reported LUNs; the cluster serves them or knows that it does not
+		all   bool            // other disks were reported, which covers all disks
 	}
 }
 
-// requester is link.Server.
+// requester is implemented by link.Server.
 type requester interface {
 	Request(ctx context.Context, kind string, body any) (link.Reply, error)
 }
 
-// knows tells whether the cluster has heard of all of them.
+// knows reports whether all the given disks have been reported to the cluster in this incarnation.
 func (b *beyond) knows(life uint64, on machine.Disks) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -40,7 +42,8 @@ func (b *beyond) knows(life uint64, on machine.Disks) bool {
 		(b.mu.all || !on.Others && !slices.ContainsFunc(on.LUNs, func(x string) bool { return !b.mu.disks[x] }))
 }
 
-// tell returns once the cluster knows that this node may write to what lies on those disks.
+// tell reports that this node may write to an object on the given disks, and returns once the
+// cluster has recorded that.
 func (b *beyond) tell(ctx context.Context, what string, on machine.Disks) error {
 	s, _ := b.w.told()
 	if b.knows(s.Incarnation, on) {
@@ -66,22 +69,23 @@ func (b *beyond) tell(ctx context.Context, what string, on machine.Disks) error 
 	return nil
 }
 
-// lvmlockd begins the names of the lockspaces that LVM2's own lvmlockd has in the kernel.
+// lvmlockd is the name prefix of the kernel lockspaces that LVM2's own lvmlockd creates.
 const lvmlockd = "lvm_"
 
-// byUUID are the lockspaces of clustered md arrays and of ocfs2. The name of a gfs2 is shorter.
+// byUUID matches the lockspace names of clustered md arrays and of ocfs2. A gfs2 name is shorter.
 var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$`)
 
-// space tells of what hosts share by a lockspace of the kernel: a gfs2, a volume group, an array or an ocfs2.
+// space reports the disks of the object that hosts share through a kernel lockspace: a gfs2, a
+// volume group, an md array or an ocfs2.
 func (b *beyond) space(ctx context.Context, name string) error {
 	if s, _ := b.w.told(); s.Format < fencing.FormatWithBeyond {
-		return nil // an older leader does not understand it, and mounts went without
+		return nil // an older leader does not know the request, and mounts never needed it
 	}
 	if group, ok := strings.CutPrefix(name, lvmlockd); ok && group != "global" {
 		on, _ := disksOf(group)
 		return b.tell(ctx, "volume group "+group, on)
 	}
-	if byUUID.MatchString(name) { // which disks those have is not looked for
+	if byUUID.MatchString(name) { // their disks are not looked up
 		return b.tell(ctx, "the array or filesystem "+name, machine.Disks{Others: true})
 	}
 	on, err := machine.MountedOn(name)

@@ -20,9 +20,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// driver has a lock manager follow the lockspaces of the cluster: the engine (dlm/control) says
-// what is to be done next, and what this node wishes goes to the log. The manager itself is the
-// kernel's (kernel.go).
+// driver keeps the kernel's lock manager (kernel.go) in sync with the cluster's lockspaces. The
+// engine (dlm/control) decides the next step, and the driver proposes the engine's requests to the
+// Raft log.
 type driver struct {
 	w      *worker
 	srv    *link.Server
@@ -31,20 +31,21 @@ type driver struct {
 	log    *zap.Logger
 	k      *kernel
 
-	kick   <-chan struct{} // something that the worker was told is new
+	kick   <-chan struct{} // signaled when the state or the lease has changed
 	e      *control.Engine
 	wishes wishes
 	plocks *plock.Service
 	where  *places
-	ids    map[string]uint32 // of the lockspaces here
-	epochs map[string]uint64 // changes under which their POSIX locks go on; 0 they stand still
+	ids    map[string]uint32 // IDs of the local lockspaces, by name
+	epochs map[string]uint64 // change in which each lockspace's POSIX locks run; 0 if stopped
 	notes  notes
 
 	unmounts int
-	heard    uint64 // the incarnation of tellBeyond
+	heard    uint64 // the incarnation for which tellBeyond has run
 }
 
-// run returns nil where there is nothing to drive.
+// run drives the kernel's lock manager until ctx is done. It returns nil early if there is none to
+// drive.
 func (d *driver) run(ctx context.Context) error {
 	d.kick = d.w.news()
 	first, err := d.w.admitted(ctx, d.kick)
@@ -89,7 +90,7 @@ func (d *driver) run(ctx context.Context) error {
 	return d.end()
 }
 
-// drive does one step after the other until ctx ends.
+// drive runs steps until ctx is done.
 func (d *driver) drive(ctx context.Context) error {
 	defer context.AfterFunc(ctx, d.k.close)()
 	events, seen, failed := d.k.events(ctx)
@@ -119,8 +120,8 @@ func (d *driver) drive(ctx context.Context) error {
 	}
 }
 
-// tellBeyond tells once of the lockspaces that are here already: this node joined them under an older clusterd, or in an
-// older format of the cluster.
+// tellBeyond reports the disks of the existing lockspaces, once per incarnation. This node may have
+// joined those lockspaces under an older clusterd or an older cluster format.
 func (d *driver) tellBeyond(ctx context.Context) {
 	s, _ := d.w.told()
 	if s.Incarnation == d.heard || s.Format < fencing.FormatWithBeyond {
@@ -136,7 +137,7 @@ func (d *driver) tellBeyond(ctx context.Context) {
 	}
 }
 
-// end leaves the lock manager standing still, or to nobody.
+// end stops all lockspaces. If none exist, it releases the kernel's lock manager.
 func (d *driver) end() error {
 	if _, _, err := d.e.Step(control.View{}); err != nil {
 		return err
@@ -148,7 +149,7 @@ func (d *driver) end() error {
 	return kctl.Release()
 }
 
-// want notes what the kernel says.
+// want handles a kernel event.
 func (d *driver) want(ctx context.Context, x kctl.Event) error {
 	switch x.Kind {
 	case kctl.Opens:
@@ -162,8 +163,9 @@ func (d *driver) want(ctx context.Context, x kctl.Event) error {
 		_, name, _ := strings.Cut(x.Space, ":")
 		d.tellLog(ctx, link.LocksReplayed, link.LockspaceRequest{Space: name, Journal: x.Journal, Done: x.Done})
 	case kctl.Withdrawn:
-		// The kernel gives the journal to the others at once: they replay it while writes of
-		// this host may still be on their way. Only its fence ends that (SAFETY §5).
+		// The kernel hands the journal to the other nodes immediately, and they replay it while
+		// writes from this host may still be in flight. Only fencing this host stops those writes
+		// (SAFETY §5).
 		why := "its gfs2 has withdrawn from " + x.Space
 		d.log.Error("this node gives itself up; reboot it", zap.String("why", why))
 		d.tellLog(ctx, link.LocksLost, link.LockspaceRequest{Why: why})
@@ -174,7 +176,7 @@ func (d *driver) want(ctx context.Context, x kctl.Event) error {
 	return nil
 }
 
-// tellLog has the log hear something that nothing here waits for.
+// tellLog sends a request to the cluster without waiting for the result.
 func (d *driver) tellLog(ctx context.Context, kind string, b link.LockspaceRequest) {
 	s, _ := d.w.told()
 	b.Incarnation = s.Incarnation
@@ -185,11 +187,11 @@ func (d *driver) tellLog(ctx context.Context, kind string, b link.LockspaceReque
 	}()
 }
 
-// step does what can be done now; the next one is due after wait.
+// step performs the actions that are possible now, and returns the delay until the next step.
 func (d *driver) step(ctx context.Context) (wait time.Duration) {
 	s, left := d.w.told()
 	v, verr := view(d.where, s, left > 0)
-	if verr != nil { // it cannot go on with others, but it can always stop
+	if verr != nil { // lockspaces cannot start without a view, but can always stop
 		v = control.View{}
 	}
 	v.Now = time.Duration(d.w.clock.Now())
@@ -220,13 +222,13 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 		return 200 * time.Millisecond
 	case more:
 		return 5 * time.Millisecond
-	case left > 0: // the lease's end is a time at which something must be done
+	case left > 0: // lockspaces must be stopped when the lease expires
 		return left
 	}
 	return time.Second
 }
 
-// tell notes what a step has done to a lockspace.
+// tell logs what a step has done to a lockspace.
 func (d *driver) tell(name string, old, l control.Local) {
 	switch {
 	case l.Halted && !old.Halted && old.Seq != 0:

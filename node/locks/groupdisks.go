@@ -10,7 +10,8 @@ import (
 	machine "github.com/blockhouse-san/blockhouse/node/kernel"
 )
 
-// uses tells the cluster that a command is about to write to a volume group (lockd.Options.Uses).
+// uses reports to the cluster that a command is about to write to a volume group
+// (lockd.Options.Uses).
 func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 	if s, _ := l.w.told(); l.beyond.knows(s.Incarnation, machine.Disks{Others: true}) {
 		return nil
@@ -20,13 +21,13 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 		seen bool
 	}
 	looked := make(chan look, 1)
-	go func() { // a disk may hang, and the command be ended
+	go func() { // a disk may hang, and the command must remain cancelable
 		on, seen := disksOf(group)
 		looked <- look{on, seen}
 	}()
 	select {
 	case x := <-looked:
-		if !x.seen && !data { // it is being made
+		if !x.seen && !data { // the group is being created
 			return nil
 		}
 		return l.beyond.tell(ctx, "volume group "+group, x.on)
@@ -35,14 +36,15 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 	}
 }
 
-// disksOf finds the disks of a group. What cannot be seen is none of ours; without seen no disk in sight has the group.
+// disksOf returns the disks of a volume group. Disks that cannot be examined count as foreign. The
+// result seen is false if no visible disk belongs to the group.
 func disksOf(group string) (on machine.Disks, seen bool) {
 	unknown := machine.Disks{Others: true}
 	h, _, err := groups.FromEnv(os.Getenv).Host()
 	if err != nil {
 		return unknown, true
 	}
-	h.Search.MayLack = true // a listed device that is away says nothing of groups on the others
+	h.Search.MayLack = true // a missing listed device does not affect groups on other devices
 	found, err := h.Search.Find()
 	if err != nil {
 		return unknown, true

@@ -22,7 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// kernel is the Linux side of the driver: the kernel's lock manager, held for this cluster.
+// kernel is the Linux side of the driver. It holds the kernel's lock manager for this cluster.
 type kernel struct {
 	w   *worker
 	srv *link.Server
@@ -31,12 +31,12 @@ type kernel struct {
 	ev  *kctl.Events
 }
 
-// What must outlive this process, as the kernel's locks do.
+// These files must outlive this process, because the kernel's locks do.
 func (k *kernel) memory() string  { return filepath.Join(k.cfg.RunDir, "dlm.json") }
 func (k *kernel) journal() string { return filepath.Join(k.cfg.RunDir, "plocks") }
 
-// take makes the lock manager ours, or goes on from the worker before. It fails with
-// kctl.ErrNone where there is nothing to drive.
+// take takes control of the kernel's lock manager, or resumes from the previous worker. It returns
+// kctl.ErrNone if there is no lock manager to drive.
 func (k *kernel) take(ctx context.Context, s link.State) (*control.Engine, error) {
 	if err := kctl.Usable(); err != nil {
 		return nil, err
@@ -45,8 +45,9 @@ func (k *kernel) take(ctx context.Context, s link.State) (*control.Engine, error
 		_ = c.Close()
 		return nil, fmt.Errorf("%w: dlm_controld drives it; stop it to let this cluster do so", kctl.ErrNone)
 	}
-	// From the keeper's first moment on, programs can open lockspaces: one that is there
-	// before was controlled by nobody, one that comes later tells us so by an event.
+	// Applications can open lockspaces as soon as the keeper runs, so list the lockspaces before
+	// starting it. A lockspace that already exists then was uncontrolled, and a later one is
+	// reported by an event.
 	var have []string
 	ev, fresh, err := kctl.Hold(ctx, k.cfg.RunDir, func() (err error) {
 		if have, err = kctl.Lockspaces(); err != nil {
@@ -110,7 +111,8 @@ func (k *kernel) save(m control.Memory) error {
 	return durable.WriteFile(k.memory(), b, 0o600)
 }
 
-// lost is a kernel with lockspaces that nobody held: it has stopped them for good.
+// lost requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
+// stopped permanently.
 func (k *kernel) lost(ctx context.Context, s link.State, have []string) error {
 	why := fmt.Sprintf("its kernel has the lockspaces %v, and nobody controlled them", have)
 	k.log.Error("this node gives itself up; reboot it", zap.String("why", why))
@@ -131,12 +133,12 @@ func (k *kernel) startKeeper() error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // it outlives us; if it does not, nobody needs its status
+	go func() { _ = cmd.Wait() }() // the keeper outlives this process; its exit status is unused
 	return nil
 }
 
-// events are what programs here ask of the lock manager, one after the other: the next comes
-// after seen. failed says why none comes any more.
+// events returns a channel of kernel events. The next event is delivered only after seen has been
+// called. The channel failed receives the error that ends the stream.
 func (k *kernel) events(ctx context.Context) (events <-chan kctl.Event, seen func() error, failed <-chan error) {
 	out, next, end := make(chan kctl.Event), make(chan struct{}), make(chan error, 1)
 	go func() {
@@ -163,5 +165,5 @@ func (k *kernel) events(ctx context.Context) (events <-chan kctl.Event, seen fun
 	}, end
 }
 
-// close ends events. It may be called twice.
+// close stops the event stream. It may be called more than once.
 func (k *kernel) close() { _ = k.ev.Close() }

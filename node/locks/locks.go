@@ -1,9 +1,11 @@
-// Package locks is the locks worker of a node. It runs our own lock manager (own.go), and makes the
-// kernel's follow the lockspaces of the cluster, in the place of dlm_controld, so that gfs2 mounts
-// with lock_dlm (driver.go). Where the kernel has none, or none for us, it says why. It has no orphan
-// time: locks stop with the node lease (SAFETY §2). A distribution's LVM2 gets its locks here, too (lvm.go).
+// Package locks is the locks worker of a node. It runs Blockhouse's own lock manager (own.go). It
+// also keeps the kernel's lock manager in sync with the cluster's lockspaces, in place of
+// dlm_controld, so that gfs2 can be mounted with lock_dlm (driver.go). If the kernel's lock manager
+// is missing or unusable, the worker reports the reason. The worker also serves locks to the
+// distribution's LVM2 (lvm.go).
 //
-// Only cmd/clusterd imports it.
+// Unlike the storage worker, this worker has no orphan time: locking stops when the node lease
+// expires (SAFETY §2).
 package locks
 
 import (
@@ -28,17 +30,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// procs is how many processors the worker uses at a time. A lockspace is decided about by one, and a lock costs it
-// some microseconds. With more of them idle, each message wakes a thread that looks for work and finds none:
-// measured on two processors, 256 clients got a third fewer locks.
+// procs is the worker's GOMAXPROCS. Each lockspace runs on one processor at a time, and a lock
+// costs a few microseconds. With additional idle processors, each message wakes a thread that looks
+// for work and finds none. In a measurement with two processors, 256 clients got a third fewer
+// locks.
 const procs = 1
 
-// Run is the worker process. It returns when ctx ends or control says so.
+// Run runs the worker process. It returns when ctx is done or the control process requests a
+// shutdown.
 func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
 		log.Warn("cannot return to normal priority", zap.Error(err))
 	}
-	if os.Getenv("GOMAXPROCS") == "" { // else the administrator has said it
+	if os.Getenv("GOMAXPROCS") == "" { // an administrator's setting takes precedence
 		runtime.GOMAXPROCS(procs)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -76,22 +80,24 @@ type worker struct {
 	port  *port
 
 	mu     sync.Mutex
-	kicks  []chan struct{} // something that it was told is new
-	leases func(env.Boot)  // our own lock manager hears of each lease; nil: not yet
-	leave  func()          // and of the worker's planned end, which it brings about; nil: likewise
+	kicks  []chan struct{} // signaled when the state or the lease has changed
+	leases func(env.Boot)  // passes each lease to the own lock manager; nil until it runs
+	leave  func()          // makes the own lock manager shut the worker down; nil until it runs
 	state  link.State
 	end    env.Boot
-	open   uint64 // openings so far
+	open   uint64 // number of times that the gate has opened
 	detail Detail
-	page   *leasefile.Lease // for who comes after us
+	page   *leasefile.Lease // lease file for the next worker process
 }
 
-// Detail is what this worker reports beside its gate.
+// Detail is the Report.Detail of the locks worker.
 type Detail struct {
-	// Kernel says why the kernel's lock manager is not driven; "" it is.
+	// Kernel is the reason why the worker does not drive the kernel's lock manager, or "" if it
+	// does.
 	Kernel string                   `json:"kernel,omitempty"`
 	Spaces map[string]control.Local `json:"spaces,omitempty"`
-	// Unmounts counts them, so that control tells the cluster at once what is mounted.
+	// Unmounts counts unmounts. The change makes the control process report this node's mounts to
+	// the cluster immediately.
 	Unmounts int `json:"unmounts,omitempty"`
 }
 
@@ -99,7 +105,7 @@ func newWorker(clock env.Clock, stop context.CancelFunc) *worker {
 	return &worker{clock: clock, stop: stop}
 }
 
-// news gives a channel that has a value when something that the worker was told is new.
+// news returns a channel that is signaled when the worker's state or lease has changed.
 func (w *worker) news() <-chan struct{} {
 	c := make(chan struct{}, 1)
 	w.mu.Lock()
@@ -114,7 +120,7 @@ func (w *worker) wake() {
 	w.tell()
 }
 
-// tell is wake for who holds w.mu.
+// tell is like wake, but the caller must hold w.mu.
 func (w *worker) tell() {
 	for _, c := range w.kicks {
 		select {
@@ -166,7 +172,8 @@ func (w *worker) OnLease(l link.Lease, ready bool) {
 	}
 }
 
-// hear has leases told of the lease, now and whenever it is longer, and leave of the worker's planned end.
+// hear registers two callbacks. The function leases is called with the lease expiry now and after
+// each extension, and leave is called when a shutdown is requested.
 func (w *worker) hear(leases func(env.Boot), leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -175,9 +182,9 @@ func (w *worker) hear(leases func(env.Boot), leave func()) {
 	}
 }
 
-// keep makes the lease outlive this process in a file of the run folder, so that the kernel's
-// lockspaces, which go on as well, stop neither sooner nor later because a worker was
-// replaced. With resume it goes on from the worker before.
+// keep stores the lease in a file in the run directory, so that it outlives this process like the
+// kernel's lockspaces do. Replacing the worker then makes those lockspaces stop neither earlier nor
+// later. If resume is true, keep takes over the lease of the previous worker.
 func (w *worker) keep(path string, resume bool) error {
 	l, err := leasefile.Open(path)
 	if err != nil {
@@ -219,7 +226,7 @@ func (w *worker) Report(r *link.Report) {
 	r.Detail, _ = json.Marshal(w.detail)
 }
 
-// told is the newest state, and how long the node lease runs.
+// told returns the latest state and the remaining duration of the node lease.
 func (w *worker) told() (link.State, time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -233,7 +240,8 @@ func (w *worker) report(srv *link.Server, d Detail) {
 	srv.Changed()
 }
 
-// view is what dlm/control needs of a state; where is nil for who needs no addresses.
+// view converts a state to the View that dlm/control needs. The argument where may be nil if the
+// caller needs no addresses.
 func view(where *places, s link.State, leased bool) (control.View, error) {
 	v := control.View{Node: s.Node, Incarnation: s.Incarnation, Leased: leased, Members: map[string]control.Member{},
 		EvictedLeases: map[control.Evicted]time.Duration{}}
@@ -256,7 +264,7 @@ func view(where *places, s link.State, leased bool) (control.View, error) {
 		v.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: a}
 	}
 	var ls lockspace.State
-	if len(s.Lockspaces) > 0 { // a control of before has none
+	if len(s.Lockspaces) > 0 { // an older control process sends none
 		if err := json.Unmarshal(s.Lockspaces, &ls); err != nil {
 			return v, fmt.Errorf("read the lockspaces: %w", err)
 		}

@@ -22,8 +22,9 @@ import (
 	machine "github.com/blockhouse-san/blockhouse/node/kernel"
 )
 
-// lvm gives the locks of our own lock manager to the commands that change volume groups: those of a distribution's LVM2
-// while lvm.conf says so, and else those of Blockhouse alone, on a socket of their own.
+// lvm serves locks from Blockhouse's own lock manager to the commands that modify volume groups.
+// While lvm.conf enables it, lvm serves the distribution's LVM2. Otherwise it serves only
+// Blockhouse's own commands, on a private socket.
 type lvm struct {
 	w      *worker
 	beyond *beyond
@@ -31,10 +32,10 @@ type lvm struct {
 	log    *zap.Logger
 }
 
-// confEvery is how often lvm.conf is looked at.
+// confEvery is the interval at which lvm.conf is checked.
 const confEvery = time.Second
 
-// run returns when ctx ends.
+// run serves locks until ctx is done.
 func (l *lvm) run(ctx context.Context) {
 	s, err := l.w.admitted(ctx, l.w.news())
 	if err != nil {
@@ -54,14 +55,14 @@ func (l *lvm) run(ctx context.Context) {
 			o.Socket = lockd.SocketPath(os.Getenv)
 		}
 		if o.Socket != lockd.Socket {
-			o.PidFile = o.Socket + ".pid" // this is not the LVM2 of the machine
+			o.PidFile = o.Socket + ".pid" // this is not the host's own LVM2 installation
 		}
 		err := l.serve(ctx, o, lvm2)
 		switch {
 		case err == nil:
 			failed = ""
 			continue
-		case failed == "": // the worker before this one may still be ending
+		case failed == "": // the previous worker may still be exiting
 			failed = " "
 		case failed != err.Error():
 			failed = err.Error()
@@ -74,7 +75,7 @@ func (l *lvm) run(ctx context.Context) {
 	}
 }
 
-// serve gives locks until lvm.conf says something else about LVM2.
+// serve serves locks until the setting for LVM2 in lvm.conf changes.
 func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -97,8 +98,8 @@ func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
 	}
 }
 
-// nameProcess changes the name of this process until restore is called. The resource agent LVM-activate refuses to
-// start a shared group unless pgrep finds a process called lvmlockd.
+// nameProcess changes the name of this process until restore is called. The resource agent
+// LVM-activate refuses to start a shared group unless pgrep finds a process called lvmlockd.
 func (l *lvm) nameProcess(name string) (restore func()) {
 	const comm = "/proc/self/comm"
 	old, err := os.ReadFile(comm)
@@ -118,8 +119,8 @@ func inactive(uuid string) bool {
 	return known && active[strings.ReplaceAll(uuid, "-", "")] == ""
 }
 
-// mayShare implements lockd.Options.MayShare. A LUN on a volume of a local group holds no cluster lock, so another
-// host could activate that volume as soon as the group is shared.
+// mayShare implements lockd.Options.MayShare. A LUN on a volume of a local group holds no cluster
+// lock, so another host could activate that volume as soon as the group is shared.
 func (l *lvm) mayShare(ctx context.Context, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -137,7 +138,8 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 	return nil
 }
 
-// wanted tells whether lvm.conf asks for the locks of clusterd. One that cannot be read does not.
+// wanted reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be
+// read.
 func wanted() bool {
 	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
 	return err == nil && lockd.On(string(b))

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// notes are the last lines of what happened, for dlm_tool dump.
+// notes holds the most recent log lines for dlm_tool dump.
 type notes struct {
 	mu    sync.Mutex
 	lines []string
@@ -28,7 +28,7 @@ func (n *notes) text() string {
 	return strings.Join(n.lines, "")
 }
 
-// note writes down what happened to a lockspace.
+// note logs a lockspace event and adds it to the notes.
 func (d *driver) note(format string, a ...any) {
 	s := fmt.Sprintf(format, a...)
 	d.log.Info(s)

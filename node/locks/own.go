@@ -25,13 +25,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/peers"
 )
 
-// ownALPN names the protocol between the lock managers of package dlm/manager.
+// ownALPN is the ALPN name of the protocol between the lock managers of package dlm/manager.
 const ownALPN = "blockhouse-dlm/1"
 
-// unheard ends a connection whose other kernel does not answer.
+// unheard is the TCP_USER_TIMEOUT, after which a connection is closed if the peer's kernel does not
+// acknowledge data.
 const unheard = 5 * time.Second
 
-// own runs our own lock manager, which needs nothing of the kernel.
+// own runs Blockhouse's own lock manager, which does not use the kernel's DLM.
 type own struct {
 	w   *worker
 	srv *link.Server
@@ -41,18 +42,18 @@ type own struct {
 	m      *manager.Manager
 	wishes wishes
 	wg     sync.WaitGroup
-	hears  net.Listener // for other nodes, once this one has to do with them; nil: not yet
-	listen func()       // opens it
+	hears  net.Listener // listener for other nodes; nil until it is first needed
+	listen func()       // opens hears
 
-	at   link.Stamp // of view
+	at   link.Stamp // stamp of view
 	view control.View
-	over <-chan time.Time // when the worker ends, whatever the others say; nil: it goes on
+	over <-chan time.Time // deadline of a shutdown in progress; otherwise nil
 }
 
-// leaveTime is what it may take to give back the lockspaces before a planned end.
+// leaveTime is how long leaving the lockspaces may take during a planned shutdown.
 const leaveTime = 5 * time.Second
 
-// run serves programs until ctx ends.
+// run serves clients until ctx is done.
 func (o *own) run(ctx context.Context) error {
 	news := o.w.news()
 	first, err := o.w.admitted(ctx, news)
@@ -109,11 +110,11 @@ func (o *own) run(ctx context.Context) error {
 	}
 }
 
-// end takes the locks from their programs, and leaves them to the other nodes.
+// end stops the lock manager. Its clients lose their locks, and the other nodes recover them.
 func (o *own) end(programs net.Listener) {
 	o.w.hear(nil, nil)
 	_ = programs.Close()
-	if err := o.m.Close(); err != nil { // nobody calls listen from here on
+	if err := o.m.Close(); err != nil { // o.listen is not called after this
 		o.log.Warn("cannot end the lock manager", zap.Error(err))
 	}
 	if o.hears != nil {
@@ -121,7 +122,8 @@ func (o *own) end(programs net.Listener) {
 	}
 }
 
-// listen opens the socket for programs. That of the worker before is replaced: only one runs.
+// listen opens the client socket. It replaces the previous worker's socket, which is safe because
+// only one worker runs at a time.
 func listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("listen for programs that want locks: %w", err)
@@ -136,7 +138,7 @@ func listen(path string) (net.Listener, error) {
 	return ln, nil
 }
 
-// step does what the log allows; the next one is due after wait.
+// step applies the cluster state, and returns the delay until the next step.
 func (o *own) step(ctx context.Context, first *link.State) (wait time.Duration, err error) {
 	s, left := o.w.told()
 	if s.Index != first.Index && s.Incarnation != 0 {
@@ -157,7 +159,7 @@ func (o *own) step(ctx context.Context, first *link.State) (wait time.Duration, 
 	if err != nil && ctx.Err() == nil {
 		o.log.Error("cannot follow the lockspaces of the cluster", zap.Error(err))
 	}
-	if len(list) > 0 { // before it shares a lockspace, or goes on with one
+	if len(list) > 0 { // listen before joining or resuming a lockspace
 		o.listen()
 	}
 	o.wishes.request(ctx, s, list)
@@ -170,9 +172,9 @@ func (o *own) step(ctx context.Context, first *link.State) (wait time.Duration, 
 	return time.Second, nil
 }
 
-// dial connects with the lock manager of another node.
+// dial connects to the lock manager of another node.
 func (o *own) dial(ctx context.Context, conf peers.TLS, id int) (net.Conn, error) {
-	o.listen() // what it is asked it answers on a connection of its own
+	o.listen() // the peer sends its answers over a connection that it opens
 	name, addr, ok := whereIs(o.w.members(), id)
 	if !ok {
 		return nil, fmt.Errorf("node %d is no member", id)
@@ -198,7 +200,7 @@ func (o *own) dial(ctx context.Context, conf peers.TLS, id int) (net.Conn, error
 	return c, nil
 }
 
-// accept takes in the lock managers of other nodes.
+// accept accepts connections from the lock managers of other nodes.
 func (o *own) accept(ln net.Listener) {
 	for {
 		c, err := ln.Accept()

@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// places knows where nodes are. The kernel takes no names, and whoever asks here must not
-// wait: without a network there are no answers, and then a lockspace has to stop in time.
+// places is a nonblocking cache of node addresses. The kernel accepts only IP addresses, not host
+// names. Callers must not block on DNS, because a network failure leaves lookups unanswered just
+// when a lockspace must stop on time.
 type places struct {
-	ctx  context.Context // ends look-ups
-	news func()          // another answer is there
-	// look is net.Resolver.LookupNetIP but for tests.
+	ctx  context.Context // cancels lookups
+	news func()          // called when an address has changed
+	// look is net.Resolver.LookupNetIP, except in tests.
 	look func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	wg   sync.WaitGroup
 
@@ -23,23 +24,24 @@ type places struct {
 }
 
 type place struct {
-	addr   netip.Addr // the last one that was found
-	err    error      // of the last look-up
+	addr   netip.Addr // result of the last successful lookup
+	err    error      // of the last lookup
 	asked  time.Time
 	asking bool
 }
 
-// refresh is how long an answer is good. One that cannot be had anew stays.
+// refresh is the interval at which an address is resolved again. If that lookup fails, the old
+// address is kept.
 const refresh = 30 * time.Second
 
 func newPlaces(ctx context.Context, news func()) *places {
 	return &places{ctx: ctx, news: news, look: net.DefaultResolver.LookupNetIP, known: map[string]*place{}}
 }
 
-// wait returns when no look-up runs; ctx must have ended.
+// wait waits for all running lookups. The context must already be canceled.
 func (p *places) wait() { p.wg.Wait() }
 
-// find is the IP address of host:port, as far as it is known now.
+// find returns the currently known IP address for host:port, and starts a lookup if one is due.
 func (p *places) find(hostport string) (netip.Addr, error) {
 	host, _, err := net.SplitHostPort(hostport)
 	if err != nil {
@@ -88,8 +90,8 @@ func (p *places) ask(host string, at *place) {
 	}
 }
 
-// usable picks the first address that other hosts can reach. Debian gives a host's own name
-// the address 127.0.1.1.
+// usable returns the first address that other hosts can reach. It skips loopback addresses because
+// Debian maps a host's own name to 127.0.1.1.
 func usable(host string, as []netip.Addr, err error) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err

@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/peers"
 )
 
-// plockALPN names the protocol of package plock between nodes.
+// plockALPN is the ALPN name of the protocol that package plock uses between nodes.
 const plockALPN = "blockhouse-plock/1"
 
-// openPlocks begins to serve the POSIX locks of this node's mounts.
+// openPlocks starts serving the POSIX locks of this node's mounts.
 func (d *driver) openPlocks(s link.State) (*plock.Service, error) {
 	dev, err := kctl.Device("dlm_plock")
 	if err != nil {
@@ -37,15 +37,16 @@ func (d *driver) openPlocks(s link.State) (*plock.Service, error) {
 	return svc, err
 }
 
-// caller is the DLM nodeid of a node that may speak of POSIX locks here: members that are
-// hosts may. Of which lockspaces, package plock judges.
+// caller returns the DLM nodeid of a node, and whether the node may connect for locks. Only active
+// members with the host role may connect. Package plock checks the membership of each lockspace.
 func caller(s *members.State, node string) (id int32, ok bool) {
 	r := s.Members[node]
 	return int32(idOf(r)), r != nil && r.Active() && r.Roles.Host
 }
 
-// tellPlocks keeps the POSIX locks in step with the lockspaces. It comes before the log
-// hears that one stands still: then others may go on.
+// tellPlocks starts and stops the POSIX lock service in step with the lockspaces. It must run
+// before a stop is reported to the Raft log, because that report allows the other nodes to
+// continue.
 func (d *driver) tellPlocks(spaces map[string]*lockspace.Space, now map[string]control.Local) {
 	for name, l := range now {
 		sp := spaces[name]

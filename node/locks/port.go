@@ -15,7 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/peers"
 )
 
-// port is where the locks workers of other nodes call. It is opened when something is to be heard there.
+// port is the TCP port to which the locks workers of other nodes connect. It is opened on first
+// use.
 type port struct {
 	open  func() *peers.Port
 	mu    sync.Mutex
@@ -46,7 +47,7 @@ func (p *port) close() {
 	}
 }
 
-// whereIs is the name of a member, by its number, and where its locks worker listens.
+// whereIs returns the name of the member with the given ID, and the address of its locks worker.
 func whereIs(s *members.State, id int) (name, addr string, ok bool) {
 	for _, r := range s.Members {
 		if r.Index == id && r.Active() {
@@ -56,7 +57,7 @@ func whereIs(s *members.State, id int) (name, addr string, ok bool) {
 	return "", "", false
 }
 
-// quick accepts connections that are made for short messages.
+// quick is a listener whose connections are optimized for short messages (local.Quick).
 type quick struct{ net.Listener }
 
 // Accept implements net.Listener.

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// tool is what dlm_tool shows of this worker.
+// tool supplies the data that dlm_tool shows for this worker.
 type tool struct{ d *driver }
 
 func idOf(r *members.Record) int {
@@ -26,11 +26,11 @@ func idOf(r *members.Record) int {
 	return r.Index
 }
 
-// members is the membership that control told last.
+// members returns the membership from the latest state.
 func (w *worker) members() *members.State {
 	s, _ := w.told()
 	var ms members.State
-	_ = json.Unmarshal(s.Members, &ms) // the driver has complained
+	_ = json.Unmarshal(s.Members, &ms) // the driver has already logged any error
 	return &ms
 }
 
@@ -92,7 +92,7 @@ func (t tool) Lockspaces() []dlmc.Lockspace {
 	return out
 }
 
-// change is the newest one of a lockspace.
+// change returns the latest change of a lockspace in the form that dlm_tool expects.
 func change(sp *lockspace.Space, open bool) *dlmc.Change {
 	c := &dlmc.Change{Seq: sp.Seq}
 	waits := 0
@@ -123,7 +123,7 @@ func change(sp *lockspace.Space, open bool) *dlmc.Change {
 	return c
 }
 
-// Plocks implements dlmc.Source, in the form of dlm_controld.
+// Plocks implements dlmc.Source. It uses the output format of dlm_controld.
 func (t tool) Plocks(space string) string {
 	s, _ := t.d.w.told()
 	var ls lockspace.State

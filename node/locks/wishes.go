@@ -8,28 +8,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// wishes are those of a lock manager, on their way to the log.
+// wishes tracks a lock manager's requests while they are proposed to the Raft log.
 type wishes struct {
 	srv  *link.Server
 	note func(format string, a ...any)
 	asks map[control.Wish]*ask
-	got  chan *ask // answered
-	// joins comes before this node joins a lockspace. nil: nothing does.
+	got  chan *ask // receives completed requests
+	// joins, if not nil, is called before this node joins a lockspace.
 	joins func(ctx context.Context, space string) error
 }
 
-// ask is one of them.
+// ask is one tracked request.
 type ask struct {
 	wish  control.Wish
 	done  bool
-	index uint64 // from which on the state says it, or would
+	index uint64 // state index from which the result is visible
 }
 
 func newWishes(srv *link.Server, note func(string, ...any)) wishes {
 	return wishes{srv: srv, note: note, asks: map[control.Wish]*ask{}, got: make(chan *ask)}
 }
 
-// wish hands over one.
+// wish sends one request to the control process and waits for the reply.
 func (w *wishes) wish(ctx context.Context, s link.State, x control.Wish) (link.Reply, error) {
 	if x.Kind == control.Join && w.joins != nil {
 		if err := w.joins(ctx, x.Space); err != nil {
@@ -40,7 +40,8 @@ func (w *wishes) wish(ctx context.Context, s link.State, x control.Wish) (link.R
 	return w.srv.Request(ctx, link.Lockspace+string(x.Kind), q)
 }
 
-// request hands wishes to the log, each once until the state has its answer.
+// request sends the given requests. It does not resend a request until the state reflects the
+// result of the previous attempt.
 func (w *wishes) request(ctx context.Context, s link.State, list []control.Wish) {
 	for k, a := range w.asks {
 		if a.done && s.Stamp.Index >= a.index {
