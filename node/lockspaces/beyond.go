@@ -14,8 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// beyond records that a node writes to what hosts share on disks that the targets do not serve. It gets the locks for
-// that afterwards, so whoever fences it knows. What lies on LUNs of this cluster costs no entry.
+// beyond records that a node writes to shared data on foreign disks, which this cluster's targets
+// do not serve. The node gets the locks for that data only afterwards, so the record exists by the
+// time the node must be fenced. Data on this cluster's LUNs needs no Raft log entry.
 func (lo *lockspaces) beyond(ctx context.Context, node string, b link.LockspaceRequest) (uint64, error) {
 	active := func() error {
 		rec, known := lo.Record(node)
@@ -42,23 +43,23 @@ func (lo *lockspaces) beyond(ctx context.Context, node string, b link.LockspaceR
 	if look() {
 		return lo.Cluster().Index(), nil
 	}
-	if format < fencing.FormatWithBeyond { // an older leader would take the cut for a fence
+	if format < fencing.FormatWithBeyond { // an older leader would accept target-level fencing
 		return 0, api.Errorf(api.CodeRefused, "",
 			"%s is on disks that this cluster does not serve: upgrade all nodes, then clusteradm upgrade run", b.Why)
 	}
 	value := fencing.BeyondValue(b.Incarnation, b.Why)
 	res, err := lo.Apply(ctx, settings.Set{Key: key, Value: value, Version: was.Version})
 	if err != nil {
-		if look() { // by another command of the node, at that moment
+		if look() { // another request from the node recorded it concurrently
 			return lo.Cluster().Index(), nil
 		}
 		return 0, err
 	}
 	lo.Log.Info("the cut at the targets is no fence of a node any more", zap.String("peer", node), zap.String("why", b.Why))
-	return res.Index, active() // its fence may have been closed at that moment
+	return res.Index, active() // the node's fence may have been closed concurrently
 }
 
-// serves tells whether the targets of this cluster serve all of these LUNs, and there are some.
+// serves reports whether luns is not empty and this cluster's targets serve all of them.
 func serves(st *storage.State, luns []string) bool {
 	ours := map[string]bool{}
 	for _, v := range st.Volumes {

@@ -1,5 +1,5 @@
-// Package lockspaces answers for the lockspaces of the kernels' DLM: it commits what locks workers
-// ask for, and shows lockspaces and the filesystems in them.
+// Package lockspaces implements the lockspace feature of the control process. It commits the
+// requests of locks workers to the Raft log, and lists lockspaces and their filesystems.
 package lockspaces
 
 import (
@@ -24,16 +24,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// lockspaces answers for all of them.
+// lockspaces holds the dependencies of the handlers.
 type lockspaces struct{ part.Needs }
 
-// New is what lockspaces are to the control process.
+// New returns the lockspace feature for the control process.
 func New(n part.Needs) part.Part {
 	lo := &lockspaces{n}
 	return part.Part{Routes: lo.routes, Answers: part.All(lo.asked, kinds()...)}
 }
 
-// asked replicates a wish of a locks worker.
+// asked handles a request from a locks worker by committing it to the Raft log.
 func (lo *lockspaces) asked(ctx context.Context, from string, q link.Request) (uint64, error) {
 	var b link.LockspaceRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
@@ -43,7 +43,8 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q link.Request) (u
 	cmd := (&dlm.Wish{Kind: kind, Space: b.Space, Seq: b.Seq, Why: b.Why}).Command(from, b.Incarnation)
 	switch {
 	case kind == dlm.Stopped:
-		// What all have stopped may start again.
+		// The lockspace starts again once all members have stopped, so reject the report while a
+		// former member may still use its locks.
 		if node := lo.lingers(b.Space); node != "" {
 			return 0, api.Errorf(api.CodeTimeout, "", "%s may still go on under its locks: its lease is not over, or it is to be reset", node)
 		}
@@ -78,7 +79,7 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q link.Request) (u
 	return res.Index, nil
 }
 
-// lingers names a node whose lease a change of the lockspace waits for.
+// lingers returns a node whose lease must expire before the lockspace's change can start, or "".
 func (lo *lockspaces) lingers(space string) (node string) {
 	lo.Cluster().Read(func(v machines.View) {
 		if sp := v.Locks.State().Spaces[space]; sp != nil {
@@ -88,8 +89,8 @@ func (lo *lockspaces) lingers(space string) (node string) {
 	return node
 }
 
-// evictLockless ends the membership of a node whose kernel stopped its lockspaces for
-// good: what its filesystems hold there nobody else would ever get (SAFETY §5).
+// evictLockless evicts a node whose kernel has permanently stopped its lockspaces. Otherwise the
+// locks that its filesystems hold would never be granted to another node (SAFETY §5).
 func (lo *lockspaces) evictLockless(ctx context.Context, node string, b link.LockspaceRequest) (uint64, error) {
 	rec, known := lo.Record(node)
 	if !known || !rec.Active() || rec.Incarnation != b.Incarnation {
@@ -99,8 +100,8 @@ func (lo *lockspaces) evictLockless(ctx context.Context, node string, b link.Loc
 	return res.Index, err
 }
 
-// ackFence is the word of who ran dlm_tool fence_ack on a node, about another by its
-// name or DLM nodeid.
+// ackFence records the manual fence confirmation of an operator who ran dlm_tool fence_ack on the
+// node from. The fenced node is given by its name or its DLM nodeid.
 func (lo *lockspaces) ackFence(ctx context.Context, from, node string) error {
 	lo.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -112,7 +113,8 @@ func (lo *lockspaces) ackFence(ctx context.Context, from, node string) error {
 	return lo.Lead.Fenced(ctx, node, fencing.Evidence{Method: fencing.Manual, Operator: "root@" + from, Reason: "dlm_tool fence_ack"})
 }
 
-// list shows the lockspaces. Only the leader knows whose programs may go on under their locks.
+// list returns the lockspaces for the API. Only the leader knows on which nodes applications may
+// still be using their locks.
 func (lo *lockspaces) list(p status.Picture) []api.Lockspace {
 	out := status.Lockspaces(p)
 	for i := range out {
@@ -135,13 +137,13 @@ func (lo *lockspaces) list(p status.Picture) []api.Lockspace {
 	return out
 }
 
-// routes are the handlers of lockspaces and filesystems.
+// routes registers the API handlers for lockspaces and filesystems.
 func (lo *lockspaces) routes(mux *web.Router) {
 	part.ReadList(lo.Picture, mux, api.PathLockspaces, "LockspaceList", lo.list)
 	part.ReadList(lo.Picture, mux, api.PathFilesystems, "FilesystemList", status.Filesystems)
 }
 
-// kinds are the requests of the locks worker.
+// kinds returns the request kinds of the locks worker.
 func kinds() (out []string) {
 	for _, r := range link.WorkerRequests {
 		if r.Worker == link.Locks {
