@@ -1,4 +1,4 @@
-// Package workers keeps the worker processes of a node running, and hands them what the
-// cluster has decided: a state, and behind it the node lease. Kinds says which there are.
-// What a worker asks in return is for control to answer (Config.Request).
+// Package workers supervises the worker processes of a node. It sends them the cluster state,
+// followed by the node lease. Kinds lists the workers. The control process handles their requests
+// through Config.Request.
 package workers

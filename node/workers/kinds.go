@@ -8,40 +8,43 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
-// Kind is a kind of worker: a process of a node beside its control.
+// Kind describes a kind of worker, which is a process that runs alongside the control process.
 type Kind struct {
 	Name link.Kind
-	// Has tells whether a node with these roles has one.
+	// Has reports whether a node with the given roles runs this worker.
 	Has func(config.Roles) bool
-	// Sections are those parts of the cluster's state that it is given.
+	// Sections selects the parts of the cluster state that the worker receives.
 	Sections link.Section
-	// Needed tells whether a state has work for it; nil: always. It is started when one has.
+	// Needed reports whether a state contains work for the worker, which is started only then. If
+	// Needed is nil, the worker always runs.
 	Needed func(link.State) bool
-	// Mourned: the cluster is told at once when it dies. One kind may be.
+	// Mourned makes the supervisor report this worker's exit to the cluster immediately. At most
+	// one kind may set it.
 	Mourned bool
-	// Tells: it has something to tell the log while it ends.
+	// Tells is true if the worker sends requests to the Raft log while it shuts down.
 	Tells bool
-	// Replaced: nothing stops when its process does, so one of another program makes way for the next.
+	// Replaced is true if restarting the worker interrupts nothing. A worker that runs a different
+	// binary than the control process is then replaced.
 	Replaced bool
-	// Busy reports whether the old worker must stay, because the next one would have to repeat
-	// what it is doing. A kind that is Replaced must set it.
+	// Busy reports whether the old worker must be kept, because its successor would have to repeat
+	// the work in progress. A kind that sets Replaced must set Busy.
 	Busy func(runDir string) bool
 }
 
-// Kinds are all of them, in the order in which they end: services use the others. A new one is a row
-// here, and its program in cmd/clusterd.
+// Kinds lists all workers in shutdown order. Services come first because they depend on the other
+// workers. To add a worker, add an entry here and its main function in cmd/clusterd.
 var Kinds = []Kind{
 	{Name: link.Services, Has: func(r config.Roles) bool { return r.Host },
 		Sections: link.SectionServices, Needed: func(s link.State) bool { return len(s.Services) > 0 }, Tells: true,
 		Replaced: true, Busy: startsAService},
 	{Name: link.Storage, Has: func(r config.Roles) bool { return r.Storage },
 		Sections: link.SectionMembers | link.SectionStorage | link.SectionReservations | link.SectionNouns, Mourned: true},
-	// Hundreds of volumes are long, and locks have no use for them.
+	// The state of hundreds of volumes is large, and the locks worker does not need it.
 	{Name: link.Locks, Has: func(r config.Roles) bool { return r.Host },
 		Sections: link.SectionMembers | link.SectionLockspaces, Tells: true},
 }
 
-// Of are the kinds that a node with these roles has.
+// Of returns the kinds of workers that a node with the given roles runs.
 func Of(r config.Roles) (out []Kind) {
 	for _, k := range Kinds {
 		if k.Has(r) {

@@ -2,19 +2,18 @@ package workers
 
 import "sync"
 
-// cell holds the newest value of something and tells who waits that it changed.
-// Older values are lost on purpose: everything that goes through a cell is a
-// whole picture.
+// cell holds the latest value and notifies waiters when it changes. Older values are dropped
+// deliberately, because every value is a complete snapshot.
 type cell[T any] struct {
 	mu   sync.Mutex
 	v    T
-	gen  uint64 // 0: nothing yet
+	gen  uint64 // 0 until the first set
 	next chan struct{}
 }
 
 func newCell[T any]() *cell[T] { return &cell[T]{next: make(chan struct{})} }
 
-// set puts a value and wakes the waiters.
+// set stores a value and wakes the waiters.
 func (c *cell[T]) set(v T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -24,8 +23,8 @@ func (c *cell[T]) set(v T) {
 	c.next = make(chan struct{})
 }
 
-// get gives the newest value, its generation, and a channel that is closed when
-// there is a newer one.
+// get returns the latest value, its generation, and a channel that is closed when a newer value is
+// set.
 func (c *cell[T]) get() (v T, gen uint64, next <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

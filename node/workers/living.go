@@ -13,30 +13,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// living watches the process of the worker whose death the cluster is told of
-// (Kind.Mourned). That it died is what lets another node take its volumes over before the
-// lease is over (SAFETY §1.15), so it is told within milliseconds: the kernel says it, not a
-// silent socket.
+// living watches the worker process whose exit is reported to the cluster (Kind.Mourned). That
+// report allows another node to take over the worker's volumes before the lease expires (SAFETY
+// §1.15). To detect the exit within milliseconds, living relies on a pidfd instead of waiting for
+// the socket to go silent.
 type living struct {
 	log  *zap.Logger
-	kick chan struct{} // worker has changed
+	kick chan struct{} // signaled when worker changes
 
 	mu     sync.Mutex
-	worker string // incarnation; "": none lives
-	known  bool   // a worker was seen since this control started
+	worker string // incarnation of the running worker, or ""
+	known  bool   // a worker has been seen since this control process started
 	seq    uint64
 	wg     sync.WaitGroup
 }
 
-// livingSeq numbers the answers of every living in this process. The cluster orders them by the
-// control process and this number, and one process opens its member again after a rollback.
+// livingSeq numbers the observations of all living instances in this process. The cluster orders
+// observations by control process and this number. The counter is global because the same process
+// reopens its cluster member after a rollback.
 var livingSeq atomic.Uint64
 
 func newLiving(log *zap.Logger) *living {
 	return &living{log: log, kick: make(chan struct{}, 1)}
 }
 
-// get is who lives, and the number of the answer; known is false before anybody was seen.
+// get returns the incarnation of the running worker and the sequence number of that observation.
+// The result known is false until a worker has been seen.
 func (t *living) get() (worker string, seq uint64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,15 +56,16 @@ func (t *living) set(worker string) {
 	}
 }
 
-// born notes the worker that answers on the node's socket: it holds the lock that only
-// one process has, so every other one is dead. It is watched until it ends or ctx does.
+// born records the worker that responded on the node's socket. That worker holds the exclusive lock
+// file, so all earlier workers are dead. The worker is watched until it exits or ctx is done.
 func (t *living) born(ctx context.Context, h link.WorkerHello) {
 	if now, _, _ := t.get(); now == h.Incarnation {
-		return // connected again; it is being watched
+		return // a reconnect; the worker is already being watched
 	}
 	f, err := pidfd(h)
 	if err != nil {
-		// It is dead, or the kernel cannot tell (before 5.10): then leases run out by themselves.
+		// The worker is dead, or the kernel is older than 5.10 and cannot watch it. Failover then
+		// waits for the leases to expire.
 		t.log.Warn("a worker cannot be watched", zap.String("worker", string(h.Kind)), zap.Int("pid", h.PID), zap.Error(err))
 		return
 	}
@@ -71,7 +74,7 @@ func (t *living) born(ctx context.Context, h link.WorkerHello) {
 		stop := context.AfterFunc(ctx, func() { _ = f.Close() })
 		defer stop()
 		if err := ended(f); err != nil {
-			return // ctx is over; the next control watches it
+			return // ctx is done; the next control process watches the worker
 		}
 		_ = f.Close()
 		t.log.Warn("a worker is dead", zap.String("worker", string(h.Kind)), zap.Int("pid", h.PID), zap.String("incarnation", h.Incarnation))
@@ -81,7 +84,8 @@ func (t *living) born(ctx context.Context, h link.WorkerHello) {
 	})
 }
 
-// pidfd opens the very process that said hello: its pid may belong to another by now.
+// pidfd opens a pidfd for the process that sent the hello. It checks the start time, because the
+// PID may have been reused.
 func pidfd(h link.WorkerHello) (*os.File, error) {
 	fd, err := unix.PidfdOpen(h.PID, unix.PIDFD_NONBLOCK)
 	if err != nil {
@@ -95,7 +99,8 @@ func pidfd(h link.WorkerHello) (*os.File, error) {
 	return f, nil
 }
 
-// ended returns nil when every thread of the process is gone, and an error when f is closed before.
+// ended waits until all threads of the process have exited. It returns an error if f is closed
+// first.
 func ended(f *os.File) error {
 	c, err := f.SyscallConn()
 	if err != nil {

@@ -23,66 +23,66 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Config is what workers need of the control process.
+// Config holds what the supervisor needs from the control process.
 type Config struct {
 	Hello   link.ControlHello
-	Kinds   []Kind // that this node has
+	Kinds   []Kind // the workers that this node runs
 	RunDir  string
-	Command func(link.Kind) *exec.Cmd // not started
+	Command func(link.Kind) *exec.Cmd // returns a command that has not been started
 	Request func(ctx context.Context, k link.Kind, r link.Request) link.Reply
-	Changed func() // a worker's report says something new; must not wait
+	Changed func() // called when a worker's report changes; must not block
 	Clock   env.Clock
 	Log     *zap.Logger
 }
 
-// Workers keeps one worker process of each kind running and connected. It adopts
-// a worker that outlived the former control, and it never ends one, except by
-// shutdown: I/O and locks do not notice that control was restarted.
+// Workers keeps one worker process of each kind running and connected. It adopts workers that
+// outlived the previous control process. It stops a worker only on Shutdown or to replace its
+// binary (Kind.Replaced), so a restart of the control process does not affect I/O or locks.
 type Workers struct {
 	Config
 	living  *living
-	leaving atomic.Bool // a Shutdown has begun
+	leaving atomic.Bool // Shutdown has begun
 
-	state *cell[link.State] // set only once control has caught up
+	state *cell[link.State] // set only after the control process has caught up
 	lease *cell[link.Lease]
 
 	mu      sync.Mutex
 	reports map[link.Kind]Report
-	conns   map[link.Kind]*link.Control // connected ones
-	halt    context.CancelFunc          // ends run, so that shutdown is not undone by a restart
-	ended   chan struct{}               // run has returned
+	conns   map[link.Kind]*link.Control // connected workers only
+	halt    context.CancelFunc          // stops Run, so that it does not restart workers during Shutdown
+	ended   chan struct{}               // closed when Run has returned
 }
 
-// Report is the last one of a worker.
+// Report is the latest report of a worker.
 type Report struct {
 	link.Report
 	At        env.Boot
 	Connected bool
 
-	detail *detail // Detail, once somebody has asked for it
+	detail *detail // Detail, decoded on first use
 }
 
-// detail is a worker's document, decoded.
+// detail caches the decoded Detail of a report.
 type detail struct {
 	once    sync.Once
 	storage link.StorageDetail
 	err     error
 }
 
-// New makes the workers of a node. They are started, or adopted, by Run.
+// New returns the supervisor of a node's workers. Run starts or adopts them.
 func New(c Config) *Workers {
 	return &Workers{Config: c, living: newLiving(c.Log),
 		state: newCell[link.State](), lease: newCell[link.Lease](), reports: map[link.Kind]Report{}, conns: map[link.Kind]*link.Control{}}
 }
 
-// Run keeps the workers until ctx ends; they live on.
+// Run supervises the workers until ctx is done. The workers keep running afterwards.
 func (w *Workers) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan struct{})
 	defer close(ended)
 	w.mu.Lock()
-	if w.leaving.Load() { // the Shutdown was quicker, and found nothing to halt
+	if w.leaving.Load() { // Shutdown ran first and found nothing to halt
 		w.mu.Unlock()
 		return
 	}
@@ -96,7 +96,7 @@ func (w *Workers) Run(ctx context.Context) {
 	w.living.wg.Wait()
 }
 
-// Report gives the last report of a worker.
+// Report returns the latest report of a worker.
 func (w *Workers) Report(k link.Kind) (Report, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -117,8 +117,8 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 	for backoff := 50 * time.Millisecond; ctx.Err() == nil; {
 		c, err := w.reach(ctx, k, log)
 		if errors.Is(err, link.ErrRefused) {
-			// A younger control exists. Its lock file should have kept us from
-			// starting; whatever happened, we are not the one.
+			// A newer control process exists. Its lock file should have prevented this process from
+			// starting. In any case, this process must not control the worker.
 			log.Error("worker obeys another control; this one is out", zap.Error(err))
 			_ = w.Clock.Sleep(ctx, 5*time.Second)
 			continue
@@ -156,8 +156,8 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 	}
 }
 
-// needed waits until there is work for a kind, or a process of it that was left by the control of
-// before. False: ctx is over.
+// needed waits until there is work for a kind of worker, or returns immediately if the previous
+// control process left such a worker running. It returns false if ctx is done.
 func (w *Workers) needed(ctx context.Context, kind Kind) bool {
 	for kind.Needed != nil && !w.process(kind.Name).Alive() {
 		st, gen, next := w.state.get()
@@ -173,11 +173,11 @@ func (w *Workers) needed(ctx context.Context, kind Kind) bool {
 	return true
 }
 
-// reach connects to the worker. It starts one only where none lives: one that is slow to
-// listen would be slower still beside others.
+// reach connects to the worker. It starts a worker only if none is running, because additional
+// processes would only delay a worker that is slow to start listening.
 func (w *Workers) reach(ctx context.Context, k link.Kind, log *zap.Logger) (*link.Control, error) {
-	var began *os.Process // started here
-	var dead chan error   // gets how it ended
+	var began *os.Process // the process that this call started
+	var dead chan error   // receives its exit status
 	late := time.After(5 * time.Second)
 	for {
 		c, err := link.Connect(ctx, link.Socket(w.RunDir, k), w.Hello)
@@ -195,9 +195,10 @@ func (w *Workers) reach(ctx context.Context, k link.Kind, log *zap.Logger) (*lin
 		case <-late:
 			log.Warn("the worker lives and does not answer yet", zap.Error(err))
 		case <-ctx.Done():
-			// Until it has said hello it serves nothing, and a shutdown does not find it.
+			// Before its hello, the worker serves nothing and a shutdown would not find it, so kill
+			// it.
 			if began != nil {
-				_ = began.Kill() // or it has ended
+				_ = began.Kill() // it may already have exited
 				log.Debug("a worker that had just begun has ended", zap.Error(<-dead))
 			}
 			return nil, ctx.Err()
@@ -206,14 +207,15 @@ func (w *Workers) reach(ctx context.Context, k link.Kind, log *zap.Logger) (*lin
 	}
 }
 
-// process is the last one of a kind, which may have ended; the zero Proc is none and has.
+// process returns the most recent worker process of a kind, which may have exited. If there has
+// been none, it returns the zero Proc, which is not alive.
 func (w *Workers) process(k link.Kind) link.Proc {
 	p, _ := link.ReadPID(link.PIDFile(w.RunDir, string(k)))
 	return p
 }
 
-// Old are the workers that run another program than this process: an upgrade leaves them
-// alone, so that I/O and locks go on.
+// Old returns the workers that run a different binary than this process. An upgrade leaves them
+// running, so that I/O and locks are not interrupted.
 func (w *Workers) Old() (out []string) {
 	for _, kind := range w.Kinds {
 		if other(w.process(kind.Name)) {
@@ -223,17 +225,18 @@ func (w *Workers) Old() (out []string) {
 	return out
 }
 
-// other tells whether a process lives that runs another program than this one.
+// other reports whether p is alive and runs a different binary than this process.
 func other(p link.Proc) bool {
 	own, err := os.Stat("/proc/self/exe")
 	if err != nil {
 		return false
 	}
-	theirs, err := os.Stat(fmt.Sprintf("/proc/%d/exe", p.PID)) // also of a file that is replaced
+	theirs, err := os.Stat(fmt.Sprintf("/proc/%d/exe", p.PID)) // works even if the file was replaced
 	return err == nil && p.Alive() && !os.SameFile(own, theirs)
 }
 
-// replace ends a worker of another program, so that one of this is started.
+// replace stops a worker that runs a different binary, so that a worker with the current binary is
+// started.
 func (w *Workers) replace(ctx context.Context, k link.Kind, log *zap.Logger) {
 	p := w.process(k)
 	if !other(p) {
@@ -251,20 +254,21 @@ func (w *Workers) replace(ctx context.Context, k link.Kind, log *zap.Logger) {
 	}
 }
 
-// replaceTime is how long a worker may take to make way. One that does not is adopted.
+// replaceTime is how long an old worker may take to exit. If it is still running after that, it is
+// adopted.
 const replaceTime = 10 * time.Second
 
-// start runs a new worker process. The channel gets how it ended.
+// start starts a new worker process. The returned channel receives its exit status.
 func (w *Workers) start(k link.Kind, log *zap.Logger) (*os.Process, chan error, error) {
 	cmd := w.Command(k)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals to control's group do not reach it
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals to the control process's group do not reach it
 	if err := sched.Start(cmd); err != nil {
 		return nil, nil, fmt.Errorf("start worker %s: %w", k, err)
 	}
 	log.Info("started worker", zap.Int("pid", cmd.Process.Pid))
 	dead := make(chan error, 1)
-	// A worker outlives control, so nobody can wait for this goroutine before the
-	// process ends; it holds nothing but the exit status.
+	// A worker outlives the control process, so nothing can wait for this goroutine before the
+	// process exits. The goroutine holds only the exit status.
 	go func() { dead <- cmd.Wait() }()
 	return cmd.Process, dead, nil
 }
@@ -276,9 +280,9 @@ func errOrExit(err error) error {
 	return err
 }
 
-// talk hands over states and leases, and answers requests, until the connection
-// ends. Nothing is sent before the state cell is set: after its start control
-// says nothing but hello until it has caught up with a leader (SAFETY §2).
+// talk sends states and leases to a worker and handles its requests until the connection is closed.
+// It sends nothing before the state cell is set, because a newly started control process may send
+// only hello until it has caught up with a leader (SAFETY §2).
 func (w *Workers) talk(ctx context.Context, kind Kind, c *link.Control) error {
 	k := kind.Name
 	ctx, cancel := context.WithCancel(ctx)
@@ -311,7 +315,7 @@ func (w *Workers) talk(ctx context.Context, kind Kind, c *link.Control) error {
 	}, func(r link.Request) {
 		wg.Go(func() {
 			rep := w.Request(ctx, k, r)
-			if ctx.Err() == nil { // unanswered requests are repeated to the next control
+			if ctx.Err() == nil { // unanswered requests are resent to the next control process
 				_ = c.Reply(rep)
 			}
 		})
@@ -327,7 +331,7 @@ func (w *Workers) push(ctx context.Context, sections link.Section, c *link.Contr
 				return
 			}
 			sentState = sg
-			continue // a lease goes out only behind the newest state
+			continue // a lease is sent only after the latest state
 		}
 		le, lg, ln := w.lease.get()
 		if sentState != 0 && lg != 0 && lg != sentLease {
@@ -346,22 +350,22 @@ func (w *Workers) push(ctx context.Context, sections link.Section, c *link.Contr
 	}
 }
 
-// SetState hands a state to every worker. Until the first one they are told nothing but
-// hello.
+// SetState sends a state to every worker. Before the first state, workers receive only hello.
 func (w *Workers) SetState(s link.State) { w.state.set(s) }
 
-// SetLease hands a node lease to every worker, behind the newest state.
+// SetLease sends a node lease to every worker, after the latest state.
 func (w *Workers) SetLease(l link.Lease) { w.lease.set(l) }
 
-// Living is the incarnation of the worker whose death the cluster is told of, "" if it is
-// dead, and the number of this answer. known is false before one was seen.
+// Living returns the incarnation of the worker whose exit is reported to the cluster, or "" if it
+// is dead, and the sequence number of that observation. The result known is false until a worker
+// has been seen.
 func (w *Workers) Living() (worker string, seq uint64, known bool) { return w.living.get() }
 
-// Deaths gets a value when Living has changed.
+// Deaths returns a channel that is signaled when the result of Living changes.
 func (w *Workers) Deaths() <-chan struct{} { return w.living.kick }
 
-// Storage is what the storage worker last said, to be read alone: it is asked for with every
-// renewal, and the same document is decoded once.
+// Storage returns the storage worker's latest report, which the caller must not modify. It is
+// called for every lease renewal, so each report is decoded only once and shared.
 func (w *Workers) Storage() (d link.StorageDetail, ok bool) {
 	r, _ := w.Report(link.Storage)
 	if !r.Connected || len(r.Detail) == 0 || r.detail == nil {
@@ -370,7 +374,7 @@ func (w *Workers) Storage() (d link.StorageDetail, ok bool) {
 	r.detail.once.Do(func() {
 		d := &r.detail.storage
 		r.detail.err = json.Unmarshal(r.Detail, d)
-		// Of a worker with protocol 0.
+		// Only a worker with protocol 0 sends volumes and sessions in Detail.
 		link.LeasesLeft(d.Volumes, r.At)
 		slices.SortFunc(d.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
 	})
@@ -381,18 +385,17 @@ func (w *Workers) Storage() (d link.StorageDetail, ok bool) {
 	return d, r.detail.err == nil
 }
 
-// Conn is the connection to a worker, nil without one.
+// Conn returns the connection to a worker, or nil if there is none.
 func (w *Workers) Conn(k link.Kind) *link.Control {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.conns[k]
 }
 
-// Leaving tells whether a Shutdown has begun.
+// Leaving reports whether Shutdown has begun.
 func (w *Workers) Leaving() bool { return w.leaving.Load() }
 
-// Shutdown asks every connected worker to drain and to end, and waits for the
-// processes.
+// Shutdown requests that every running worker drain and exit, and waits for the processes.
 func (w *Workers) Shutdown(ctx context.Context) error {
 	w.leaving.Store(true)
 	w.Changed()
@@ -418,7 +421,7 @@ func (w *Workers) Shutdown(ctx context.Context) error {
 		var wg sync.WaitGroup
 		tctx, cancel := context.WithCancel(ctx)
 		if kind.Tells {
-			wg.Go(func() { _ = w.talk(tctx, kind, c) }) // until it has ended
+			wg.Go(func() { _ = w.talk(tctx, kind, c) }) // until the worker has exited
 		}
 		if err := c.Shutdown(); err != nil {
 			errs = append(errs, fmt.Errorf("shut worker %s down: %w", k, err))
