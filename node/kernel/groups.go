@@ -14,11 +14,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/locks"
 )
 
-// GroupsFile remembers in data_dir which shared volume groups are started on this machine.
+// GroupsFile is the file in data_dir that records which shared volume groups are started on this
+// node.
 const GroupsFile = "lvm.json"
 
-// volumes finds those of started groups that device-mapper has active, and commands that change such a group: whoever has
-// their locks by now writes to the same disks, whoever's they are.
+// volumes lists the logical volumes of started shared groups that are active in device-mapper, and
+// the running commands that modify such a group. Both are unsafe regardless of who serves the
+// disks, because the node that now holds their locks writes to the same disks.
 func volumes(root, dataDir string) (out []string, err error) {
 	started, err := lockd.ReadStarted(filepath.Join(dataDir, GroupsFile))
 	if err != nil || len(started) == 0 {
@@ -51,8 +53,9 @@ func volumes(root, dataDir string) (out []string, err error) {
 	return out, nil
 }
 
-// lockDirs are where commands have their lock files: where lvm.conf says, or did before somebody changed it. With one that
-// cannot be read no command begins.
+// lockDirs returns the directories in which LVM commands may have lock files. These are the
+// directory in lvm.conf and the default, which commands may have used before lvm.conf was changed.
+// If lvm.conf is unreadable, no command can start, so only the default is returned.
 func lockDirs(root string) []string {
 	l := groups.FromEnv(os.Getenv)
 	l.SystemDir = filepath.Join(root, cmp.Or(l.SystemDir, groups.DefaultSystemDir))
@@ -64,7 +67,8 @@ func lockDirs(root string) []string {
 	return []string{locks.DefaultDir}
 }
 
-// ActiveIn names the volumes of a shared group that device-mapper has active on this machine.
+// ActiveIn returns the logical volumes of a shared group that are active in device-mapper on this
+// node.
 func ActiveIn(g lockd.Started) ([]string, error) { return activeIn("/", g) }
 
 func activeIn(root string, g lockd.Started) (out []string, err error) {
@@ -89,7 +93,7 @@ func activeIn(root string, g lockd.Started) (out []string, err error) {
 			return nil, err
 		}
 		ours := strings.HasPrefix(uuid, "LVM-"+strings.ReplaceAll(g.UUID, "-", ""))
-		if g.UUID == "" { // device-mapper doubles the hyphens of a group's name
+		if g.UUID == "" { // device-mapper doubles the hyphens in a group's name
 			ours = ours && strings.HasPrefix(name, strings.ReplaceAll(g.Name, "-", "--")+"-")
 		}
 		if ours {

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Mounts are the lock tables of the shared GFS2 filesystems that this node's
-// kernel has mounted, as every renewal tells them: mkfs-gfs and fsck-gfs ask the
-// cluster before they write. The kernel has a folder for each mount, named by its
-// lock table, or by the device where only one node can mount it.
+// Mounts returns the lock tables of the shared GFS2 filesystems that this node's kernel has
+// mounted. Every lease renewal reports them, so that mkfs-gfs and fsck-gfs can check with the
+// cluster before they write. The kernel has a sysfs directory for each mount, named after the lock
+// table, or after the device for a single-node filesystem.
 func Mounts(root string) []string {
 	es, err := os.ReadDir(filepath.Join(root, "sys/fs/gfs2"))
 	if err != nil {

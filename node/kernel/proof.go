@@ -1,5 +1,5 @@
-// Package kernel reads what this machine's kernel holds of the cluster: mounted
-// filesystems, and whatever a former life of the node has left behind.
+// Package kernel inspects the cluster-related state in this node's kernel: mounted filesystems, and
+// anything that an earlier incarnation of the node has left behind.
 package kernel
 
 import (
@@ -10,17 +10,17 @@ import (
 	"strings"
 )
 
-// Proof says that nothing of this node's former incarnation is left in
-// the kernel (SAFETY §3): no lockspace, no gfs2 mount, no iSCSI
-// session to a target of ours, no multipath map and no open disk of ours.
+// Proof is the result of checking that nothing from this node's previous incarnation is left in the
+// kernel (SAFETY §3): no lockspace, no gfs2 mount, no iSCSI session to one of the cluster's
+// targets, and no multipath map or open disk for a Blockhouse LUN.
 //
-// Found is what is in the way, one line each; empty means clean.
+// Found lists the leftovers, one line each. If it is empty, the node is clean.
 type Proof struct {
 	Checked []string `json:"checked"`
 	Found   []string `json:"found"`
 }
 
-// Clean says what was proved, "" nothing.
+// Clean returns a description of what was verified, or "" if the node was not proved clean.
 func (p *Proof) Clean() string {
 	if len(p.Found) > 0 || len(p.Checked) == 0 {
 		return ""
@@ -28,12 +28,12 @@ func (p *Proof) Clean() string {
 	return "proved clean: no " + strings.Join(p.Checked, ", no ")
 }
 
-// vendor is what INQUIRY says of our LUNs, padded by the kernel to 8 bytes.
+// vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
 const vendor = "BLKHOUSE"
 
-// ProveClean reads what the kernel says below root ("/" but in tests); iqns are the
-// cluster's targets. An unreadable file is an error: what cannot be looked at is not
-// proven.
+// ProveClean checks the kernel state under root, which is "/" except in tests. The set iqns
+// contains the cluster's targets. An unreadable file is an error, because state that cannot be
+// inspected is not proved clean.
 func ProveClean(root string, iqns map[string]bool) (Proof, error) {
 	var p Proof
 	for _, c := range []struct {
@@ -109,8 +109,8 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 	return out, nil
 }
 
-// disks finds SCSI disks with our vendor, and device-mapper maps that stand on
-// one (a multipath map keeps queued writes of a session that is gone).
+// disks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top of them.
+// Maps matter because a multipath map keeps the queued writes of a session that no longer exists.
 func disks(root string, _ map[string]bool) ([]string, error) {
 	blocks := filepath.Join(root, "sys/block")
 	es, err := os.ReadDir(blocks)
@@ -145,8 +145,8 @@ func disks(root string, _ map[string]bool) ([]string, error) {
 					mpath = false
 				}
 			}
-			// A multipath map without a path queues writes for whatever comes back:
-			// its name holds our NAA, since no disk is left to ask.
+			// A multipath map without paths queues writes until a path returns. No disk is left to
+			// query, so the map is recognized by the Blockhouse NAA prefix in its UUID.
 			if mpath && len(slaves) == 0 && strings.Contains(string(uuid), naaPrefix) {
 				out = append(out, "multipath map /dev/"+e.Name()+" without paths may hold writes: multipath -f")
 			}
@@ -155,6 +155,6 @@ func disks(root string, _ map[string]bool) ([]string, error) {
 	return out, nil
 }
 
-// naaPrefix begins the WWID of every LUN of ours in a map's uuid: designator
-// type 3, NAA 6 with our locally administered company id (scsi.NAA6).
+// naaPrefix is the start of the multipath UUID of every Blockhouse LUN: designator type 3, NAA 6,
+// with Blockhouse's locally administered company ID (scsi.NAA6).
 const naaPrefix = "mpath-3602424b"

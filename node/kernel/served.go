@@ -15,15 +15,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Disks are what has the data of a device, at the bottom of all maps.
+// Disks describes the disks at the bottom of a device stack, which store the device's data.
 type Disks struct {
-	// LUNs are those that a Blockhouse serves, not always this one, by their NAA identifiers in hex.
+	// LUNs lists the hexadecimal NAA identifiers of the disks that a Blockhouse cluster serves, not
+	// necessarily this cluster.
 	LUNs []string
-	// Others tells that there are other disks, too. Nobody but their own array can keep this machine from them.
+	// Others is true if there are other disks too. Only their own storage array can revoke this
+	// node's access to them.
 	Others bool
 }
 
-// Add takes in those of another device.
+// Add merges the disks of another device into d.
 func (d *Disks) Add(more Disks) {
 	d.LUNs = append(d.LUNs, more.LUNs...)
 	slices.Sort(d.LUNs)
@@ -31,7 +33,7 @@ func (d *Disks) Add(more Disks) {
 	d.Others = d.Others || more.Others
 }
 
-// DisksOf finds those of a device. A file counts as another disk.
+// DisksOf returns the disks underneath a device. A regular file counts as Others.
 func DisksOf(path string) (Disks, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -43,8 +45,8 @@ func DisksOf(path string) (Disks, error) {
 	return disksOf("/", fmt.Sprintf("%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev)))
 }
 
-// MountedOn finds those of the gfs2 that hosts share by a lockspace, and that the kernel has mounted, or is mounting.
-// Without one there are none.
+// MountedOn returns the disks of the gfs2 filesystem that uses the given lockspace, if the kernel
+// has mounted it or is mounting it. Otherwise it returns no disks.
 func MountedOn(space string) (Disks, error) { return mountedOn("/", space) }
 
 func mountedOn(root, space string) (d Disks, err error) {
@@ -55,7 +57,7 @@ func mountedOn(root, space string) (d Disks, err error) {
 	for _, id := range ids {
 		b, err := os.ReadFile(id)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // the mount was given up
+			continue // the mount was aborted
 		}
 		if err != nil {
 			return d, err
@@ -69,7 +71,7 @@ func mountedOn(root, space string) (d Disks, err error) {
 	return d, nil
 }
 
-// disksOf takes a device by its numbers.
+// disksOf returns the disks underneath the device "major:minor".
 func disksOf(root, dev string) (Disks, error) {
 	dir, err := filepath.EvalSymlinks(filepath.Join(root, "sys/dev/block", dev))
 	if err != nil {
@@ -78,7 +80,7 @@ func disksOf(root, dev string) (Disks, error) {
 	return below(dir)
 }
 
-// below takes a device by its folder in sysfs.
+// below returns the disks underneath the device with the given sysfs directory.
 func below(dir string) (d Disks, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
 		dir = filepath.Dir(dir)
@@ -87,7 +89,7 @@ func below(dir string) (d Disks, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return d, err
 	}
-	for _, p := range parts { // a map of paths, an encrypted disk, …
+	for _, p := range parts { // a multipath map, an encrypted disk, …
 		at, err := filepath.EvalSymlinks(filepath.Join(dir, "slaves", p.Name()))
 		if err != nil {
 			return d, err
@@ -107,7 +109,8 @@ func below(dir string) (d Disks, err error) {
 	return Disks{Others: true}, nil
 }
 
-// lun is the identifier of a disk that a Blockhouse serves, "" of others.
+// lun returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
+// disk.
 func lun(dir string) string {
 	v, err := os.ReadFile(filepath.Join(dir, "device/vendor"))
 	if err != nil || strings.TrimSpace(string(v)) != vendor {
@@ -117,7 +120,7 @@ func lun(dir string) string {
 	if err != nil {
 		return ""
 	}
-	ids, _ := scsi.ParseDeviceID(page) // as far as it goes
+	ids, _ := scsi.ParseDeviceID(page) // use whatever could be parsed
 	for _, x := range ids {
 		if x.Assoc == scsi.AssocLU && x.Type == scsi.DesignatorNAA {
 			return hex.EncodeToString(x.Value)

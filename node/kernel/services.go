@@ -9,9 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
-// ProveGone is ProveClean for this machine. It looks also for services that its node ran since the
-// kernel was booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because other
-// nodes may be about to take them over.
+// ProveGone runs ProveClean for this node. It also looks for services that the node has run since
+// the kernel booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because
+// other nodes may be about to take them over.
 func ProveGone(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
 	return proveGone("/", cfg, boot, iqns)
 }
