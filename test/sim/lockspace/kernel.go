@@ -10,15 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/control"
 )
 
-// kernel is the part of Linux's DLM on which the order of our steps hangs
-// (fs/dlm/{config,member,lockspace,recoverd}.c), traps included: what a start says of new
-// members is lost when another start comes before the recovery thread has looked, and a
-// member whose address still stands counts as having left in peace.
+// kernel models the parts of the Linux DLM that determine the order of the engine's steps
+// (fs/dlm/{config,member,lockspace,recoverd}.c), including two pitfalls. First, a start's
+// information about new members is lost if another start arrives before the recovery thread has
+// read it. Second, a removed member whose address is still registered counts as having left
+// cleanly.
 type kernel struct {
 	comms  map[int]comm
 	seq    int // of the last comm
 	spaces map[string]*space
-	budget int // calls until the process that makes them dies; < 0: it lives
+	budget int // calls until the calling process is killed; negative for never
 	closed []string
 }
 
@@ -28,15 +29,15 @@ type comm struct {
 }
 
 type space struct {
-	dirs    map[int]bool // members as configured: true while no start has read them
-	args    map[int]args // of a start that the recovery thread has not looked at
+	dirs    map[int]bool // configured members; true until a start has read the entry
+	args    map[int]args // of a start that the recovery thread has not read yet
 	memb    map[int]comm
 	running bool
-	waits   bool // somebody waits for Answer,
-	closing bool // who closes it
+	waits   bool // a caller is waiting for Answer
+	closing bool // that caller is closing the lockspace
 	status  control.Status
-	end     control.Status // where this recovery will end, or hang
-	gone    []departure    // what its users were told
+	end     control.Status // status at which this recovery will finish or hang
+	gone    []departure    // departures reported to the lockspace's users
 }
 
 type args struct {
@@ -44,13 +45,13 @@ type args struct {
 	comm  comm
 }
 
-// departure is a member that the lock manager took out.
+// departure is a member that the lock manager has removed.
 type departure struct {
 	host   netip.Addr
 	failed bool
 }
 
-// errKilled ends a step in its middle, as SIGKILL of the worker does.
+// errKilled aborts a step midway, like a SIGKILL of the worker.
 var errKilled = errors.New("killed")
 
 func newKernel() *kernel {
@@ -163,8 +164,8 @@ func (k *kernel) Answer(name string) error {
 
 func (k *kernel) Forget(string) error { return k.call() }
 
-// recover is the recovery thread: it looks at its members once after each start, and ends
-// later, or hangs on its way to end.
+// recover models the recovery thread. It reads the members once after each start. A later call
+// advances the recovery to the status end, which simulates a hang if end is not Granting.
 func (k *kernel) recover(name string, end control.Status) {
 	s := k.spaces[name]
 	switch {

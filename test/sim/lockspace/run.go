@@ -1,9 +1,9 @@
-// Package lockspace simulates the lockspaces of a cluster: the log's own state machine,
-// the engine that every node runs (dlm/control), and lock managers that behave as that of
-// Linux does. Nodes open and close lockspaces, die, are evicted, fenced and admitted again;
-// their workers are killed between any two calls; what they know of the log lags behind.
+// Package lockspace simulates the lockspaces of a cluster. It uses the real state machine, the real
+// engine that every node runs (dlm/control), and lock managers that behave like the Linux DLM.
+// Nodes open and close lockspaces, fail, and are evicted, fenced and readmitted. Workers are killed
+// between any two calls, and their view of the Raft log lags behind.
 //
-// After each step it checks what SAFETY §5 promises.
+// After each step, the simulation checks the guarantees of SAFETY §5.
 package lockspace
 
 import (
@@ -25,13 +25,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Outcome of a run.
+// Outcome is the result of a run.
 type Outcome struct {
-	Broken  string // the promise that was not kept; "" none
+	Broken  string // the violated guarantee, or ""
 	Trace   []string
-	Changes uint64 // of lockspaces
-	Deaths  int    // of nodes
-	Kills   int    // of workers, in the middle of a step
+	Changes uint64 // number of lockspace changes
+	Deaths  int    // number of node evictions
+	Kills   int    // number of workers killed in the middle of a step
 }
 
 const (
@@ -46,7 +46,7 @@ type host struct {
 	id     int
 	inc    uint64
 	boot   int
-	up     bool // its kernel lives; it may be evicted
+	up     bool // its kernel is running, even if the node is evicted
 	leased bool
 	k      *kernel
 	e      *control.Engine
@@ -62,12 +62,12 @@ type world struct {
 	now    time.Time
 	hosts  []*host
 	out    Outcome
-	// dead are the hosts of evicted incarnations that were in a lockspace, by address: none
-	// of them ever left in peace.
+	// dead contains the evicted incarnations that were in a lockspace, by lockspace and address.
+	// None of them may be treated as having left cleanly.
 	dead map[string]bool
 }
 
-// Run makes the run of a seed.
+// Run runs the simulation for one seed.
 func Run(seed uint64) Outcome {
 	w := &world{rnd: rand.New(rand.NewPCG(seed, 5)), now: time.Unix(1e9, 0), dead: map[string]bool{}}
 	var err error
@@ -136,7 +136,7 @@ func (w *world) boot(h *host) {
 	w.learn(h)
 }
 
-// work starts the worker of a host, over what the last one remembered.
+// work starts a host's worker with the memory that the previous worker saved.
 func (w *world) work(h *host) {
 	h.k.budget = -1
 	h.e = control.New(h.k, clone(h.mem), func(m control.Memory) error {
@@ -161,12 +161,13 @@ func clone(m control.Memory) control.Memory {
 	return c
 }
 
-// addr is another one for each incarnation, so that a kernel's member tells whose it is.
+// addr returns a distinct address for each incarnation, so that a member in the kernel can be
+// traced to its incarnation.
 func addr(id int, inc uint64) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(inc >> 8), byte(inc), byte(id)})
 }
 
-// learn brings a host's picture of the log up to date.
+// learn updates a host's view of the cluster state.
 func (w *world) learn(h *host) {
 	w.c.Read(func(v machines.View) {
 		h.view = control.View{Node: h.name, Members: map[string]control.Member{}, Spaces: v.Locks.State().Spaces}
@@ -192,18 +193,18 @@ func (w *world) event() {
 	case n < 45:
 		w.learn(h)
 		w.step(h)
-	case n < 60: // with an old picture
+	case n < 60: // step with a stale view
 		w.step(h)
 	case n < 75:
 		h.k.recover(name, min(control.Granting, control.Status(w.rnd.IntN(16))))
 	case n < 83:
 		w.use(h, name)
-	case n < 89: // the worker is killed somewhere in its next steps
+	case n < 89: // kill the worker at some point in its next steps
 		h.k.budget = w.rnd.IntN(25)
-	case n < 92: // its leases do not come, or come again
+	case n < 92: // lose or regain the lease
 		h.leased = !h.leased && w.active(h)
 		w.step(h)
-	case n < 95: // it is silent: its machine is dead, or it is not
+	case n < 95: // the node goes silent, and may or may not be dead
 		if w.rnd.IntN(2) == 0 {
 			w.log("%s dies", h.name)
 			h.up = false
@@ -226,7 +227,7 @@ func (w *world) use(h *host, name string) {
 		s.waits, s.closing = true, true
 		tell = h.e.Closed
 	}
-	if err := tell(name); err != nil { // what the kernel says waits for the next worker
+	if err := tell(name); err != nil { // the kernel event stays queued for the next worker
 		w.restart(h)
 		tell = h.e.Opened
 		if h.k.spaces[name].closing {
@@ -244,7 +245,7 @@ func (w *world) restart(h *host) {
 	w.work(h)
 }
 
-// step is one of the engine, and what the log makes of its wishes. Some are lost.
+// step runs one engine step and applies the resulting requests to the log. Some requests are lost.
 func (w *world) step(h *host) {
 	h.view.Leased, h.view.Now = h.leased, w.uptime
 	wishes, _, err := h.e.Step(h.view)
@@ -271,8 +272,9 @@ func (w *world) step(h *host) {
 	}
 }
 
-// closed looks at the lockspaces that a host has just closed: a recovery of another that still
-// has the host as a member asks it how far it is, and umount waits for the end of that.
+// closed checks the lockspaces that a host has just closed. No other node may be in a recovery that
+// still has the host as a member, because that recovery would query the host's status and make
+// umount hang.
 func (w *world) closed(h *host) {
 	for _, name := range h.k.closed {
 		for _, o := range w.hosts {
@@ -315,8 +317,8 @@ func (w *world) evict(h *host) {
 	h.leased = false
 }
 
-// fenceOrAdmit takes the next step with a host that is out. It is switched off before
-// Fenced is written, and not sooner: until then its kernel may go on.
+// fenceOrAdmit performs the next step for a host that is down or evicted. The host is powered off
+// immediately before Fenced is committed, so its kernel may keep running until then.
 func (w *world) fenceOrAdmit(h *host) {
 	if w.active(h) {
 		w.evict(h)
@@ -349,7 +351,7 @@ func (w *world) broken(format string, a ...any) {
 	}
 }
 
-// check looks at every kernel that lives, also those of evicted nodes.
+// check verifies the invariants on every running kernel, including those of evicted nodes.
 func (w *world) check() {
 	var spaces map[string]*lockspace.Space
 	w.c.Read(func(v machines.View) { spaces = v.Locks.State().Spaces })
@@ -393,7 +395,7 @@ func (w *world) members(h *host, sp *lockspace.Space, s *space) {
 	}
 }
 
-// settle ends all trouble: everybody must get what they wait for.
+// settle stops injecting faults, and verifies that every pending operation completes.
 func (w *world) settle() {
 	for range 60 {
 		w.uptime += time.Minute
