@@ -1,5 +1,5 @@
-// Package lockrun runs a command under a cluster lock: "clusteradm lock run". The command and
-// everything that it starts are the job. Two processes run it:
+// Package lockrun implements "clusteradm lock run", which runs a command under a cluster lock. The
+// command and everything that it starts are called the job. Two processes run it:
 //
 //	runner    the process that the user started; it prints messages and forwards signals
 //	└ keeper  takes the lock, starts the command, and releases the lock when the job has ended

@@ -17,30 +17,31 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// keeper has the lock.
+// keeper is the process that holds the lock.
 type keeper struct {
 	lock    Lock
 	command []string
 	say     func(Event)
-	signals chan syscall.Signal // from the runner, and those that others send
-	gone    chan struct{}       // closed when the runner is gone
+	signals chan syscall.Signal // forwarded by the runner, or received directly
+	gone    chan struct{}       // closed when the runner has exited
 }
 
-// IsKeeper tells whether this process is a keeper, by its arguments without argv[0].
+// IsKeeper reports whether this process is a keeper, given its arguments without argv[0].
 func IsKeeper(args []string) bool {
 	return os.Getenv(envChannel) != "" && slices.Equal(args, KeeperWords)
 }
 
-// Keep is all that the keeper's process does. It returns the exit status, which its runner ignores.
+// Keep is the main function of the keeper process. It returns the exit status, which the runner
+// ignores.
 func Keep() int {
-	runtime.LockOSThread() // the command is killed when the thread ends that has started it
+	runtime.LockOSThread() // the command is killed when the thread that started it exits
 	fd, err := strconv.Atoi(os.Getenv(envChannel))
 	if err != nil {
 		return ExitFailed
 	}
 	unix.CloseOnExec(fd)
 	_ = os.Unsetenv(envChannel)
-	// Its own name in lists of processes, so that "pkill clusteradm" does not kill both.
+	// Use a distinct process name, so that "pkill clusteradm" does not kill both processes.
 	_ = os.WriteFile("/proc/self/comm", []byte("lock-keeper"), 0)
 
 	channel := os.NewFile(uintptr(fd), "runner")
@@ -52,13 +53,13 @@ func Keep() int {
 	for _, word := range k.lock.Command {
 		k.command = append(k.command, string(word))
 	}
-	k.say = func(e Event) { _ = out.Encode(e) } // a runner that is gone is noticed elsewhere
+	k.say = func(e Event) { _ = out.Encode(e) } // hear detects a runner that has exited
 	go k.hear(in)
 	k.say(Event{End: k.run()})
 	return 0
 }
 
-// hear takes in signals until the runner is gone.
+// hear collects signals until the runner exits.
 func (k *keeper) hear(in *json.Decoder) {
 	c := make(chan os.Signal, 8)
 	notify(c)
@@ -116,7 +117,8 @@ func (k *keeper) hold(g *grant) *End {
 	if text := g.warning(); text != "" {
 		k.say(Event{Warning: text})
 	}
-	// The keeper may have been paused since the grant, and a stop does not wait for a job that has not begun.
+	// The keeper may have been paused since the grant, and a clusterd shutdown does not wait for a
+	// job that has not started.
 	if err := g.usable(); err != nil {
 		return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was not run: %v", k.lock.Name, err)}
 	}
@@ -170,7 +172,8 @@ func (k *keeper) hold(g *grant) *End {
 	return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was killed: %v", k.lock.Name, lost)}
 }
 
-// end kills all of the family, however long that takes: nobody else does it.
+// end kills the whole process tree. It retries indefinitely, because no other process would finish
+// the work.
 func end(f *hold.Family) {
 	for {
 		if left, err := f.End(killTime); err == nil && len(left) == 0 {
@@ -179,7 +182,7 @@ func end(f *hold.Family) {
 	}
 }
 
-// start runs the command as the runner would have.
+// start starts the command as if the runner had started it.
 func (k *keeper) start(g *grant) (*hold.Family, error) {
 	if g.inherit != nil {
 		defer g.inherit.Close() // the keeper must not count as a process of the job
@@ -197,7 +200,7 @@ func (k *keeper) start(g *grant) (*hold.Family, error) {
 		Sys:   &syscall.SysProcAttr{Setpgid: true, Pgid: k.lock.Group, Pdeathsig: syscall.SIGKILL},
 	}
 	f, err := hold.StartFamily(k.lock.Path, k.command, attr)
-	if errors.Is(err, syscall.ENOEXEC) { // a script without its first line, which shells run all the same
+	if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line, which shells also accept
 		f, err = hold.StartFamily("/bin/sh", append([]string{"sh", k.lock.Path}, k.command[1:]...), attr)
 	}
 	return f, err

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// maxNote is as much of a command as others are shown, in bytes.
+// maxNote is the maximum number of bytes of a command line that other users are shown.
 const maxNote = 200
 
-// envWithin tells a command under whose lock it runs, by the pid of its keeper.
+// envWithin holds the PID of the keeper under whose lock a command runs.
 const envWithin = "BLOCKHOUSE_LOCK_WITHIN"
 
 const within = " (within pid "
 
-// note is what others see of a command that waits for a lock, or has it.
+// note returns the description that others see for a command that holds or waits for a lock.
 func note(command []string) string {
 	s := strings.ToValidUTF8(strings.Join(strings.Fields(strings.Join(command, " ")), " "), "?")
 	if len(s) > maxNote {
@@ -26,7 +26,8 @@ func note(command []string) string {
 	return s
 }
 
-// Within is the process that has another lock until this command has ended, by what others see of it; 0: none.
+// Within parses the note of a nested "lock run". It returns the PID of the keeper that holds the
+// enclosing lock until this command exits, or 0 if there is none.
 func Within(note string) (pid int) {
 	if i := strings.LastIndex(note, within); i >= 0 {
 		_, _ = fmt.Sscanf(note[i+len(within):], "%d)", &pid)

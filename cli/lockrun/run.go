@@ -19,20 +19,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// KeeperWords are the first arguments of the keeper's process, which calls Keep.
+// KeeperWords are the arguments of the keeper process, which calls Keep.
 var KeeperWords = []string{"lock", "keep"}
 
-// envChannel names the file descriptor on which the keeper hears its runner.
+// envChannel is the environment variable that holds the keeper's file descriptor for talking to its
+// runner.
 const envChannel = "BLOCKHOUSE_LOCK_CHANNEL"
 
-// killTime is how long one try to kill everything takes at most.
+// killTime is the time limit for one attempt to kill the job.
 const killTime = time.Second
 
-// handed are the signals that end up at the command. Those of a terminal reach its process group by themselves.
+// handed lists the signals that are forwarded to the command. Signals from the terminal reach the
+// command's process group directly.
 var handed = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2}
 
-// Run runs a command under a lock, with this process's standard input and output, and gives its exit status:
-// 128 and the signal for one that was killed. The process has no other children.
+// Run runs a command under a lock, with this process's standard input and output. It returns the
+// command's exit status, which is 128 plus the signal number if the command was killed. The calling
+// process must have no other children.
 func Run(l Lock, command []string, say func(Event)) End {
 	path, none := find(command[0])
 	if none != nil {
@@ -43,7 +46,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 		l.Command = append(l.Command, []byte(word))
 	}
 
-	signal.Reset() // what was ignored when this process began is ignored again, for the command, too
+	signal.Reset() // signals that were ignored at startup stay ignored, in the command too
 	signals := make(chan os.Signal, 8)
 	notify(signals)
 	defer signal.Stop(signals)
@@ -55,7 +58,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 	defer channel.Close()
 
 	events := make(chan Event)
-	go func() { // it ends with the keeper, or with this process
+	go func() { // exits with the keeper, or with this process
 		defer close(events)
 		for d := json.NewDecoder(channel); ; {
 			var e Event
@@ -66,7 +69,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 		}
 	}()
 	out := json.NewEncoder(channel)
-	_ = out.Encode(l) // if it is gone already, that is heard below
+	_ = out.Encode(l) // the loop below detects a keeper that has already exited
 	for {
 		select {
 		case e, ok := <-events:
@@ -86,7 +89,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 	}
 }
 
-// find is the command's file.
+// find returns the path of the command's executable.
 func find(command string) (string, *End) {
 	path, err := exec.LookPath(command)
 	switch {
@@ -98,7 +101,7 @@ func find(command string) (string, *End) {
 	return "", &End{ExitNotFound, api.Errorf(api.CodeUsage, "", "run %s: there is no such program", command)}
 }
 
-// startKeeper starts this program again as the keeper. Its arguments name neither the lock nor the
+// startKeeper starts this binary again as the keeper. Its arguments name neither the lock nor the
 // command, so that "pkill -f" with such a name leaves the keeper alive to clean up.
 func startKeeper() (*hold.Family, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -106,7 +109,8 @@ func startKeeper() (*hold.Family, *os.File, error) {
 		return nil, nil, err
 	}
 	defer func() { _ = unix.Close(pair[1]) }()
-	// It keeps its number there, since the command may want any other one.
+	// The keeper inherits the descriptor under its current number, because the command may need any
+	// other one.
 	if _, err := unix.FcntlInt(uintptr(pair[1]), unix.F_SETFD, 0); err != nil {
 		return nil, nil, errors.Join(err, unix.Close(pair[0]))
 	}
@@ -114,7 +118,7 @@ func startKeeper() (*hold.Family, *os.File, error) {
 	f, err := hold.StartFamily("/proc/self/exe", argv, &syscall.ProcAttr{
 		Env:   append(os.Environ(), envChannel+"="+strconv.Itoa(pair[1])),
 		Files: []uintptr{0, 1, 2},
-		Sys:   &syscall.SysProcAttr{Setpgid: true}, // what a terminal sends is for the command
+		Sys:   &syscall.SysProcAttr{Setpgid: true}, // terminal signals are meant for the command
 	})
 	if err != nil {
 		return nil, nil, errors.Join(err, unix.Close(pair[0]))
@@ -128,7 +132,8 @@ func lostKeeper(keeper *hold.Family, name string) End {
 	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the process that kept lock %s was killed, and the command with it", name)}
 }
 
-// notify hears the signals that were not ignored when this process began, as nohup(1) has it.
+// notify subscribes c to the forwarded signals, except those that were ignored at startup, for
+// example by nohup(1).
 func notify(c chan<- os.Signal) {
 	mask := ignored()
 	for _, s := range handed {
@@ -138,7 +143,7 @@ func notify(c chan<- os.Signal) {
 	}
 }
 
-// ignored has a bit for each signal that this process ignores.
+// ignored returns a bit mask of the signals that this process ignores.
 func ignored() (mask uint64) {
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -150,7 +155,8 @@ func ignored() (mask uint64) {
 	return mask
 }
 
-// fromTerminal tells whether a signal was most likely typed: then the command has it, too.
+// fromTerminal reports whether a signal most likely came from the keyboard, in which case the
+// command has received it too.
 func fromTerminal(s syscall.Signal) bool {
 	if s != syscall.SIGINT && s != syscall.SIGQUIT {
 		return false

@@ -19,7 +19,7 @@ type taken struct {
 	end   *End
 }
 
-// take asks for the lock until there is an outcome.
+// take requests the lock, and retries until it is granted or the attempt has finally failed.
 func (k *keeper) take(ctx context.Context) taken {
 	a := asking{keeper: k}
 	for {
@@ -36,14 +36,15 @@ func (k *keeper) take(ctx context.Context) taken {
 	}
 }
 
-// asking is a wait for a lock, through however many lock managers.
+// asking is the state of a wait for a lock, which may span several lock manager restarts.
 type asking struct {
 	*keeper
-	met   time.Time // when a lock manager answered last
-	until time.Time // of the wait for others; zero: it has not begun
+	met   time.Time // time of the last response from a lock manager
+	until time.Time // deadline of the wait for the lock; zero until the wait begins
 }
 
-// again tells whether to go on after an error: a lock manager that was there is back soon.
+// again reports whether to retry after an error. A lock manager that was running recently is
+// expected to be back soon.
 func (a *asking) again(err error) bool {
 	lost := errors.Is(err, dlm.ErrLost) || errors.Is(err, jobfile.ErrRevoked)
 	if lost && a.met.IsZero() {
@@ -52,7 +53,7 @@ func (a *asking) again(err error) bool {
 	return (lost || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)) && time.Since(a.met) < a.lock.Answer
 }
 
-// errTaken is that others have the lock for too long.
+// errTaken means that others held the lock for longer than the user is willing to wait.
 var errTaken = errors.New("others have the lock")
 
 // try makes one attempt to get the lock, and fills in g as far as it gets.
@@ -90,7 +91,7 @@ func (a *asking) try(ctx context.Context, g *grant) (err error) {
 	return g.begin()
 }
 
-// open connects with the lock manager. Who waits for a quorum is told so.
+// open connects to the lock manager. If it has to wait for quorum, it notifies the user.
 func (a *asking) open(ctx context.Context) (*dlm.Client, error) {
 	c, err := dlm.TryOpen(ctx, a.lock.Socket)
 	if a.lock.Wait == 0 || !errors.Is(err, dlm.ErrNoLease) {
@@ -104,14 +105,15 @@ func (a *asking) open(ctx context.Context) (*dlm.Client, error) {
 }
 
 const (
-	spaceLook = 2 * time.Second // most lockspaces are open sooner
-	spaceTime = 5 * time.Second // for who does not want to wait: enough for a new leader, not for a person
+	spaceLook = 2 * time.Second // most lockspaces open sooner
+	spaceTime = 5 * time.Second // limit if Wait is 0; covers an election, but not operator action
 )
 
-// errNoSpace is that the lockspace was not open in time.
+// errNoSpace means that the lockspace did not open in time.
 var errNoSpace = errors.New("the lockspace is not open")
 
-// space opens the lockspace, which waits for every open fence. Who waits with it is told so.
+// space opens the lockspace, which blocks while any fence is open. If that takes long, it notifies
+// the user.
 func (a *asking) space(ctx context.Context, c *dlm.Client) (*dlm.Space, error) {
 	if a.lock.Wait == 0 {
 		var cancel context.CancelFunc
@@ -136,7 +138,7 @@ func (a *asking) space(ctx context.Context, c *dlm.Client) (*dlm.Space, error) {
 	return s, err
 }
 
-// patience ends with the time that the user has for others.
+// patience returns a context that expires when the user's time limit for waiting has passed.
 func (a *asking) patience(ctx context.Context) (context.Context, context.CancelFunc) {
 	if a.lock.Wait == Forever {
 		return context.WithCancel(ctx)
@@ -147,7 +149,7 @@ func (a *asking) patience(ctx context.Context) (context.Context, context.CancelF
 	return context.WithDeadline(ctx, a.until)
 }
 
-// queue asks for the lock, and has the user told who is in the way.
+// queue requests the lock, and reports the conflicting holders to the user.
 func (a *asking) queue(ctx context.Context, s *dlm.Space, opts []dlm.Option) (*dlm.Lock, error) {
 	watch, stop := context.WithCancel(ctx)
 	told := make(chan []dlm.Holder)
@@ -163,12 +165,13 @@ func (a *asking) queue(ctx context.Context, s *dlm.Space, opts []dlm.Option) (*d
 }
 
 const (
-	firstLook = 100 * time.Millisecond // most locks are given sooner
+	firstLook = 100 * time.Millisecond // most locks are granted sooner
 	nextLook  = 5 * time.Second
-	lastLook  = 2 * time.Second // may take so long, since there is nothing else to do
+	lastLook  = 2 * time.Second // timeout of the final query, which delays nothing else
 )
 
-// watch tells who is in the way, and again when that changes. It gives those that it told last.
+// watch reports the conflicting holders, and reports them again when they change. It returns the
+// holders that it reported last.
 func (k *keeper) watch(ctx context.Context, s *dlm.Space) (last []dlm.Holder) {
 	for t, turn := time.NewTimer(firstLook), 0; ; turn++ {
 		select {
@@ -185,14 +188,14 @@ func (k *keeper) watch(ctx context.Context, s *dlm.Space) (last []dlm.Holder) {
 	}
 }
 
-// tell says who is in the way, unless that is who it was.
+// tell reports the conflicting holders unless they are the same as last.
 func (k *keeper) tell(ctx context.Context, s *dlm.Space, last []dlm.Holder) []dlm.Holder {
 	all, err := s.Holders(ctx, k.lock.Name)
 	if err != nil {
-		return last // a node does not answer at the moment
+		return last // a node is not responding at the moment
 	}
 	now := slices.DeleteFunc(slices.Clone(all), func(h dlm.Holder) bool { return h.Held.Compatible(k.lock.Mode) })
-	if len(now) == 0 { // then it is behind others that wait
+	if len(now) == 0 { // the request is queued behind other waiters
 		now = slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.PID == os.Getpid() || h.Wants.Compatible(k.lock.Mode) })
 	}
 	same := func(a, b dlm.Holder) bool { return a.Node == b.Node && a.Client == b.Client && a.Token == b.Token }

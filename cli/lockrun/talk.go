@@ -13,68 +13,70 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// Exit statuses of the runner that are not the command's, as timeout(1) has them. Lost is our own.
+// The runner's own exit statuses, as opposed to the command's. They match those of timeout(1),
+// except for ExitLost, which is specific to this command.
 const (
 	ExitLost        = 123 // the lock was lost, and the command was killed
-	ExitTimeout     = 124 // the lock was not given in time
-	ExitFailed      = 125 // the lock could not be asked for
-	ExitNotRunnable = 126 // the command was found, and cannot be run
-	ExitNotFound    = 127 // there is no such command
+	ExitTimeout     = 124 // the lock was not granted in time
+	ExitFailed      = 125 // the lock could not be requested
+	ExitNotRunnable = 126 // the command was found but cannot be run
+	ExitNotFound    = 127 // the command was not found
 )
 
-// The environment of the command. The token rises with each grant of a lock.
+// Environment variables that are set for the command. The token increases with each grant of a
+// lock.
 const (
 	EnvName  = "BLOCKHOUSE_LOCK"
 	EnvToken = "BLOCKHOUSE_LOCK_TOKEN"
 )
 
-// Forever is a Wait without an end.
+// Forever is a Wait without a time limit.
 const Forever = time.Duration(-1)
 
-// Lock says which one, and how long to wait.
+// Lock specifies the lock to acquire and how long to wait for it.
 type Lock struct {
 	Socket string        `json:"socket"` // of the lock manager
 	Space  string        `json:"space"`
 	Name   string        `json:"name"`
 	Mode   dlm.Mode      `json:"mode"`
-	Wait   time.Duration `json:"wait_ns"`   // while others have it; Forever
-	Answer time.Duration `json:"answer_ns"` // how long the lock manager may take to answer at all
+	Wait   time.Duration `json:"wait_ns"`   // time to wait while others hold the lock, or Forever
+	Answer time.Duration `json:"answer_ns"` // time limit for the lock manager to respond
 	Path   string        `json:"path"`      // of the command
 	Group  int           `json:"group"`     // process group of the command
 
 	Command [][]byte `json:"command"` // Command holds the arguments as bytes, because they need not be UTF-8.
 }
 
-// order is what the runner says after the Lock.
+// order is a message that the runner sends to the keeper after the Lock.
 type order struct {
 	Signal int `json:"signal"`
 }
 
-// Event is what a user may want to know while it lasts. One of its fields is set.
+// Event is a progress notification for the user. Exactly one of its fields is set.
 type Event struct {
-	Waits []dlm.Holder `json:"waits,omitempty"` // for these
-	Stuck bool         `json:"stuck,omitempty"` // it waits, and nobody is in the way
-	Left  []int        `json:"left,omitempty"`  // the command has ended, and these live, which it has started
+	Waits []dlm.Holder `json:"waits,omitempty"` // the locks that block the request
+	Stuck bool         `json:"stuck,omitempty"` // waiting, although no conflicting lock is known
+	Left  []int        `json:"left,omitempty"`  // processes still running after the command has exited
 
-	NoQuorum bool `json:"no_quorum,omitempty"` // it waits until this node is a member of a cluster with a quorum
-	NoSpace  bool `json:"no_space,omitempty"`  // it waits until the lockspace is open on this node
+	NoQuorum bool `json:"no_quorum,omitempty"` // waiting for this node to be in a quorate cluster
+	NoSpace  bool `json:"no_space,omitempty"`  // waiting for the lockspace to open on this node
 
 	Warning string `json:"warning,omitempty"` // Warning explains why the job has less protection than usual.
 
-	End *End `json:"end,omitempty"` // for the runner alone
+	End *End `json:"end,omitempty"` // used only by the runner
 }
 
-// End is how it ended: by the command, or by an error.
+// End is the final result: the command's exit status, or an error.
 type End struct {
 	Status int        `json:"status"`
 	Error  *api.Error `json:"error,omitempty"`
 }
 
-// MaxName is the most that a lock's name may have, in bytes.
+// MaxName is the maximum length of a lock name in bytes.
 const MaxName = 64
 
-// CheckName refuses names that another host may write in other bytes: there it would be another lock, and two
-// commands would run.
+// CheckName rejects names that another host might encode as different bytes. Such a name would
+// refer to a different lock on that host, and two commands could run at once.
 func CheckName(name string) error {
 	bad := strings.IndexFunc(name, func(r rune) bool { return r <= ' ' || r > '~' })
 	switch {
@@ -89,7 +91,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// Explain says what an error of the lock manager means to a user.
+// Explain converts a lock manager error to an error for the user.
 func Explain(err error) *api.Error {
 	text, next, _ := strings.Cut(err.Error(), "\nnext: ")
 	switch {
@@ -105,17 +107,17 @@ func Explain(err error) *api.Error {
 	return api.Errorf(api.CodeInternal, next, "%s", text)
 }
 
-// NotOpen says why a lock of a lockspace cannot be asked for yet.
+// NotOpen returns the message that explains why a lock in a lockspace cannot be requested yet.
 func NotOpen(space string) string {
 	return "lockspace " + space + " is not open on this node yet, and may be waiting for a fence"
 }
 
-// refused is how it ends for a command whose lock was not given.
+// refused returns the result for a command whose lock was not granted.
 func refused(l Lock, err error) *End {
 	name := l.Name
 	if errors.Is(err, errNoSpace) {
 		status := ExitTimeout
-		if l.Wait == 0 { // a cron job must not take it for another host that does the work
+		if l.Wait == 0 { // a cron job must not conclude that another host is doing the work
 			status = ExitFailed
 		}
 		return &End{status, api.Errorf(api.CodeTimeout, "clusteradm lock spaces",
