@@ -79,7 +79,8 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q link.Request) (u
 	return res.Index, nil
 }
 
-// lingers returns a node whose lease must expire before the lockspace's change can start, or "".
+// lingers returns a failed node that blocks the lockspace's change, because its lease has not
+// expired or because it may still write to the disks. It returns "" if there is none.
 func (lo *lockspaces) lingers(space string) (node string) {
 	lo.Cluster().Read(func(v machines.View) {
 		if sp := v.Locks.State().Spaces[space]; sp != nil {
