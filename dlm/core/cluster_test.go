@@ -6,25 +6,25 @@ import (
 	"slices"
 )
 
-// cluster is a lockspace on several nodes: its network, the record of who its members are,
-// and the clients, who keep account of what they were told.
+// cluster simulates a lockspace on several nodes: the network, the membership, and the clients,
+// which record the callbacks that they receive.
 //
-// A change goes as in membership/fsm/lockspace: everybody stops, the dead are fenced, and
-// then everybody starts, each in its own time, unless the next change comes first.
+// A change proceeds as in membership/fsm/lockspace. All nodes stop, the failed nodes are fenced,
+// and then each node starts at its own pace, unless the next change comes first.
 type cluster struct {
 	nodes    []*node
 	net      [][]Message // by sender and receiver
 	gen      uint64
-	started  bool // somebody has started the newest generation
+	started  bool // some node has started the latest generation
 	clients  []*claim
 	names    []string
 	res      []account
-	modes    []Mode // that clients ask for
-	parts    bool   // they lock parts of resources, too
-	plain    bool   // and without flags
-	renews   bool   // processes are replaced
+	modes    []Mode // modes that clients request
+	parts    bool   // clients also lock byte ranges
+	plain    bool   // clients use no flags
+	renews   bool   // processes get restarted
 	patience int    // of masters
-	slow     int    // the way in net on which messages take longest
+	slow     int    // index of the slowest path in net
 	loud     bool
 	trace    []string
 	broken   string
@@ -36,25 +36,25 @@ type node struct {
 	s       *Space
 	since   uint64
 	member  bool
-	dead    bool // it is no member any more, and not fenced: it may still go on
-	silent  bool // and it does not
+	dead    bool // evicted but not fenced, so it may still be running
+	silent  bool // evicted and no longer running
 	stopped uint64
 	started uint64
 }
 
-// account is what clients know together about a resource.
+// account is the combined knowledge of all clients about a resource.
 type account struct {
-	tokens  [pieces][EX + 1]uint64 // the newest of each mode, for each byte that a lock can be on
-	next    uint64                 // the newest value that anybody wanted to write
-	old     uint64                 // the same when somebody died
-	written uint64                 // the newest value of which a writer knows that it counts
-	lost    uint64                 // the generation after somebody died who was to write it; 0: nobody did
+	tokens  [pieces][EX + 1]uint64 // latest token for each lockable byte and each mode
+	next    uint64                 // latest value that any client tried to write
+	old     uint64                 // next at the time of the last writer failure
+	written uint64                 // latest value whose write was acknowledged
+	lost    uint64                 // generation after a writer failed, or 0
 }
 
-// pieces is how many bytes a resource has for those who lock parts.
+// pieces is the size of a resource in bytes, for byte-range locks.
 const pieces = 4
 
-// claim is a lock as its client knows it.
+// claim is a client's view of a lock.
 type claim struct {
 	node    *node
 	id      LockID
@@ -62,12 +62,12 @@ type claim struct {
 	held    Mode
 	wants   Mode
 	doing   operation
-	ends    bool // to be unlocked, whatever else
+	ends    bool // a forced unlock is pending
 	flags   Flags
-	writes  uint64 // the value that goes with the operation
-	floor   uint64 // what was written when it was asked for
-	doubts  bool   // and that may not be the newest
-	told    bool   // somebody waits for it
+	writes  uint64 // the value that the operation writes
+	floor   uint64 // account.written at the time of the request
+	doubts  bool   // floor may not be the latest value
+	told    bool   // a blocking notification has arrived
 	gone    bool
 	cancels bool
 	part    part
@@ -98,16 +98,16 @@ func (c *cluster) fail(format string, a ...any) {
 	}
 }
 
-// Changes.
+// Membership changes.
 
-// change begins a new generation. What is on its way may be lost with it.
+// change begins a new generation. Messages in flight may be lost.
 func (c *cluster) change() {
 	c.gen++
 	c.started = false
 	c.log("change %d", c.gen)
 }
 
-// space is that of a new process.
+// space returns the Space of a new process.
 func (c *cluster) space(id uint32) *Space {
 	s := New(Config{Node: id, ValueLen: 8})
 	s.patience = c.patience
@@ -121,8 +121,8 @@ func (c *cluster) join(n *node) {
 	c.log("%d joins", n.id)
 }
 
-// lose takes a node out. silent: it is dead; else it only hears nobody any more, and does
-// not know.
+// lose evicts a node. If silent is true, the node is dead. Otherwise it is only partitioned, and
+// keeps running unaware of its eviction.
 func (c *cluster) lose(n *node, silent bool) {
 	c.change()
 	n.member, n.dead, n.silent = false, true, silent
@@ -132,7 +132,7 @@ func (c *cluster) lose(n *node, silent bool) {
 	c.log("%d is lost, silent: %v", n.id, silent)
 }
 
-// restart gives a node a new process, which goes on with some of its locks.
+// restart gives a node a new process, which restores some of the node's locks.
 func (c *cluster) restart(n *node, keeps func() bool) {
 	c.change()
 	n.s, n.stopped, n.started = c.space(n.id), c.gen, 0
@@ -164,7 +164,7 @@ func (c *cluster) restart(n *node, keeps func() bool) {
 	c.forgotten()
 }
 
-// fence proves that a lost node does nothing more.
+// fence stops an evicted node permanently.
 func (c *cluster) fence(n *node) {
 	c.log("%d is fenced", n.id)
 	n.dead, n.s = false, nil
@@ -179,7 +179,7 @@ func (c *cluster) fence(n *node) {
 	c.forgotten()
 }
 
-// forgotten is that a resource on which nobody has a lock loses its value block.
+// forgotten records that resources without locks have lost their value blocks.
 func (c *cluster) forgotten() {
 	for i := range c.res {
 		if !slices.ContainsFunc(c.clients, func(k *claim) bool {
@@ -191,7 +191,7 @@ func (c *cluster) forgotten() {
 					continue
 				}
 				k.floor, k.doubts = 0, false
-				if k.doing == unlocks { // it may be the last one, and what it writes goes with it
+				if k.doing == unlocks { // if it is the last lock, its value is discarded
 					k.writes = 0
 				}
 			}
@@ -205,7 +205,7 @@ func (c *cluster) stop(n *node) {
 	n.stopped = c.gen
 }
 
-// mayStart tells whether everybody has stopped, and the dead are fenced.
+// mayStart reports whether all members have stopped and all evicted nodes are fenced.
 func (c *cluster) mayStart() bool {
 	for _, n := range c.nodes {
 		if n.dead || n.member && n.stopped < c.gen {
@@ -232,7 +232,7 @@ func (c *cluster) start(n *node) {
 
 // Messages.
 
-// took does what a node wants after a step.
+// took delivers the messages and callbacks that a node produced in a step.
 func (c *cluster) took(n *node) {
 	if err := n.s.Check(); err != nil {
 		c.fail("node %d: %v", n.id, err)
@@ -285,7 +285,7 @@ func describe(m Message) string {
 
 // Clients.
 
-// sure is what a client can rely on.
+// sure returns the mode that a client can rely on.
 func (k *claim) sure() Mode {
 	switch {
 	case k.gone || k.held == None || k.doing == unlocks || k.ends:
@@ -302,7 +302,7 @@ func (k *claim) sure() Mode {
 	return k.held
 }
 
-// value is what a client writes with an operation, if it does.
+// value returns the value that a client writes with an operation, or nil.
 func (c *cluster) value(k *claim) []byte {
 	k.writes = 0
 	if k.held < PW || k.flags&ValBlk == 0 {
@@ -359,7 +359,7 @@ func (c *cluster) unlock(k *claim, force bool) {
 	if k.doing == idle {
 		v = c.value(k)
 		k.doing = unlocks
-	} else { // the operation before it may have a value of its own
+	} else { // the pending operation may have a value of its own
 		f &^= ValBlk
 		k.ends = true
 	}
@@ -382,11 +382,11 @@ func (c *cluster) cancel(k *claim) {
 	}
 }
 
-// told takes in what a client is told.
+// told handles and validates a callback to a client.
 func (c *cluster) told(n *node, call Call) {
 	at := slices.IndexFunc(c.clients, func(k *claim) bool { return k.node == n && k.id == call.Lock && !k.gone })
 	if at < 0 {
-		// Whoever asks may be told before Lock returns.
+		// The callback may arrive before Lock returns.
 		at = slices.IndexFunc(c.clients, func(k *claim) bool { return k.node == n && k.id == 0 })
 	}
 	if at < 0 {
@@ -448,7 +448,7 @@ func (c *cluster) told(n *node, call Call) {
 	c.compatible(k.res)
 }
 
-// read looks at a value block that came with a grant.
+// read validates the value block of a grant.
 func (c *cluster) read(k *claim, before Mode, did operation, call Call) {
 	r := &c.res[k.res]
 	if did == converts && k.writes != 0 && valueMoves[before+1][call.Mode] == writes {
@@ -471,13 +471,13 @@ func (c *cluster) read(k *claim, before Mode, did operation, call Call) {
 	}
 }
 
-// looks notes what a client that asks now must not miss.
+// looks records the oldest value that a request made now may return.
 func (c *cluster) looks(k *claim) {
 	r := &c.res[k.res]
 	k.floor, k.doubts = r.written, r.lost != 0 && k.node.started >= r.lost
 }
 
-// compatible looks whether clients can rely on what they were told.
+// compatible checks that the modes that clients rely on do not conflict.
 func (c *cluster) compatible(res int) {
 	for i, a := range c.clients {
 		for _, b := range c.clients[:i] {
@@ -488,7 +488,7 @@ func (c *cluster) compatible(res int) {
 	}
 }
 
-// quiet tells whether nothing is on its way, and everybody runs.
+// quiet reports whether no message is in flight and all members are running.
 func (c *cluster) quiet() bool {
 	for _, n := range c.nodes {
 		if n.dead || n.member && (n.started < c.gen || !n.s.Running()) {
@@ -498,7 +498,7 @@ func (c *cluster) quiet() bool {
 	return !slices.ContainsFunc(c.net, func(q []Message) bool { return len(q) > 0 })
 }
 
-// agree looks whether the nodes know the same, while nothing is on its way.
+// agree checks that the nodes' states are consistent. No message may be in flight.
 func (c *cluster) agree() {
 	for _, name := range c.names {
 		master, dir := uint32(0), uint32(0)
@@ -555,7 +555,7 @@ func (c *cluster) agree() {
 				continue
 			}
 			_, o := c.nodes[other-1].s.find(l.remote)
-			// A conversion may be demoted while it waits, which its owner hears at the end.
+			// A waiting conversion may be demoted, and its owner learns that only on completion.
 			late := o != nil && l.queue == converting && l.flags&ConvDeadlk != 0
 			if o == nil || o.remote != n.s.id(i, l) || o.granted != l.granted && !late || o.queue != l.queue {
 				c.fail("node %d: lock %x is %+v, and node %d knows %+v", n.id, n.s.id(i, l), *l, other, o)
@@ -564,8 +564,8 @@ func (c *cluster) agree() {
 	}
 }
 
-// settle lets everything come to an end: no more faults, and clients give back what they
-// have until nobody has or wants anything.
+// settle runs the cluster to completion without further faults. Clients release their locks until
+// no lock is held or requested.
 func (c *cluster) settle() {
 	run := func() {
 		for steps := 0; !c.quiet() && c.broken == ""; steps++ {
@@ -598,7 +598,7 @@ func (c *cluster) settle() {
 
 	for run(); len(c.clients) > 0 && c.broken == ""; run() {
 		idle := slices.IndexFunc(c.clients, func(k *claim) bool { return !k.gone && k.doing == idle })
-		if idle < 0 { // who waits in spite of a deadlock has to give way
+		if idle < 0 { // a conversion that waits despite a deadlock must yield
 			stuck := slices.IndexFunc(c.clients, func(k *claim) bool {
 				return !k.gone && k.doing == converts && k.flags&NoDlckWt != 0
 			})
@@ -637,7 +637,7 @@ func (c *cluster) settle() {
 	}
 }
 
-// dump shows what the nodes know.
+// dump returns a description of each node's state.
 func (c *cluster) dump() (out []string) {
 	for _, n := range c.nodes {
 		if n.s == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// clone copies a slab. The copy's chunks are its own.
+// clone returns a deep copy of a slab.
 func (s *slab[T]) clone() slab[T] {
 	c := slab[T]{used: s.used, free: slices.Clone(s.free)}
 	for _, chunk := range s.chunks {
@@ -63,8 +63,8 @@ func bytesOf[T any](p *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(p)
 
 var seed = maphash.MakeSeed()
 
-// sum tells states apart. Two that differ only in what does not matter any more may have
-// different sums: then the search takes longer.
+// sum hashes the state in order to recognize visited states. Two states that differ only in
+// irrelevant details may hash differently, which only makes the search longer.
 func (c *cluster) sum(h *maphash.Hash) {
 	message := func(m Message) {
 		name, value := m.Name, m.Value
@@ -100,11 +100,11 @@ func (c *cluster) sum(h *maphash.Hash) {
 	}
 }
 
-// explorer does everything that can happen, in every order.
+// explorer enumerates all possible steps in every order.
 type explorer struct {
-	scripts [][]string // what the client of each node does, one after the other
-	deaths  int        // of any node, at any step
-	changes int        // without a reason, at any step
+	scripts [][]string // the sequence of operations of each node's client
+	deaths  int        // number of node failures, of any node at any step
+	changes int        // number of spontaneous changes, at any step
 	seen    map[uint64]bool
 	ends    int
 	limit   int
@@ -112,11 +112,11 @@ type explorer struct {
 
 type position struct {
 	c               *cluster
-	at              [4]int // in each script
+	at              [4]int // position in each script
 	deaths, changes int
 }
 
-// moves are the steps that are possible.
+// moves returns the steps that are possible at p.
 func (e *explorer) moves(p *position) (all []func(*position)) {
 	c := p.c
 	for at, q := range c.net {
@@ -149,7 +149,7 @@ func (e *explorer) moves(p *position) (all []func(*position)) {
 	return all
 }
 
-// free tells whether a client has an answer to what it did last.
+// free reports whether a client's last operation has completed.
 func (p *position) free(i int) bool {
 	return !slices.ContainsFunc(p.c.clients, func(k *claim) bool { return k.node.id == uint32(i+1) && k.doing != idle })
 }
@@ -194,7 +194,7 @@ func (e *explorer) explore(t *testing.T, p *position) {
 		p.c.settle()
 		return
 	}
-	first := len(e.seen) // so that a search with a limit does not stay in one corner
+	first := len(e.seen) // varies the order, so that a limited search spreads out
 	for i := range moves {
 		m := moves[(first+i)%len(moves)]
 		next := &position{c: p.c.clone(), at: p.at, deaths: p.deaths, changes: p.changes}
@@ -207,7 +207,7 @@ func (e *explorer) explore(t *testing.T, p *position) {
 	}
 }
 
-// begin is a lockspace in which everybody runs.
+// begin returns the initial position, in which all nodes are running.
 func begin(nodes, resources int) *position {
 	p := &position{c: newCluster(nodes, resources)}
 	p.c.loud = true
@@ -219,7 +219,7 @@ func begin(nodes, resources int) *position {
 	return p
 }
 
-// TestExplore does everything in every order, with a death or another change at each step.
+// TestExplore explores all interleavings, with a node failure or another change at each step.
 func TestExplore(t *testing.T) {
 	testproc.AllRulesOn(t)
 	for _, c := range []struct {

@@ -13,7 +13,7 @@ var flagNames = map[string]Flags{
 	"noorder": NoOrder, "orphan": Orphan, "altpr": AltPR, "altcw": AltCW, "force": ForceUnlock, "cancel": CancelOp,
 }
 
-// alone is a lockspace of one node.
+// alone returns a running lockspace with a single node.
 func alone(c Config) *Space {
 	s := New(c)
 	if err := s.Start(1, []Member{{ID: c.Node}}); err != nil {
@@ -31,15 +31,15 @@ func modeOf(t testing.TB, s string) Mode {
 	return Mode(i - 1)
 }
 
-// play runs a script on the resource "r" of one node. A line is a step and, after
-// "->", what clients are told:
+// play runs a script on the resource "r" of a single node. Each line is a step, followed by "->"
+// and the expected callbacks:
 //
-//	a lock PR value   -> a=PR("x")     client a asks for a new lock, and gets it with the value x
-//	b lock EX         -> a?EX          b waits, and a hears that it is in the way of EX
-//	a unlock          -> a!unlocked b=EX
+//	a lock PR value -> a=PR("x")   client a requests a new lock, and gets it with the value x
+//	b lock EX       -> a?EX        b waits, and a is notified that it blocks a request for EX
+//	a unlock        -> a!unlocked b=EX
 //
-// Other steps: convert, cancel, exit, purge, sweep. value:x writes x. Marks stand after a
-// mode as +demoted, +alt, +doubtful.
+// The other steps are convert, cancel, exit, purge and sweep. The flag value:x writes x. Marks
+// follow a mode as +demoted, +alt or +doubtful.
 func play(t *testing.T, script string) {
 	t.Helper()
 	s := alone(Config{Node: 1})
@@ -103,7 +103,7 @@ func play(t *testing.T, script string) {
 	}
 }
 
-// told are the Calls since the last time, as play writes them.
+// told returns the Calls since its last call, in the notation of play.
 func told(s *Space) (out []string) {
 	for _, c := range s.Calls() {
 		who := string(rune(c.Client))

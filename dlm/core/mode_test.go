@@ -7,7 +7,7 @@ import (
 
 var allModes = []Mode{NL, CR, CW, PR, PW, EX}
 
-// table reads a square of words: a row a mode.
+// table parses a matrix of words, with one row per mode.
 func table(s string) (rows [][]string) {
 	for line := range strings.Lines(strings.TrimSpace(s)) {
 		rows = append(rows, strings.Fields(line))
@@ -49,8 +49,8 @@ func TestCovers(t *testing.T) {
 	}
 }
 
-// TestValueMoves plays each conversion with a value block: R comes from the resource, W goes
-// there, a dot leaves both alone.
+// TestValueMoves runs each conversion with a value block. R means that the value is read from the
+// resource, W that it is written to the resource, and a dot that neither changes.
 func TestValueMoves(t *testing.T) {
 	want := table(`
 		R R R R R R
@@ -95,7 +95,7 @@ func TestValueMoves(t *testing.T) {
 	}
 }
 
-// The conversions that may ask for a place in the queue.
+// TestQueueable checks which conversions may use QueCvt.
 func TestQueueable(t *testing.T) {
 	want := table(`
 		0 1 1 1 1 1
@@ -140,7 +140,7 @@ func TestLegal(t *testing.T) {
 	}
 }
 
-// The numbers travel between nodes and programs: they are those of the kernel's headers.
+// TestNumbers checks that the values sent between nodes and clients match the kernel's headers.
 func TestNumbers(t *testing.T) {
 	for f, n := range map[Flags]Flags{
 		NoQueue: 0x1, CancelOp: 0x2, ConvertOp: 0x4, ValBlk: 0x8, QueCvt: 0x10, IvValBlk: 0x20, ConvDeadlk: 0x40,

@@ -8,15 +8,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutations are the rules of SAFETY §5 about our own locks, each of which is switched off
-// once.
+// mutations lists the rules of SAFETY §5 for Blockhouse's own locks. Each is disabled in one run.
 var mutations = []fault.Rule{
 	fault.LockWaitsForAll, fault.LockEndsDead, fault.LockDropsOld, fault.LockAsksAgain, fault.LockAnswersOnce,
 	fault.LockForgetsHalves, fault.LockDoubtsValues, fault.LockReleases, fault.LockUncrosses, fault.LockTokensRise,
 	fault.LockEndsFormer, fault.LockHandsOver, fault.LockKeepsParts,
 }
 
-// TestMutations switches off one rule after the other: each must be missed.
+// TestMutations disables one rule at a time. The simulation must detect each missing rule.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
@@ -26,10 +25,10 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks for the first seed that misses the rule which is off.
+// TestOneMutation searches for the first seed that detects the disabled rule.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
-	for _, node := range []int{2, 3} { // the seeds come to that once in some 100,000 runs
+	for _, node := range []int{2, 3} { // random seeds reach this case only once in about 100,000 runs
 		if c := crossing(node); c.broken != "" {
 			fmt.Println("MISSED -", c.broken)
 			return

@@ -9,18 +9,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// holder is a lock as its client knows it: from Calls alone.
+// holder is a client's view of a lock, derived only from Calls.
 type holder struct {
 	res     int
 	held    Mode
-	pending bool // an operation has no outcome yet
+	pending bool // an operation has not completed yet
 	gone    bool
 	flags   Flags  // of the last operation
-	value   uint64 // in its value block
-	has     bool   // it has one
+	value   uint64 // contents of its value block
+	has     bool   // it has a value block
 }
 
-// sure is the mode that a client can rely on.
+// sure returns the mode that a client can rely on.
 func (k *holder) sure() Mode {
 	if k.pending && k.held != None && k.flags&ConvDeadlk != 0 {
 		return NL
@@ -28,21 +28,21 @@ func (k *holder) sure() Mode {
 	return k.held
 }
 
-// world is what clients know together.
+// world is the combined knowledge of all clients.
 type world struct {
 	*rapid.T
 	s       *Space
 	names   []string
 	locks   map[LockID]*holder
 	order   []LockID
-	tokens  []uint64 // the newest of each resource
-	written []uint64 // its value block
-	exists  []bool   // somebody has written it
+	tokens  []uint64 // latest token of each resource
+	written []uint64 // value block of each resource
+	exists  []bool   // whether each value block has been written
 }
 
-// TestRandom lets clients do what they like, and looks at it from their side: no two hold
-// what excludes each other, each operation ends once, tokens rise, value blocks do not go
-// back, and nothing stays behind.
+// TestRandom runs random client operations and checks the results from the clients' perspective. No
+// conflicting locks are held, each operation completes once, tokens increase, value blocks never
+// revert, and nothing is leaked.
 func TestRandom(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{
@@ -131,7 +131,7 @@ func (w *world) step() {
 	w.hear(fmt.Sprintf("step %d to %v with %#x", op, mode, f))
 }
 
-// hear takes in what clients are told after a step.
+// hear validates the callbacks that a step produced.
 func (w *world) hear(what string) {
 	for _, c := range w.s.Calls() {
 		k := w.locks[c.Lock]
@@ -139,7 +139,8 @@ func (w *world) hear(what string) {
 		case k == nil || k.gone:
 			w.Fatalf("%s: %+v is about a lock that has ended", what, c)
 		case c.Status == 0:
-			// Who converts may be in the way with what it waits for: NoDlckWt.
+			// With NoDlckWt, a converting lock may be notified although its granted mode is
+			// compatible.
 			if k.held.Compatible(c.Mode) && k.flags&NoDlckWt == 0 {
 				w.Fatalf("%s: a holder of %v hears that it is in the way of %v", what, k.held, c.Mode)
 			}
@@ -166,7 +167,7 @@ func (w *world) hear(what string) {
 	}
 	w.s.Clear()
 
-	for res := range w.exists { // a value block goes with the last lock
+	for res := range w.exists { // a value block is discarded with the last lock
 		w.exists[res] = w.exists[res] && slices.ContainsFunc(w.order, func(id LockID) bool { return w.locks[id].res == res && !w.locks[id].gone })
 	}
 	for i, a := range w.order {
@@ -192,7 +193,7 @@ func (w *world) granted(what string, k *holder, c Call) {
 	if k.flags&ValBlk == 0 {
 		return
 	}
-	got := uint64(0) // no value block: nobody has written one
+	got := uint64(0) // stays 0 if no value block has been written
 	if c.Value != nil {
 		got = binary.LittleEndian.Uint64(c.Value)
 	}

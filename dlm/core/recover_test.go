@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// three is a lockspace of three nodes in which node 1 is the master of the resource.
+// three returns a lockspace of three nodes in which node 1 masters the resource.
 func three() *cluster {
 	c := newCluster(3, 1)
 	c.loud = true
@@ -20,7 +20,7 @@ func three() *cluster {
 	return c
 }
 
-// rest delivers everything.
+// rest delivers all messages.
 func (c *cluster) rest() {
 	for again := true; again; {
 		again = false
@@ -33,7 +33,7 @@ func (c *cluster) rest() {
 	}
 }
 
-// dies takes node 1 out, and lets the others go on.
+// dies evicts and fences node 1, and lets the other nodes recover.
 func (c *cluster) dies() {
 	c.lose(c.nodes[0], true)
 	c.fence(c.nodes[0])
@@ -44,7 +44,7 @@ func (c *cluster) dies() {
 	c.rest()
 }
 
-// claims are the locks of a node.
+// claims returns the locks of a node.
 func (c *cluster) claims(node int) (all []*claim) {
 	for _, k := range c.clients {
 		if k.node == c.nodes[node-1] && !k.gone {
@@ -54,7 +54,7 @@ func (c *cluster) claims(node int) (all []*claim) {
 	return all
 }
 
-// good ends a test.
+// good settles the cluster and fails the test if an invariant was violated.
 func (c *cluster) good(t *testing.T) {
 	t.Helper()
 	c.settle()
@@ -63,7 +63,7 @@ func (c *cluster) good(t *testing.T) {
 	}
 }
 
-// Who waits keeps its place when the master dies.
+// Waiting requests keep their queue order when the master fails.
 func TestOrderOutlivesMaster(t *testing.T) {
 	c := three()
 	c.lock(c.nodes[1], 0, EX, 0)
@@ -86,8 +86,9 @@ func TestOrderOutlivesMaster(t *testing.T) {
 	c.good(t)
 }
 
-// crossing converts a lock of a node from PR to CW. That is granted, and the answer is lost
-// with the master. Somebody else has CW since, so both have it.
+// crossing converts a node's lock from PR to CW. The conversion is granted, but the reply is lost
+// with the master. Another node has been granted CW in the meantime, so recovery must conclude that
+// both hold CW.
 func crossing(node int) *cluster {
 	other := 5 - node
 	c := three()
@@ -112,12 +113,12 @@ func crossing(node int) *cluster {
 }
 
 func TestCrossedConversion(t *testing.T) {
-	for _, node := range []int{2, 3} { // one of them is the next master
+	for _, node := range []int{2, 3} { // one of them becomes the new master
 		crossing(node).good(t)
 	}
 }
 
-// The value block that nobody can vouch for is doubtful; one that a reader holds is not.
+// After the master fails, a value block stays valid if a reader holds it, and is invalid otherwise.
 func TestValueOutlivesMaster(t *testing.T) {
 	for _, mode := range []Mode{PR, NL} {
 		c := three()
@@ -158,7 +159,7 @@ func TestStartRefuses(t *testing.T) {
 	}
 }
 
-// Whatever another node sends, a Space neither panics nor hangs.
+// A Space must neither panic nor hang on any message from another node.
 func TestReceiveAnything(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New(Config{Node: 1, ValueLen: 8})

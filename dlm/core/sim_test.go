@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// run lets a seed decide what happens.
+// run runs the random simulation for one seed.
 func run(seed uint64, loud bool) *cluster {
 	rnd := rand.New(rand.NewPCG(seed, 24))
 	c := newCluster(2+rnd.IntN(4), 1+rnd.IntN(2))
@@ -22,7 +22,7 @@ func run(seed uint64, loud bool) *cluster {
 	}
 	c.settle()
 
-	calm, hasty := rnd.IntN(20), rnd.IntN(80) // faults in a thousand steps, also while the last one is mended
+	calm, hasty := rnd.IntN(20), rnd.IntN(80) // faults per 1000 steps: normally, and during a recovery
 	for range 100 + rnd.IntN(500) {
 		if c.broken != "" {
 			return c
@@ -53,7 +53,7 @@ func run(seed uint64, loud bool) *cluster {
 	return c
 }
 
-// busy is a way between two nodes on which there is a message, or -1.
+// busy returns the index of a network path that has a message in flight, or -1.
 func (c *cluster) busy(rnd *rand.Rand) int {
 	first := rnd.IntN(len(c.net))
 	for i := range c.net {
@@ -64,7 +64,7 @@ func (c *cluster) busy(rnd *rand.Rand) int {
 	return -1
 }
 
-// use is what clients do.
+// use performs a random client operation.
 func (c *cluster) use(rnd *rand.Rand, n *node) {
 	flags := []Flags{
 		0, 0, 0, 0, 0, 0, NoQueue, NoQueueBast | NoQueue, QueCvt, ConvDeadlk, NoDlckWt, HeadQue, NoOrder, AltPR, AltCW,
@@ -106,7 +106,7 @@ func (c *cluster) use(rnd *rand.Rand, n *node) {
 	}
 }
 
-// fault is a change at any time, with a reason or without.
+// fault injects a membership change at an arbitrary time, with or without a cause.
 func (c *cluster) fault(rnd *rand.Rand, n *node) {
 	members := 0
 	for _, m := range c.nodes {
@@ -128,23 +128,23 @@ func (c *cluster) fault(rnd *rand.Rand, n *node) {
 		c.seen["changes without a reason"]++
 		c.change()
 	}
-	for at, q := range c.net { // connections break, and what was on its way is lost
+	for at, q := range c.net { // connections break and lose messages in flight
 		if len(q) > 0 && rnd.IntN(3) == 0 {
 			c.net[at] = q[:rnd.IntN(len(q))]
 		}
 	}
 }
 
-// Clients on several nodes do what they like, while nodes die, are cut off, come back, and
-// changes interrupt each other.
+// Clients on several nodes perform random operations while nodes fail, are partitioned and rejoin,
+// and while changes interrupt each other.
 func TestSimulation(t *testing.T) {
 	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 500)
 	seen := map[string]int{}
 	seeds := []int{
-		22411, // a lock that is brought again after a change was interrupted
-		61112, // a resource moves while its directory node still hears of others
-		58311, // a new process writes the first value block under a lock that it went on with
+		22411, // a lock is sent to its new master again after an interrupted change
+		61112, // a resource migrates while its directory node is still in recovery
+		58311, // a new process writes the first value block under a restored lock
 	}
 	for s := from; s < from+n; s++ {
 		seeds = append(seeds, s)

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// fill takes n locks, one a resource, on names of 24 bytes as gfs2 has them.
+// fill acquires n locks, one per resource, with 24-byte names like those of gfs2. It returns the
+// bytes used per lock.
 func fill(t testing.TB, s *Space, n int) (per float64) {
 	heap := func() uint64 {
 		runtime.GC()
@@ -29,7 +30,7 @@ func fill(t testing.TB, s *Space, n int) (per float64) {
 	return per
 }
 
-// A million locks take at most 256 bytes each, and seconds.
+// A million locks must take at most 256 bytes each, and only seconds to acquire.
 func TestMillionLocks(t *testing.T) {
 	s := alone(Config{Node: 1})
 	start := time.Now()
@@ -40,8 +41,8 @@ func TestMillionLocks(t *testing.T) {
 	}
 }
 
-// cycle takes a lock, converts it with a value block, hands it to another client and ends
-// it: what a busy lockspace does all the time.
+// cycle acquires a lock, converts it with a value block, hands it to another client and releases
+// it. This is the typical workload of a busy lockspace.
 func cycle(s *Space, name, value []byte) {
 	a, _ := s.Lock(Request{Name: name, Mode: EX, Flags: ValBlk, Notify: true})
 	b, _ := s.Lock(Request{Name: name, Mode: PR, Flags: ValBlk})
@@ -68,7 +69,7 @@ func TestNoAllocations(t *testing.T) {
 	}
 }
 
-// pair is a lockspace of two nodes, which hear each other at once.
+// pair returns a lockspace of two nodes with instant message delivery.
 func pair(t testing.TB) (a, b *Space) {
 	a, b = New(Config{Node: 1}), New(Config{Node: 2})
 	for _, s := range []*Space{a, b} {
@@ -95,7 +96,7 @@ func talk(a, b *Space) {
 	b.Clear()
 }
 
-// remote is a lock and its end, for which the master is the other node.
+// remote acquires and releases a lock that the other node masters.
 func remote(a, b *Space, name []byte) {
 	id, _ := b.Lock(Request{Name: name, Mode: EX, Flags: ValBlk})
 	talk(a, b)
@@ -118,7 +119,7 @@ func TestNoAllocationsRemote(t *testing.T) {
 	}
 }
 
-// BenchmarkRemote is a lock and its end with a master on another node, without a network.
+// BenchmarkRemote measures a lock and unlock with a remote master, without a network.
 func BenchmarkRemote(b *testing.B) {
 	one, two := pair(b)
 	name := []byte("r")
@@ -130,7 +131,7 @@ func BenchmarkRemote(b *testing.B) {
 	}
 }
 
-// BenchmarkLock is a lock and its end on a resource of its own.
+// BenchmarkLock measures an uncontended lock and unlock.
 func BenchmarkLock(b *testing.B) {
 	s := alone(Config{Node: 1})
 	name := []byte("       2              17")
@@ -143,7 +144,7 @@ func BenchmarkLock(b *testing.B) {
 	}
 }
 
-// BenchmarkConvert is a lock that goes up and down.
+// BenchmarkConvert measures an up-conversion and a down-conversion.
 func BenchmarkConvert(b *testing.B) {
 	s := alone(Config{Node: 1})
 	id, _ := s.Lock(Request{Name: []byte("r"), Mode: NL})
@@ -155,8 +156,8 @@ func BenchmarkConvert(b *testing.B) {
 	}
 }
 
-// BenchmarkRecovery is what the loss of a master costs the two nodes that are left: one of
-// them has 100,000 locks to bring to new masters. There is no network.
+// BenchmarkRecovery measures the recovery of the two surviving nodes after a master fails. One of
+// them must send 100,000 locks to new masters. There is no network.
 func BenchmarkRecovery(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
@@ -191,7 +192,7 @@ func BenchmarkRecovery(b *testing.B) {
 	}
 }
 
-// spread brings messages to where they go until there are none.
+// spread delivers messages until none are left.
 func spread(t testing.TB, all []*Space) {
 	for again := true; again; {
 		again = false
@@ -207,7 +208,7 @@ func spread(t testing.TB, all []*Space) {
 	}
 }
 
-// BenchmarkMemory reports what a lock takes when there are ten million.
+// BenchmarkMemory reports the memory per lock with ten million locks.
 func BenchmarkMemory(b *testing.B) {
 	for range b.N {
 		b.ReportMetric(fill(b, alone(Config{Node: 1}), 10_000_000), "B/lock")

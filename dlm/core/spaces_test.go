@@ -30,7 +30,7 @@ func TestSpaces(t *testing.T) {
 		force Force
 		want  error
 	}{
-		{IfUnused, nil}, // somebody else has it open
+		{IfUnused, nil}, // another user still has it open
 		{IfUnused, ErrBusy},
 		{IfNotOurs, ErrBusy},
 		{Regardless, nil},
