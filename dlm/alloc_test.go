@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// Who locks and unlocks all day costs nobody memory: neither its program, nor its node, nor the one that decides.
+// Repeated locking and unlocking must not allocate in the client, in its lock manager or on the
+// master.
 func TestNoAllocations(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, master := open(t, c, 1, "jobs")

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// BenchmarkRemote locks and unlocks what another node decides about, with some clients at once: programs, or
-// goroutines of one.
+// BenchmarkRemote locks and unlocks resources that another node masters. The concurrent users are
+// separate connections, or goroutines that share a connection.
 func BenchmarkRemote(b *testing.B) {
 	for _, k := range []struct{ programs, clients int }{{1, 1}, {1, 256}, {16, 16}, {256, 256}} {
 		b.Run(fmt.Sprintf("%d in %d", k.clients, k.programs), func(b *testing.B) {
@@ -48,7 +48,7 @@ func BenchmarkRemote(b *testing.B) {
 	}
 }
 
-// BenchmarkHot has clients on three nodes hand on one lock.
+// BenchmarkHot measures clients on three nodes that contend for one lock.
 func BenchmarkHot(b *testing.B) {
 	const clients = 8
 	c := dlmtest.New(b, 3)

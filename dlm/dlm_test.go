@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// open gives a lockspace as a program on a node sees it.
+// open connects a client to a node and opens a lockspace.
 func open(t testing.TB, c *dlmtest.Cluster, node int, name string) (*dlm.Client, *dlm.Space) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -108,7 +108,7 @@ func TestOneHoldsAndOneWaits(t *testing.T) {
 	}
 }
 
-// What cannot be is refused with the reason, and disturbs nobody.
+// Invalid requests are rejected with a reason, and do not affect other locks.
 func TestWhatCannotBe(t *testing.T) {
 	c := dlmtest.New(t, 1)
 	k, s := open(t, c, 1, "jobs")
@@ -140,14 +140,13 @@ func TestWhatCannotBe(t *testing.T) {
 	}
 }
 
-// Locks on bytes of one resource are in each other's way where they have some in common, on whatever node, also after
-// their master has died.
+// Byte-range locks conflict if they overlap, on any node, even after their master has failed.
 func TestBytes(t *testing.T) {
 	c := dlmtest.New(t, 3)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
 	_, d := open(t, c, 3, "jobs")
-	lock(t, a, "file", dlm.NL) // n1 decides
+	lock(t, a, "file", dlm.NL) // makes n1 the master
 	head := lock(t, b, "file", dlm.EX, dlm.Bytes(0, 10))
 	lock(t, d, "file", dlm.EX, dlm.Bytes(10, 0))
 	free := func(when string) {
@@ -188,7 +187,7 @@ func TestBytes(t *testing.T) {
 	lock(t, d, "file", dlm.EX, dlm.Bytes(0, 10), dlm.NoQueue())
 }
 
-// nonsense is what a program gets that does not speak the protocol.
+// nonsense returns the error that a client gets if it does not speak the protocol.
 func nonsense(t *testing.T, socket string) error {
 	c, err := net.Dial("unix", socket)
 	if err != nil {
@@ -204,7 +203,8 @@ func nonsense(t *testing.T, socket string) error {
 	return nil
 }
 
-// A value is what was written last, on whatever node; who could have written one and has not left a doubt.
+// A value block returns the last write from any node. It is invalid after a holder with write
+// access has failed.
 func TestValues(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -258,7 +258,7 @@ func TestValues(t *testing.T) {
 	}
 }
 
-// Who is in the way is told, and can give way.
+// A holder that blocks a request is notified and can yield.
 func TestWhoIsInTheWayIsTold(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -267,14 +267,14 @@ func TestWhoIsInTheWayIsTold(t *testing.T) {
 	told := make(chan dlm.Mode, 8)
 	l := lock(t, a, "r", dlm.EX, dlm.OnBlocking(func(m dlm.Mode) { told <- m }))
 	gave := make(chan error)
-	go func() { gave <- l.Convert(t.Context(), <-told) }() // as far as it is asked to
+	go func() { gave <- l.Convert(t.Context(), <-told) }() // converts down to the requested mode
 	lock(t, b, "r", dlm.PR)
 	if err := <-gave; err != nil || l.Mode() != dlm.PR {
 		t.Errorf("the lock that was in the way is held in %v: %v", l.Mode(), err)
 	}
 }
 
-// Two that convert to what the other excludes: one of them is told, and keeps what it has.
+// In a conversion deadlock, one of the two conversions fails and its lock keeps its mode.
 func TestConversionsThatWouldWaitForEachOther(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -295,7 +295,7 @@ func TestConversionsThatWouldWaitForEachOther(t *testing.T) {
 	}
 }
 
-// A persistent lock stays when its program is gone, and the next one of its owner has it again.
+// A persistent lock outlives its client, and the owner's next client adopts it.
 func TestPersistentLocksOutliveTheirProgram(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	k, a := open(t, c, 1, "jobs")
@@ -324,7 +324,8 @@ func TestPersistentLocksOutliveTheirProgram(t *testing.T) {
 	}
 }
 
-// It outlives its lock manager, too: nobody gets it meanwhile. What was weaker already is weaker.
+// A persistent lock also outlives its lock manager, and is not granted to others in between. A lock
+// that was converted down is restored in the weaker mode.
 func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -362,7 +363,7 @@ func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
 		}
 	}
 
-	// A node that is stopped keeps them from the others, unless they were given back.
+	// A stopped node keeps its persistent locks, unless they were released.
 	_ = ka.Close()
 	c.Leave(1)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -372,8 +373,8 @@ func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
 	}
 }
 
-// A lock whose holder is lost, in whatever way, goes to the next one, who has a higher token; and nobody
-// gets it before the holder has had time to hear of that.
+// A lock whose holder is lost in any way is granted to the next waiter, with a higher token. It is
+// not granted before the old holder has had time to detect the loss.
 func TestLostLocksGoOn(t *testing.T) {
 	for how, lose := range map[string]func(*dlmtest.Cluster){
 		"its lock manager is replaced": func(c *dlmtest.Cluster) { c.Stop(1); c.Start(1) },
@@ -412,7 +413,7 @@ func TestLostLocksGoOn(t *testing.T) {
 	}
 }
 
-// A program that is killed keeps its lock for a moment, and gets no more than it has.
+// A killed client keeps its lock for the grace period, but its pending conversion is canceled.
 func TestAKilledProgramWaitsForNothing(t *testing.T) {
 	c := dlmtest.New(t, 1)
 	_, s := open(t, c, 1, "jobs")
@@ -454,8 +455,8 @@ func TestAKilledProgramWaitsForNothing(t *testing.T) {
 	}
 }
 
-// A node that hears nobody for a while loses its locks, and shares the lockspace again when it is back: as the
-// member that it was, or as another one.
+// A node that is partitioned for a while loses its locks. It rejoins the lockspace when it returns,
+// in the same or in a new incarnation.
 func TestANodeComesBack(t *testing.T) {
 	for how, away := range map[string]func(*dlmtest.Cluster){
 		"soon":               func(*dlmtest.Cluster) {},
@@ -488,7 +489,8 @@ func TestANodeComesBack(t *testing.T) {
 	}
 }
 
-// A node can be evicted and fenced within its lease. Its programs have their locks until that ends.
+// A node can be evicted and fenced before its lease expires. Its clients keep their locks until the
+// expiry.
 func TestAnEvictionWithinTheLease(t *testing.T) {
 	c := dlmtest.New(t, 2, dlmtest.Lease(1, 2*time.Second))
 	_, a := open(t, c, 1, "jobs")
@@ -505,7 +507,7 @@ func TestAnEvictionWithinTheLease(t *testing.T) {
 	}
 }
 
-// Many count under one lock, on several nodes, through several generations.
+// Many clients on several nodes increment a counter under one lock, across several generations.
 func TestACounterUnderALock(t *testing.T) {
 	c := dlmtest.New(t, 3, dlmtest.Tokens(200))
 	const each = 50
@@ -520,7 +522,7 @@ func TestACounterUnderALock(t *testing.T) {
 					done <- err
 					return
 				}
-				n++ // the race detector looks, too
+				n++ // the race detector checks this too
 				if l.Token() <= token {
 					t.Errorf("token %x comes after %x", l.Token(), token)
 				}
@@ -546,7 +548,8 @@ func TestACounterUnderALock(t *testing.T) {
 	}
 }
 
-// A lock that has made way for another conversion is not what it was, also when its own is given up.
+// A lock that was demoted for another conversion reports NL, even if its own conversion is
+// canceled.
 func TestADemotedLockSaysSo(t *testing.T) {
 	for _, master := range []int{1, 2} {
 		c := dlmtest.New(t, 2)
@@ -560,7 +563,8 @@ func TestADemotedLockSaysSo(t *testing.T) {
 			defer cancel()
 			converted <- first.Convert(t.Context(), dlm.EX)
 		}()
-		// The master has the first conversion when it refuses what would go with both locks.
+		// The master has queued the first conversion once it rejects a request that is compatible
+		// with both granted locks.
 		for {
 			l, err := b.Lock(t.Context(), "r", dlm.PR, dlm.NoQueue())
 			if errors.Is(err, dlm.ErrWouldWait) {

@@ -8,8 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// A lockspace disappears with its only member, so the leader cannot hold it back. The next node
-// must wait for the lease of the evicted node by itself, even if that is the lease of a restart.
+// A lockspace disappears with its only member, so the leader cannot delay its restart. The next
+// node must wait for the evicted node's lease on its own, even if that is the longer lease of a
+// restart.
 func TestNewLockspaceWaitsForExtendedLease(t *testing.T) {
 	t.Parallel()
 	const lease = 2 * time.Second

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// Who only looks at locks shares no lockspace for it, and makes none.
+// Listing locks neither joins nor creates a lockspace.
 func TestLookingChangesNothing(t *testing.T) {
 	c := dlmtest.New(t, 3)
 	_, a := open(t, c, 1, "jobs")
@@ -23,7 +23,8 @@ func TestLookingChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	// A node asks those whom its own copy of the log names, and no lock has waited for this one's.
+	// A node queries the members that its own view of the Raft log lists, and the locks above did
+	// not wait for this node's view to catch up.
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if all, err := k.Holders(t.Context(), "jobs", ""); err != nil || len(all) >= 2 {
 			break
@@ -47,7 +48,8 @@ func TestLookingChangesNothing(t *testing.T) {
 	}
 }
 
-// Who asks for the locks of a node that has just died gets the others' as soon as it is lost, and no error.
+// A listing that includes a node that has just failed returns the other nodes' locks, without an
+// error, as soon as that node is evicted.
 func TestLookingWhileANodeDies(t *testing.T) {
 	c := dlmtest.New(t, 3)
 	_, a := open(t, c, 1, "jobs")
@@ -70,7 +72,8 @@ func TestLookingWhileANodeDies(t *testing.T) {
 	}
 }
 
-// A node that is to leave the cluster gives back at once what it has used, and nothing else.
+// Before a node leaves the cluster, Tidy immediately leaves the lockspaces that are no longer in
+// use, and no others.
 func TestTidyGivesBackWhatNobodyUses(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	used, s := open(t, c, 1, "used")
@@ -92,7 +95,7 @@ func TestTidyGivesBackWhatNobodyUses(t *testing.T) {
 	}
 }
 
-// Who does not want to wait is told that there is no quorum, and need not find out by its own patience.
+// TryOpen reports a missing quorum, so the caller does not need its own timeout.
 func TestWithoutLeaseTryOpenSaysSo(t *testing.T) {
 	c := dlmtest.New(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	k, err := dlm.TryOpen(t.Context(), c.Socket(1))

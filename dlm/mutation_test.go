@@ -12,10 +12,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutations are the rules that package manager adds to those of the core.
+// mutations lists the rules that package manager adds to those of dlm/core.
 var mutations = []fault.Rule{fault.LockObeysLease, fault.LockLeavesTime}
 
-// TestMutations switches off one rule after the other: each must be missed.
+// TestMutations disables one rule at a time. The test must detect each missing rule.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
@@ -25,7 +25,7 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks whether the rule that is off is missed.
+// TestOneMutation checks whether the disabled rule is detected.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	// A stall can delay the next grant as long as the rule would, so one run may show nothing.
@@ -37,7 +37,7 @@ func TestOneMutation(t *testing.T) {
 	}
 }
 
-// With the rules nobody has what another one may still be working under.
+// With all rules enabled, a lock is never granted while its previous holder may still be using it.
 func TestNobodyWorksUnderALockOfTheNext(t *testing.T) {
 	testproc.AllRulesOn(t)
 	if two := twoHolders(t); two != "" {
@@ -45,19 +45,20 @@ func TestNobodyWorksUnderALockOfTheNext(t *testing.T) {
 	}
 }
 
-// twoHolders cuts a node off, which lives on when the others have fenced its storage, and looks who has its
-// locks. It says who has one beside another, or too soon.
+// twoHolders partitions a node, which keeps running after the other nodes have fenced its storage
+// access, and checks the holders of its locks. It returns a description if a lock is held twice or
+// granted too early, and "" otherwise.
 func twoHolders(t *testing.T) string {
 	c := dlmtest.New(t, 2, dlmtest.Lease(1, 2*time.Second))
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
-	lock(t, a, "stays", dlm.NL) // n1 decides about it
+	lock(t, a, "stays", dlm.NL) // makes n1 the master
 	held := lock(t, a, "held", dlm.EX)
 
 	c.Cut(1)
 	select {
 	case <-held.Lost():
-	case <-time.After(3 * time.Second): // nobody tells it without the lease
+	case <-time.After(3 * time.Second): // without the lease rule, the client is never notified
 	}
 	lost := time.Now()
 	c.Evict(1)

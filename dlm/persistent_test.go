@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// A program that wanted more than its owner has can ask again.
+// A client whose upgrade of its owner's persistent lock was rejected can retry.
 func TestAPersistentLockIsAskedForAgain(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	k, a := open(t, c, 1, "jobs")
@@ -34,7 +34,7 @@ func TestAPersistentLockIsAskedForAgain(t *testing.T) {
 	}
 }
 
-// What the next lock manager would take for held is not given to others.
+// A lock that the next lock manager would restore must not be granted to others.
 func TestAnUnlockThatIsNotWrittenDown(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -66,7 +66,7 @@ func TestAnUnlockThatIsNotWrittenDown(t *testing.T) {
 	}
 }
 
-// Whoever cannot have more keeps what he had.
+// A lock keeps its mode if its upgrade cannot be saved.
 func TestAConversionThatIsNotWrittenDown(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
@@ -83,7 +83,7 @@ func TestAConversionThatIsNotWrittenDown(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range []string{"r1", "r2", "r3", "r4"} { // either node decides about some
+	for _, name := range []string{"r1", "r2", "r3", "r4"} { // each node masters some of them
 		l := lock(t, a, name, dlm.PR, dlm.Persistent("lvm"))
 		other := lock(t, b, name, dlm.PR)
 		converted := make(chan error, 1)
