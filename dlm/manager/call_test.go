@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A lockspace ends while somebody waits for it. What he asked for is not done behind his back.
+// If a lockspace is discarded while a caller waits in call, the function must not run after call
+// has returned.
 func TestNothingIsDoneAfterACall(t *testing.T) {
 	t.Parallel()
 	s := &space{m: &Manager{ctx: t.Context()}, ended: make(chan struct{})}

@@ -8,8 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// A node that was evicted has no persistent locks any more, also if one of their programs asks for something in the moment
-// in which the node hears that it is back: others have them, and the next process must not take them for its own.
+// An evicted node loses its persistent locks, even if a client triggers a save just as the node
+// learns of its readmission. Other nodes may hold those locks, so the next process must not restore
+// them.
 func TestAnEvictedNodeRemembersNoLocks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// A new control process publishes the restart lease of an evicted node again, although it is over.
+// A new control process publishes the restart lease of an evicted node again, although it has
+// expired.
 func TestRestartLeaseIsCountedOnce(t *testing.T) {
 	m := New(Options{Since: 1, Clock: env.Real{}, Log: zap.NewNop()})
 	defer m.Close()
