@@ -31,7 +31,7 @@ func TestFramesComeBackAsTheyWereSent(t *testing.T) {
 	}
 }
 
-// A later version says more, and an earlier one less.
+// A newer version sends more fields, and an older version sends fewer.
 func TestFramesOfOtherVersionsAreRead(t *testing.T) {
 	b := local.Append(nil, &full)[4:]
 	if got, err := local.Decode(append(bytes.Clone(b), 3, 'n', 'e', 'w'), nil); err != nil || !reflect.DeepEqual(got, full) {
