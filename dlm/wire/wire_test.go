@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// largest has the largest value in every field.
+// largest returns a message with the maximum value in every field.
 func largest() *core.Message {
 	return &core.Message{
 		Type: core.MsgDone, Gen: math.MaxUint64, Since: math.MaxUint64, Node: math.MaxUint32, Lock: math.MaxUint64,
@@ -55,7 +55,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Every field that core may send later has to be in the list, or it is lost on the way.
+// Every field that is added to core.Message must also be encoded, or it is lost in transit.
 func TestEveryField(t *testing.T) {
 	m := reflect.ValueOf(largest()).Elem()
 	for i := range m.NumField() {
@@ -65,7 +65,7 @@ func TestEveryField(t *testing.T) {
 	}
 }
 
-// The bytes are the same in every version.
+// The encoding must be the same in every version.
 func TestBytes(t *testing.T) {
 	m := core.Message{Type: core.MsgRequest, Gen: 7, Own: 5, Op: 1, Mode: core.PR, Held: core.None, Name: []byte("ab")}
 	got := Append(nil, &m)
