@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Linux is the model of what one file's locks are: open files (OFD locks) stand for owners.
+// TestAsLinux compares the lock table of one file with the Linux kernel's. Open files (OFD locks)
+// represent the owners.
 func TestAsLinux(t *testing.T) {
 	t.Parallel()
 	const owners, size = 4, 24
@@ -38,7 +39,7 @@ func TestAsLinux(t *testing.T) {
 		if r.Ex {
 			l.Type = unix.F_WRLCK
 		}
-		if rnd.IntN(20) == 0 { // to the end of every file
+		if rnd.IntN(20) == 0 { // to the end of the file
 			r.End, l.Len = math.MaxInt64, 0
 		}
 		switch rnd.IntN(3) {
@@ -87,14 +88,15 @@ func TestInfoIsTheKernels(t *testing.T) {
 	}
 }
 
-// cluster is nodes with kernels that hold what they were given, and streams that are cut.
+// cluster simulates nodes whose kernels hold the locks that they were granted, connected by streams
+// that can break.
 type cluster struct {
 	rnd   *rand.Rand
 	seq   uint64
 	cores map[int32]*Core
 	wire  map[[2]int32][]Message // in order
 	have  map[int32]map[uint64]file
-	asks  map[int32][]Info   // kernels that wait
+	asks  map[int32][]Info   // pending kernel requests
 	log   map[int32][]Record // journals
 	trace []string
 	given int
@@ -107,11 +109,11 @@ func (n *cluster) tell(id int32, i Info) {
 	n.cores[id].Ask(i)
 }
 
-// replace puts another process in the place of a node's: it knows what is written down.
+// replace restarts a node's process, which knows only what is in the journal.
 func (n *cluster) replace(id int32) {
 	c := NewCore(id)
 	if n.rnd.IntN(2) == 0 {
-		n.log[id] = n.cores[id].Records() // written anew
+		n.log[id] = n.cores[id].Records() // a compacted journal
 	}
 	for _, r := range n.log[id] {
 		c.Restore(r)
@@ -137,7 +139,8 @@ func (n *cluster) flush(id int32) {
 		}
 		i := o.Message.Info
 		n.log[id] = append(n.log[id], Record{Answered, i})
-		// The kernel finds who waits for a lock by the request, everybody else by the order.
+		// The kernel matches the answer to a waiting request by its fields, and other answers by
+		// their order.
 		at := slices.IndexFunc(n.asks[id], func(a Info) bool {
 			if i.Wait {
 				return a.Wait && a.Owner == i.Owner && a.Op == i.Op
@@ -159,7 +162,8 @@ func (n *cluster) flush(id int32) {
 	}
 }
 
-// interrupted is the answer to a signal: either the lock will never be granted, or it was.
+// interrupted checks the answer to a cancellation: either the lock will never be granted, or it
+// already was.
 func (n *cluster) interrupted(id int32, i Info) {
 	lock := func(a Info) bool {
 		a.Node = id
@@ -172,14 +176,14 @@ func (n *cluster) interrupted(id int32, i Info) {
 	n.cancelled++
 }
 
-// conflict is a pair of locks that must not be.
+// conflict describes a pair of conflicting locks, or returns "".
 func (n *cluster) conflict() string {
 	all := map[uint64]file{}
 	for _, id := range slices.Sorted(maps.Keys(n.cores)) {
 		for inode, f := range n.have[id] {
 			f = slices.Clone(f)
-			// Who asks for a read lock where it may write has given that up: the answer may be
-			// on its way.
+			// An owner that requests a read lock on a range that it holds for writing has given up
+			// the write lock, although the answer may still be in flight.
 			for _, a := range n.asks[id] {
 				for _, r := range slices.Clone(f) {
 					if a.Op == OpLock && !a.Ex && a.Inode == inode && a.Owner == r.Owner.ID && r.Ex && r.overlaps(a.Start, a.End) {
@@ -209,13 +213,13 @@ func (n *cluster) start() {
 	for _, id := range ids {
 		n.cores[id].Start(Epoch{Space: 1, Seq: n.seq, Nodes: slices.Sorted(maps.Keys(n.cores))})
 		n.flush(id)
-		for range n.rnd.IntN(6) { // others are quicker than the last
+		for range n.rnd.IntN(6) { // some nodes start earlier than others
 			n.carry()
 		}
 	}
 }
 
-// carry brings one message on.
+// carry delivers one message.
 func (n *cluster) carry() bool {
 	ks := slices.SortedFunc(maps.Keys(n.wire), func(a, b [2]int32) int { return int(a[0]-b[0])*100 + int(a[1]-b[1]) })
 	ks = slices.DeleteFunc(ks, func(k [2]int32) bool { return len(n.wire[k]) == 0 })
@@ -232,8 +236,8 @@ func (n *cluster) carry() bool {
 	return true
 }
 
-// Whatever is cut, and whoever dies, comes or has its process replaced: no two owners have locks that exclude each
-// other, and in the end everybody has an answer.
+// Streams break, and nodes fail, join and restart their processes. No two owners may ever hold
+// conflicting locks, and every request must eventually be answered.
 func TestNoWrongGrant(t *testing.T) {
 	t.Parallel()
 	given, cancelled := 0, 0
@@ -254,7 +258,7 @@ func TestNoWrongGrant(t *testing.T) {
 				n.carry()
 			case x < 90:
 				n.ask(id)
-			case x < 95: // a stream is cut in the middle
+			case x < 95: // a stream breaks
 				to := ids[n.rnd.IntN(len(ids))]
 				if to != id {
 					delete(n.wire, [2]int32{id, to})
@@ -287,14 +291,14 @@ func TestNoWrongGrant(t *testing.T) {
 				t.Fatalf("seed %d: %s", seed, c)
 			}
 		}
-		// Whoever has something gives it back, until nobody waits.
+		// Release all held locks until no request is waiting.
 		for range 200 {
 			for n.carry() {
 			}
 			left := 0
 			for _, id := range slices.Sorted(maps.Keys(n.cores)) {
 				left += len(n.asks[id])
-				if len(n.asks[id]) > 0 && n.rnd.IntN(5) == 0 { // two that wait for each other would for ever
+				if len(n.asks[id]) > 0 && n.rnd.IntN(5) == 0 { // breaks deadlocks between two waiters
 					n.kill(id, 0)
 				}
 				for o := range uint64(3) {
@@ -322,7 +326,7 @@ func TestNoWrongGrant(t *testing.T) {
 	t.Logf("PROOF %d POSIX locks given on up to 4 nodes that die and come, over streams that are cut: none wrong", given)
 }
 
-// Whoever waits for a lock can be killed, also while the lockspace waits for a fence.
+// A process that waits for a lock can be killed, even while the lockspace waits for a fence.
 func TestCancelWhileStopped(t *testing.T) {
 	t.Parallel()
 	c := NewCore(1)
@@ -359,7 +363,7 @@ func TestCancelWhileStopped(t *testing.T) {
 	}
 }
 
-// ask is a system call of one of three processes, each of which waits for its answer.
+// ask simulates a system call by one of three processes, each of which waits for its answer.
 func (n *cluster) ask(id int32) {
 	o := uint64(n.rnd.IntN(3))
 	inode := uint64(n.rnd.IntN(2))
@@ -389,7 +393,8 @@ func (n *cluster) ask(id int32) {
 	n.flush(id)
 }
 
-// signal reaches a process that waits for a lock: it waits for the answer to that instead.
+// signal interrupts a process that waits for a lock. The process then waits for the answer to the
+// cancellation.
 func (n *cluster) signal(id int32, at int) {
 	a := n.asks[id][at]
 	if !a.Wait || slices.ContainsFunc(n.asks[id], func(o Info) bool { return o.cancels(&a) }) {
@@ -401,11 +406,12 @@ func (n *cluster) signal(id int32, at int) {
 	n.flush(id)
 }
 
-// kill ends a process that waits for a lock: the kernel gives up for it. It ends no other.
+// kill kills a process if it is waiting for a lock, and the kernel abandons the request. Other
+// processes are not killed.
 func (n *cluster) kill(id int32, at int) {
 	a := n.asks[id][at]
 	if !a.Wait || slices.ContainsFunc(n.asks[id], func(o Info) bool { return o.cancels(&a) }) {
-		return // the process waits for the answer to its signal
+		return // the process is waiting for the answer to its cancellation
 	}
 	n.asks[id] = slices.Delete(n.asks[id], at, at+1)
 	n.have[id][a.Inode] = n.have[id][a.Inode].clear(Owner{id, a.Owner}, 0, math.MaxInt64)
@@ -421,8 +427,8 @@ func (n *cluster) unlock(id int32, o, inode, start, end uint64) {
 	n.flush(id)
 }
 
-// Whether a lock is granted only the master of its lockspace says: a host that shares
-// another lockspace with this one is connected, too.
+// Only the master of a lockspace may grant a lock. The check matters because hosts that share a
+// different lockspace with this node are connected too.
 func TestOnlyTheMasterAnswers(t *testing.T) {
 	t.Parallel()
 	c := NewCore(2)

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// kernel is the other end of a device, with processes that wait for their answers.
+// kernel simulates the kernel's end of the device, with processes that wait for their answers.
 type kernel struct {
 	f    *os.File
 	mu   sync.Mutex
@@ -32,7 +32,7 @@ type waiter struct {
 	done chan Info
 }
 
-// device is a pair of packet sockets: a read gives one request, as the real one's.
+// device returns a pair of packet sockets. Like the real device, each read returns one request.
 func device(t *testing.T) (ours, theirs *os.File) {
 	t.Helper()
 	fd, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
@@ -54,7 +54,8 @@ func (k *kernel) answers(f *os.File) {
 			panic(err)
 		}
 		k.mu.Lock()
-		// fs/dlm/plock.c: who waits is found by all fields, the others go in their order.
+		// As in fs/dlm/plock.c, waiting requests are matched by all fields, and the others by their
+		// order.
 		at := slices.IndexFunc(k.wait, func(w waiter) bool {
 			if i.Wait {
 				return w.Wait && w.Inode == i.Inode && w.Owner == i.Owner && w.Start == i.Start && w.End == i.End && w.Ex == i.Ex
@@ -82,7 +83,7 @@ func (k *kernel) call(i Info) Info {
 	return <-w.done
 }
 
-// greeted gives connections after their handshake.
+// greeted is a listener that returns connections after their TLS handshake.
 type greeted struct {
 	net.Listener
 	conf *tls.Config
@@ -100,7 +101,7 @@ func (g greeted) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// Three nodes over TLS: a lock excludes, also while the lockspace changes under it.
+// With three nodes over TLS, locks stay exclusive even during lockspace changes.
 func TestServiceExcludes(t *testing.T) {
 	t.Parallel()
 	const nodes, procs, calls = 3, 3, 400
@@ -142,7 +143,7 @@ func TestServiceExcludes(t *testing.T) {
 		go ks[id].answers(ours)
 		server := f.StrictServerTLS(time.Now, pki.Want{Role: pki.Node}, false, nil, "plock")
 		listen := lns[id]
-		if id == 2 { // shares its port with others
+		if id == 2 { // simulates a port that is shared with other protocols
 			listen = greeted{listen, server}
 		}
 		svc[id], err = NewService(Options{Me: id, Device: theirs, Journal: filepath.Join(dir, name(id)), Listen: listen,
@@ -232,8 +233,8 @@ func TestServiceExcludes(t *testing.T) {
 	}
 }
 
-// A journal that is begun anew has the request that made it so: after a restart of the worker a
-// lock is held by who has it, and one that was given back is free.
+// A compacted journal must include the request that triggered the compaction. After a worker
+// restart, a held lock is still held and a released lock is free.
 func TestJournalAnew(t *testing.T) {
 	t.Parallel()
 	lock := Info{Op: OpLock, Ex: true, Space: 7, Inode: 1, End: 9, Owner: 1, PID: 1}
@@ -241,8 +242,8 @@ func TestJournalAnew(t *testing.T) {
 	other := Info{Op: OpLock, Ex: true, Space: 7, Inode: 1, End: 9, Owner: 2, PID: 2}
 	for _, c := range []struct {
 		name     string
-		requests []Info // the last one makes the journal new
-		want     int32  // what another process then gets
+		requests []Info // the last one triggers the compaction
+		want     int32  // the result that another process then gets
 	}{
 		{"lock", []Info{lock}, -int32(unix.EAGAIN)},
 		{"unlock", []Info{lock, unlock}, 0},
@@ -276,7 +277,7 @@ func TestJournalAnew(t *testing.T) {
 			for i, r := range c.requests {
 				if i == len(c.requests)-1 {
 					s.mu.Lock()
-					s.written = maxJournal - InfoLen // full but for less than one record
+					s.written = maxJournal - InfoLen // less than one record below the limit
 					s.mu.Unlock()
 				}
 				if a := k.call(r); a.Result != 0 {
