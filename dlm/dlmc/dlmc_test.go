@@ -31,7 +31,7 @@ func (fake) Plocks(space string) string { return "0-9 WR 2/100/1 of " + space + 
 func (fake) Log() string                { return strings.Repeat("x", 2*maxDump) + "the end\n" }
 func (f fake) FenceAck(node string)     { f.acked <- node }
 
-// Debian's dlm_tool, unchanged, understands all that it asks for.
+// Debian's unmodified dlm_tool understands all replies.
 func TestStockTool(t *testing.T) {
 	testproc.Need(t, "dlm_tool")
 	tool, err := testproc.Find("dlm_tool")
@@ -52,7 +52,7 @@ func TestStockTool(t *testing.T) {
 		t.Helper()
 		var out []byte
 		var err error
-		for range 1500 { // until it listens
+		for range 1500 { // until the server listens
 			if out, err = exec.CommandContext(ctx, tool, args...).CombinedOutput(); err == nil && len(out) > 0 {
 				return string(out)
 			}
