@@ -24,7 +24,7 @@ func TestEvents(t *testing.T) {
 	}
 	for _, c := range []struct {
 		text string
-		want Event // zero: none
+		want Event // zero if no event is expected
 	}{
 		{"online@/kernel/dlm/fs1\x00ACTION=online\x00LOCKSPACE=fs1", Event{Kind: Opens, Space: "fs1"}},
 		{"offline@/kernel/dlm/fs1\x00ACTION=offline", Event{Kind: Closes, Space: "fs1"}},
