@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestListsTravelAsChanges: whatever changes from one list to the next, the other end has the whole,
-// what did not change is not sent, and a list that changed not at all is the same slice.
+// TestListsTravelAsChanges checks that the receiver always has the full list, that unchanged
+// elements are not sent, and that an unchanged list is the same slice.
 func TestListsTravelAsChanges(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		state := rapid.SampledFrom([]string{"serving", "standby", "error"})
@@ -56,8 +56,8 @@ func TestListsTravelAsChanges(t *testing.T) {
 	})
 }
 
-// TestMissingChangesAreNoticed: who missed changes takes no later ones, also if nothing changes any
-// more.
+// TestMissingChangesAreNoticed checks that a receiver that has missed a delta rejects later ones,
+// even if they are empty.
 func TestMissingChangesAreNoticed(t *testing.T) {
 	list := func(states ...string) (out []VolumeReport) {
 		for i, s := range states {
@@ -107,8 +107,8 @@ func (r *reporter) Report(rep *Report) {
 	rep.Volumes, rep.Sessions = r.vols, []api.Session{{TSIH: 3, Target: "t"}}
 }
 
-// TestReportsOfBothReleases: control finds the volumes and sessions whichever release it is, and
-// so does who asks without being control.
+// TestReportsOfBothReleases checks that a control process of either release receives the volumes
+// and sessions, and that a status query does too.
 func TestReportsOfBothReleases(t *testing.T) {
 	r := &reporter{vols: []VolumeReport{{UUID: "a", State: "serving"}}}
 	s, path := startWith(t, r)
@@ -161,7 +161,7 @@ func TestReportsOfBothReleases(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if kind != TReport { // the answer to hello
+		if kind != TReport { // the reply to the hello
 			s.Changed()
 			continue
 		}

@@ -86,8 +86,7 @@ func run(t *testing.T, c *Control, request func(Request)) chan error {
 	return done
 }
 
-// ended waits for a link to end: one that is not dropped fails the test, it does
-// not hang it.
+// ended waits for a connection to close. If it stays open, the test fails instead of hanging.
 func ended(t *testing.T, done chan error) error {
 	t.Helper()
 	select {
@@ -209,7 +208,7 @@ func TestARequestSurvivesARestartOfControl(t *testing.T) {
 		ans <- answer{r, err}
 	}()
 	a := <-got
-	_ = first.Close() // died before it answered
+	_ = first.Close() // the control process dies before it replies
 	second, err := Connect(t.Context(), path, ControlHello{Incarnation: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -294,8 +293,8 @@ func (*answerer) Answer(t Type, body func(any) error) (any, error) {
 	return Events{Worker: string(t), Last: q.After + 1}, nil
 }
 
-// TestAsk: a question needs no hello and is no control; a worker that has no
-// answer closes the connection.
+// TestAsk checks that a query needs no hello and does not displace the control process, and that a
+// worker that cannot answer closes the connection.
 func TestAsk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "w.sock")
 	s, err := Listen(path, WorkerHello{Kind: Storage, Incarnation: "w1", PID: 1}, &answerer{}, zaptest.NewLogger(t))
@@ -331,8 +330,8 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// TestStateTravelsInParts: whatever changes from one state to the next, the worker has
-// the whole, and what did not change is not sent.
+// TestStateTravelsInParts checks that the worker always has the full state, and that unchanged
+// parts are not sent.
 func TestStateTravelsInParts(t *testing.T) {
 	raw := rapid.Map(rapid.IntRange(0, 2), func(n int) json.RawMessage { return json.RawMessage(strconv.Itoa(n)) })
 	rapid.Check(t, func(rt *rapid.T) {
@@ -370,7 +369,7 @@ func TestStateTravelsInParts(t *testing.T) {
 	})
 }
 
-// stateOf is the state of machine 3 at an index, with one target for each name.
+// stateOf returns a state of sub-machine 3 at the given index, with one target for each name.
 func stateOf(index uint64, targets ...string) State {
 	s := State{Stamp: Stamp{Index: index}, Storage: json.RawMessage(`{"generation":1,"targets":null}`), Targets: map[string]json.RawMessage{}}
 	for _, t := range targets {
@@ -379,8 +378,9 @@ func stateOf(index uint64, targets ...string) State {
 	return s
 }
 
-// TestAMissingStateIsNoticed: only what changed travels, so a worker that one state does not reach,
-// or too late, takes no later one. It ends the connection, and is told everything on the next.
+// TestAMissingStateIsNoticed checks that a worker rejects later states if a state is lost or
+// reordered, because only changes are sent. The worker closes the connection, and receives the full
+// state on the next one.
 func TestAMissingStateIsNoticed(t *testing.T) {
 	for name, order := range map[string][]int{"lost": {0, 2}, "late": {0, 2, 1}, "twice": {0, 1, 1}} {
 		t.Run(name, func(t *testing.T) {
@@ -421,7 +421,7 @@ func TestAMissingStateIsNoticed(t *testing.T) {
 	}
 }
 
-// TestWorkersOfTheFirstRelease get the targets where they look for them.
+// TestWorkersOfTheFirstRelease checks that such workers find the targets in State.Storage.
 func TestWorkersOfTheFirstRelease(t *testing.T) {
 	s, r, path := start(t)
 	s.hello.Protocol = 0

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// TestNamesOnTheWire: during a rolling upgrade the leader and the workers of other nodes
-// run different programs, so what one of them calls a field the other must find.
+// TestNamesOnTheWire pins the JSON field names. During a rolling upgrade, the leader and the
+// workers of other nodes run different versions, which must agree on those names.
 func TestNamesOnTheWire(t *testing.T) {
 	for want, v := range map[string]any{
 		`{"victim":"n2","epoch":7,"volumes":["u"]}`:                                          CutAcked{Victim: "n2", Epoch: 7, Volumes: []string{"u"}},
@@ -35,7 +35,8 @@ func TestNamesOnTheWire(t *testing.T) {
 	}
 }
 
-// TestAWorkerGetsItsSections: each section is the part that it is named after.
+// TestAWorkerGetsItsSections checks that each section selects the part of the state that it is
+// named after.
 func TestAWorkerGetsItsSections(t *testing.T) {
 	raw := func(s string) json.RawMessage { return json.RawMessage(`"` + s + `"`) }
 	all := State{Node: "n1", Members: raw("members"), Storage: raw("storage"), Reservations: raw("reservations"), Lockspaces: raw("lockspaces"),
