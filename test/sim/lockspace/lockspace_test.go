@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// SAFETY §5: no two nodes grant locks under different members, nobody starts before the
-// dead are fenced, no death passes for a leave, and in the end everybody goes on.
+// TestLockspaces checks SAFETY §5. No two nodes grant locks under different memberships, no
+// lockspace starts before failed nodes are fenced, no failure is mistaken for a clean leave, and
+// all nodes eventually make progress.
 func TestLockspaces(t *testing.T) {
 	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 300)
@@ -30,13 +31,13 @@ func TestLockspaces(t *testing.T) {
 	}
 }
 
-// mutations are the rules of SAFETY §5 that the simulation must miss.
+// mutations lists the rules of SAFETY §5 whose absence the simulation must detect.
 var mutations = []fault.Rule{
 	fault.LockspaceStopsFirst, fault.LockspaceWaitsForFence, fault.LockspaceRejoinsLate,
 	fault.LockspaceRenewsComms, fault.LockspaceObeysLease, fault.LockspaceHurries, fault.LockspaceClosesLate,
 }
 
-// TestMutations switches off one rule after the other: each must be missed.
+// TestMutations disables one rule at a time. The simulation must detect each missing rule.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	var ms []testproc.Mutation
@@ -46,7 +47,7 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks for the first seed that misses the rule which is off.
+// TestOneMutation searches for the first seed that detects the disabled rule.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	for s := range 2000 {
