@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// told is a cluster that hears which disks this node writes to.
+// told is a fake cluster that records which disks this node reports.
 type told struct {
 	heard []string
 	err   error
@@ -23,7 +23,8 @@ func (c *told) Request(_ context.Context, kind string, body any) (link.Reply, er
 	return link.Reply{}, c.err
 }
 
-// The cluster hears once of each LUN, and of disks of others, in each life of the node; no lock costs more.
+// Each LUN, and the use of other disks, is reported once per incarnation of the node. Further locks
+// cause no requests.
 func TestTheClusterHearsOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
@@ -66,7 +67,8 @@ func TestTheClusterHearsOnce(t *testing.T) {
 	}
 }
 
-// A lockspace of lvmlockd has a volume group. Leaders of an older format are not asked.
+// A lockspace of lvmlockd is reported as a volume group. No request is sent in an older cluster
+// format.
 func TestGroupsOfLvmlockd(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
@@ -85,7 +87,8 @@ func TestGroupsOfLvmlockd(t *testing.T) {
 	}
 }
 
-// Clustered md and ocfs2 write to disks, too: that no target serves anything is no fence for them.
+// Clustered md and ocfs2 also write to disks, so the node must not count as fenced merely because
+// no target serves it.
 func TestArraysAndOCFS2(t *testing.T) {
 	t.Parallel()
 	for _, space := range []string{"5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11", "5F0C2F0A6C3E4B5E9F550A4F5F5C2B11"} {

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 )
 
-// A listed device that is away is not taken for the sight of a group.
+// A listed device that is missing does not make a group count as seen.
 func TestAListedDeviceIsAway(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("LVM_SYSTEM_DIR", dir)

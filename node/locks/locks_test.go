@@ -34,7 +34,7 @@ func TestLocksStopWithTheLease(t *testing.T) {
 		t.Fatal("open before the state has reached the lease's minimum")
 	}
 	w.OnLease(link.Lease{End: env.Boot(2 * time.Second)}, true)
-	w.OnLease(link.Lease{End: env.Boot(time.Second)}, true) // never back
+	w.OnLease(link.Lease{End: env.Boot(time.Second)}, true) // a lease is never shortened
 	c.Step(2*time.Second - 1)
 	if gate() != "serving" {
 		t.Fatal("shut within the lease")
@@ -77,7 +77,7 @@ func TestTheLeaseOutlivesItsWorker(t *testing.T) {
 	}
 }
 
-// stopper is a lock manager of which only Stop is asked for.
+// stopper is a lock manager that implements only Stop.
 type stopper struct {
 	control.Kernel
 	stopped []string
@@ -88,7 +88,7 @@ func (k *stopper) Stop(space string) error {
 	return nil
 }
 
-// Where the network is gone, names have no addresses. The lockspaces stop all the same.
+// Without a network, host names cannot be resolved. The lockspaces must stop anyway.
 func TestLocksStopWithoutNames(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
@@ -103,7 +103,7 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	where := newPlaces(ctx, func() {})
 	where.look = func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
-		<-ctx.Done() // no server answers
+		<-ctx.Done() // no DNS server responds
 		return nil, ctx.Err()
 	}
 	k := &stopper{}
@@ -121,7 +121,7 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	}
 	cancel()
 	where.wait()
-	srv.Serve(ctx) // closes it
+	srv.Serve(ctx) // closes the server
 }
 
 func TestPlaces(t *testing.T) {
@@ -132,7 +132,7 @@ func TestPlaces(t *testing.T) {
 	p := newPlaces(ctx, func() { news <- struct{}{} })
 	p.look = func(_ context.Context, _, host string) ([]netip.Addr, error) {
 		switch host {
-		case "n1": // as Debian writes it into /etc/hosts
+		case "n1": // as in Debian's /etc/hosts
 			return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
 		case "n2":
 			return []netip.Addr{netip.MustParseAddr("127.0.1.1"), netip.MustParseAddr("::ffff:192.0.2.2")}, nil

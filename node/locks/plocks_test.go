@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Who has the cluster's certificate and is no host has no say about locks.
+// A node that has a cluster certificate but is not an active host must not connect for locks.
 func TestWhoSpeaksOfLocks(t *testing.T) {
 	t.Parallel()
 	host := members.Roles{Host: true}
