@@ -28,7 +28,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/part"
 )
 
-// That a node writes to disks of others stands in the log for the life that said so, before it gets a lock.
+// A node's use of foreign disks is recorded in the Raft log, for the incarnation that reported it,
+// before the node gets a lock.
 func TestWhoWritesBeyondTheTargets(t *testing.T) {
 	t.Parallel()
 	h := hosttest.Lead(t, t.TempDir(), env.Real{})
@@ -67,7 +68,7 @@ func TestWhoWritesBeyondTheTargets(t *testing.T) {
 	}
 	format2(t, h)
 
-	// One is enough, whoever of them comes first.
+	// Of concurrent requests, whichever comes first is enough.
 	errs := make([]error, 8)
 	var all sync.WaitGroup
 	for i := range errs {
@@ -94,7 +95,7 @@ func TestWhoWritesBeyondTheTargets(t *testing.T) {
 	}
 }
 
-// format2 has the cluster run in the newest format.
+// format2 activates cluster format 2.
 func format2(t *testing.T, h *hosttest.Host) {
 	t.Helper()
 	for _, n := range []string{"n1", "n2"} {
@@ -103,8 +104,9 @@ func format2(t *testing.T, h *hosttest.Host) {
 	hosttest.Must(t, h.Raft, settings.Activate{Format: 2})
 }
 
-// n2 served a volume of a group and was alone in its lockspace. The targets have cut it off; it may still write to the
-// group's disks, and nobody gets locks there before it is dead.
+// Node n2 served a volume of a group and was the only member of its lockspace. After target-level
+// fencing it may still write to the group's disks, so no node gets locks for that group until n2 is
+// known to be dead.
 func TestNobodyBeginsBesideAWriter(t *testing.T) {
 	t.Parallel()
 	h := hosttest.Lead(t, t.TempDir(), env.Real{})
@@ -146,7 +148,7 @@ func TestNobodyBeginsBesideAWriter(t *testing.T) {
 	}
 }
 
-// fence is the epoch of the open one.
+// fence returns the epoch of the open fence.
 func fence(h *hosttest.Host) (epoch uint64) {
 	h.Cluster().Read(func(v machines.View) { epoch = v.Fencing.OpenFences()[0].Epoch })
 	return epoch
