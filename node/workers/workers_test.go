@@ -31,7 +31,8 @@ func (idle) OnLease(link.Lease, bool) {}
 func (idle) OnShutdown()              {}
 func (idle) Report(*link.Report)      {}
 
-// otherProgram starts a process that counts as an old worker of a kind. ended waits for its exit.
+// otherProgram starts a process that counts as an old worker of kind k. The function ended waits
+// for its exit.
 func otherProgram(t *testing.T, dir string, k link.Kind) (p link.Proc, ended func() error) {
 	t.Helper()
 	other := exec.CommandContext(t.Context(), "sleep", "600")
@@ -53,7 +54,8 @@ func otherProgram(t *testing.T, dir string, k link.Kind) (p link.Proc, ended fun
 	return p, wait
 }
 
-// An upgrade replaces control alone. The administrator is told which processes stay old.
+// An upgrade replaces only the control process. The administrator is shown which workers still run
+// the old binary.
 func TestOldWorkers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -62,7 +64,7 @@ func TestOldWorkers(t *testing.T) {
 		t.Errorf("none runs, and old are %v", got)
 	}
 
-	same, err := link.Hold(dir, string(link.Storage), "x") // a worker of this very program
+	same, err := link.Hold(dir, string(link.Storage), "x") // a worker that runs this binary
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,12 +75,12 @@ func TestOldWorkers(t *testing.T) {
 	}
 }
 
-// Nobody notices when the worker for services is replaced, so an upgrade does it.
+// Replacing the services worker interrupts nothing, so an upgrade replaces it.
 func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
 	t.Parallel()
 	dir, log := t.TempDir(), zaptest.NewLogger(t)
 	w := New(Config{RunDir: dir, Kinds: Kinds, Clock: env.Real{}, Log: log})
-	same, err := link.Hold(dir, string(link.Locks), "x") // this very program: it would end the test
+	same, err := link.Hold(dir, string(link.Locks), "x") // this process: replacing it would kill the test
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +100,7 @@ func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
 	}
 }
 
-// A new worker would kill a database that is recovering, and begin its start again.
+// A new worker would kill a database that is recovering, and start it again from the beginning.
 func TestAnUpgradeKeepsTheWorkerOfAServiceThatStarts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -122,8 +124,8 @@ func TestAnUpgradeKeepsTheWorkerOfAServiceThatStarts(t *testing.T) {
 	}
 }
 
-// A worker was killed, and the next one needs half a second until it listens: the socket of
-// the dead one lies there as long.
+// A worker was killed, and its successor needs half a second before it listens. The dead worker's
+// socket exists until then.
 func TestSlowWorkerIsStartedOnce(t *testing.T) {
 	t.Parallel()
 	dir, log := t.TempDir(), zaptest.NewLogger(t)
@@ -142,7 +144,7 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 	var started atomic.Int64
 	w.Command = func(link.Kind) *exec.Cmd {
 		if started.Add(1) == 1 {
-			wg.Go(func() { // plays the process, which only lives
+			wg.Go(func() { // simulates the worker; the real process only sleeps
 				lock, err := link.Hold(dir, string(link.Locks), "x")
 				if err != nil {
 					t.Error(err)
@@ -172,7 +174,7 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 	}
 }
 
-// A node that learns at its start that it was removed shuts its workers down before they listen.
+// A node that learns at startup that it was removed shuts down its workers before they listen.
 func TestShutdownOfAWorkerThatJustBegan(t *testing.T) {
 	t.Parallel()
 	w := New(Config{RunDir: t.TempDir(), Kinds: []Kind{{Name: link.Locks}}, Clock: env.Real{}, Log: zaptest.NewLogger(t), Changed: func() {}})
