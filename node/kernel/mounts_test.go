@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestSharedMounts: what the kernel shows of its mounts.
+// TestSharedMounts checks that Mounts lists the shared filesystems in sysfs.
 func TestSharedMounts(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()

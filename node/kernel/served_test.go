@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// link makes symbolic links below root, as sysfs has them.
+// link creates symbolic links under root, like those in sysfs.
 func link(t *testing.T, root string, links map[string]string) {
 	t.Helper()
 	for from, to := range links {
@@ -28,7 +28,7 @@ func link(t *testing.T, root string, links map[string]string) {
 	}
 }
 
-// A target can cut this machine off from its LUNs alone.
+// A target can revoke this node's access only to its own LUNs.
 func TestWhichDisksAreBelow(t *testing.T) {
 	t.Parallel()
 	naa := scsi.NAA6([16]byte{1})
@@ -78,7 +78,7 @@ func TestWhichDisksAreBelow(t *testing.T) {
 	}
 }
 
-// Who was evicted may have volumes of shared groups active, also on disks of others.
+// An evicted node may still have active volumes of shared groups, even on foreign disks.
 func TestActiveVolumesOfSharedGroups(t *testing.T) {
 	t.Parallel()
 	const id = "NJcRPF-PYTU-X81e-1ZUh-33gf-hfHV-4NITVB"
@@ -105,7 +105,8 @@ func TestActiveVolumesOfSharedGroups(t *testing.T) {
 	}
 }
 
-// A command that changes a shared group writes to its disks, and would go on to do so beside the next one that has the lock.
+// A command that modifies a shared group writes to its disks, and would keep writing concurrently
+// with the next lock holder.
 func TestAChangeOfASharedGroupIsNoCleanKernel(t *testing.T) {
 	t.Parallel()
 	const elsewhere = `global { locking_dir = "/var/lock/own" }`
