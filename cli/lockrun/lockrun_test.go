@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// commandEnv has the test binary be clusteradm, with its arguments.
+// commandEnv makes the test binary run as clusteradm with its arguments.
 const commandEnv = "BLOCKHOUSE_TEST_CLUSTERADM"
 
 func TestMain(m *testing.M) {
@@ -33,9 +33,9 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-const patience = time.Minute // of tests, with a machine that is busy
+const patience = time.Minute // test timeout; allows for a busy machine
 
-// hosts are nodes with their lock managers, and a folder that all of them see.
+// hosts is a set of nodes with their lock managers, and a directory that they share.
 type hosts struct {
 	*dlmtest.Cluster
 	t   *testing.T
@@ -54,7 +54,7 @@ func newHosts(t *testing.T, n int, opts ...dlmtest.Option) *hosts {
 	return h
 }
 
-// run is clusteradm lock run on a node, not yet started.
+// run returns a "clusteradm lock run" command for a node, without starting it.
 func (h *hosts) run(node int, args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	h.t.Cleanup(cancel)
@@ -67,7 +67,7 @@ func (h *hosts) run(node int, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// ends runs it, and gives what it writes and its exit status.
+// ends runs cmd and returns its output and its exit status.
 func (h *hosts) ends(cmd *exec.Cmd) (out, errs string, status int) {
 	h.t.Helper()
 	var o, e bytes.Buffer
@@ -80,7 +80,7 @@ func (h *hosts) ends(cmd *exec.Cmd) (out, errs string, status int) {
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }
 
-// await waits for what a command does.
+// await polls until ok returns true, and fails the test after patience.
 func (h *hosts) await(what string, ok func() bool) {
 	h.t.Helper()
 	for until := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
@@ -90,7 +90,7 @@ func (h *hosts) await(what string, ok func() bool) {
 	}
 }
 
-// pid is what a command has written into a file.
+// pid waits for a command to write a PID to a file, and returns that PID.
 func (h *hosts) pid(file string) (pid int) {
 	h.t.Helper()
 	h.await(file+" is written", func() bool {
@@ -106,7 +106,7 @@ func lives(pid int) bool {
 	return err == nil && !strings.Contains(string(b), ") Z ")
 }
 
-// The command is as if it had been started without a lock.
+// The command behaves as if it had been started without a lock.
 func TestTheCommandIsItself(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
@@ -142,7 +142,8 @@ func TestTheCommandIsItself(t *testing.T) {
 	}
 }
 
-// What is wrong is said before anything runs, with a status that is none of the command's.
+// Errors are reported before anything runs, with an exit status that is distinct from the
+// command's.
 func TestWhatIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		args   []string
@@ -186,7 +187,7 @@ func TestWhatIsRefused(t *testing.T) {
 	}
 }
 
-// Without a quorum, who does not want to wait need not wait for --timeout either.
+// Without quorum, --wait 0 fails without waiting for --timeout.
 func TestWithoutQuorumNobodyWaits(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
@@ -197,7 +198,7 @@ func TestWithoutQuorumNobodyWaits(t *testing.T) {
 	})
 }
 
-// Who waits for a quorum hears that it is missing, at once and in the end.
+// A run that waits for quorum reports the missing quorum immediately, and again when it times out.
 func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
@@ -210,7 +211,8 @@ func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
 	})
 }
 
-// A lockspace does not open while a fence is. Who waits for it is sent to where the reason stands, and goes on waiting.
+// A lockspace does not open while a fence is open. A waiting run prints the command that shows the
+// reason, and keeps waiting.
 func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)
@@ -250,7 +252,7 @@ func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
 	}
 }
 
-// Who waits is told who has the lock, or not.
+// A waiting run prints the current holder, unless -q is given.
 func TestWhoWaitsIsTold(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)
@@ -280,7 +282,8 @@ func TestWhoWaitsIsTold(t *testing.T) {
 		t.Errorf("with -q: status %d, %q", status, errs)
 	}
 
-	// Who could share the lock, and is behind one who cannot, is told of that one.
+	// A request that could share the lock, but is queued behind a conflicting request, reports that
+	// request.
 	reader := h.run(1, "shared", "--mode", "PR", "--", "sh", "-c", "echo $$ >reader; while ! test -e enough; do sleep 0.01; done")
 	writer := h.run(1, "shared", "--", "true")
 	if err := reader.Start(); err != nil {
@@ -298,7 +301,7 @@ func TestWhoWaitsIsTold(t *testing.T) {
 		t.Error(err)
 	}
 
-	// The one that has the lock ends in order, by the signal that its keeper hands on, too.
+	// The holder also exits cleanly on a signal that its keeper forwards.
 	second := h.run(2, "nightly", "--", "true")
 	if err := second.Start(); err != nil {
 		t.Fatal(err)
@@ -312,7 +315,7 @@ func TestWhoWaitsIsTold(t *testing.T) {
 	}
 }
 
-// holder gives the process that has a lock, and its node.
+// holder returns the node and the PID of a lock's holder.
 func (h *hosts) holder(name string) (node string, pid int) {
 	h.t.Helper()
 	c, err := dlm.Open(h.t.Context(), h.Socket(1))
@@ -331,7 +334,7 @@ func (h *hosts) holder(name string) (node string, pid int) {
 	return all[0].Node, all[0].PID
 }
 
-// Whoever is killed, nothing of the command lives when the next one has the lock.
+// Whichever process is killed, no process of the job is alive when the next holder gets the lock.
 func TestNobodyRunsWithoutTheLock(t *testing.T) {
 	for what, kill := range map[string]struct {
 		kill   func(h *hosts, runner, keeper int) error
@@ -343,7 +346,7 @@ func TestNobodyRunsWithoutTheLock(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			h := newHosts(t, 2)
-			// Neither a session of its own nor a deaf ear helps.
+			// Neither a separate session nor ignoring signals lets a process survive.
 			first := h.run(1, "a", "--", "sh", "-c", `setsid sh -c 'trap "" TERM HUP; echo $$ >deep; while :; do sleep 0.01; done' & echo $$ >first; wait`)
 			if err := first.Start(); err != nil {
 				t.Fatal(err)
@@ -373,7 +376,7 @@ func TestNobodyRunsWithoutTheLock(t *testing.T) {
 	}
 }
 
-// The lock is kept for what the command leaves behind.
+// The lock stays held for the processes that the command leaves behind.
 func TestWhatIsLeftKeepsTheLock(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
@@ -403,8 +406,8 @@ func TestWhatIsLeftKeepsTheLock(t *testing.T) {
 	}
 }
 
-// While a fence is open no lock is given back either. A command that has ended does not wait for that, which may take
-// a person.
+// While a fence is open, unlocks do not complete either. The run must not wait for its unlock after
+// the command has exited, because closing the fence may need an operator.
 func TestACommandEndsWhileAFenceIsOpen(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)

@@ -161,7 +161,7 @@ func (h *hosts) awaitHolder(name string) dlm.Holder {
 	return all[0]
 }
 
-// holders returns the holders of a lock, or nil while a node does not answer.
+// holders returns the holders of a lock, or nil while a node does not respond.
 func (h *hosts) holders(name string) []dlm.Holder {
 	h.t.Helper()
 	c, err := dlm.Open(h.t.Context(), h.Socket(1))

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal opens a new one, and gives the end of who types.
+// terminal opens a new pseudoterminal, and returns the user's end and the program's end.
 func terminal(t *testing.T) (user, program *os.File) {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -33,7 +33,7 @@ func terminal(t *testing.T) (user, program *os.File) {
 	return user, program
 }
 
-// On a terminal the command reads what is typed, and hears ^C once.
+// On a terminal, the command reads the typed input and receives ^C exactly once.
 func TestOnATerminal(t *testing.T) {
 	h := newHosts(t, 1)
 	user, program := terminal(t)
@@ -76,7 +76,7 @@ func TestOnATerminal(t *testing.T) {
 	}
 }
 
-// What was ignored when it began is ignored by the command, and nothing else.
+// The command ignores exactly the signals that were ignored when lock run started.
 func TestNohup(t *testing.T) {
 	h := newHosts(t, 1)
 	ignored := func(status []byte) (mask uint64) {
