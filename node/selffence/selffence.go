@@ -184,16 +184,9 @@ func (s *Fence) run(ctx context.Context) {
 	s.resumed = err == nil && string(bytes.TrimSpace(b)) == s.boot
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	joined := make(chan struct{})
-	if len(s.cfg.SBD.Devices) > 0 {
-		// Join immediately. After a boot, a message in the mailbox is known to be stale only until
-		// the node becomes a member.
-		wg.Go(func() {
-			if s.join(ctx) {
-				close(joined)
-			}
-		})
-	}
+	// Join immediately. After a boot, a message in the mailbox is known to be stale only until the
+	// node becomes a member.
+	joined, stopJoining := s.startJoining(ctx, &wg)
 	if s.resumed && len(s.cfg.SBD.Devices) == 0 {
 		s.mu.Lock()
 		s.mu.leash.end = max(s.mu.leash.end, s.clock.Now()) // allow time to get a lease
@@ -215,8 +208,12 @@ func (s *Fence) run(ctx context.Context) {
 			return
 		}
 	}
-	if !s.arm(ctx) {
+	withdrawn := false
+	if !s.arm(ctx, func() { stopJoining(); withdrawn = true; s.withdraw() }) {
 		return
+	}
+	if withdrawn {
+		joined, _ = s.startJoining(ctx, &wg)
 	}
 	s.mu.Lock()
 	every := s.mu.leash.every
@@ -244,6 +241,41 @@ func (s *Fence) run(ctx context.Context) {
 	}
 }
 
+// startJoining acquires the sbd slots in the background, if sbd is configured. It closes joined on
+// success. The function stop cancels the attempt and waits for it.
+func (s *Fence) startJoining(ctx context.Context, wg *sync.WaitGroup) (joined chan struct{}, stop func()) {
+	joined = make(chan struct{})
+	if len(s.cfg.SBD.Devices) == 0 {
+		return joined, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	wg.Go(func() {
+		defer close(done)
+		defer cancel()
+		if s.join(ctx) {
+			close(joined)
+		}
+	})
+	return joined, func() { cancel(); <-done }
+}
+
+// withdraw releases the sbd slots of a node without a watchdog. Such a node would survive a fence
+// message, but the sender would take the slot as proof that it does not.
+func (s *Fence) withdraw() {
+	if len(s.cfg.SBD.Devices) == 0 {
+		return
+	}
+	s.slotted.Store(true) // an earlier process may have left a slot
+	switch m, from, err := s.giveUpSlots(); {
+	case m.Kills():
+		s.log.Error("this node was fenced through sbd, but has no watchdog; reset it now", zap.String("from", from))
+	case err != nil:
+		s.log.Error("cannot release the sbd slot of a node without a watchdog", zap.Error(err))
+	}
+	s.set(func(st *api.SelfFence) { st.SBD = api.SBDFailed })
+}
+
 // endMailbox releases this node's sbd slots while the node keeps running, so that it can no longer
 // be fenced through sbd.
 func (s *Fence) endMailbox() {
@@ -264,8 +296,8 @@ func (s *Fence) vouched() bool {
 	return s.clock.Now() < s.mu.leash.end
 }
 
-// arm starts the watchdog, or takes over a running one.
-func (s *Fence) arm(ctx context.Context) bool {
+// arm starts the watchdog, or takes over a running one. It calls failed after each attempt that fails.
+func (s *Fence) arm(ctx context.Context, failed func()) bool {
 	dev, timeout := s.cfg.Watchdog.Device, s.cfg.Watchdog.Timeout.D()
 	for said := ""; ; {
 		// Write the marker first, so that the next process always knows about a running watchdog.
@@ -285,6 +317,7 @@ func (s *Fence) arm(ctx context.Context) bool {
 			s.log.Info("the watchdog runs", zap.String("device", dev), zap.String("driver", g.Identity()), zap.Duration("timeout", timeout), zap.Bool("nowayout", g.NoWayOut()))
 			return true
 		}
+		failed()
 		if said != err.Error() {
 			said = err.Error()
 			s.log.Error("no watchdog: this machine will not be reset when it is lost", zap.Error(err))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -278,6 +279,41 @@ func TestReopenedMemberKeepsTheWatchdog(t *testing.T) {
 		next.Start(t.Context())
 		if at, fired := next.run(4*time.Second, false); next.dog == nil || fired {
 			t.Fatalf("not taken over: %v, fired at %v", next.dog == nil, at)
+		}
+	})
+}
+
+// A node whose watchdog cannot be opened must not have an sbd slot, because fencing it through the
+// slot would succeed while it keeps running.
+func TestNoSlotWithoutAWatchdog(t *testing.T) {
+	t.Parallel()
+	p, d := sbdFile(t)
+	synctest.Test(t, func(t *testing.T) {
+		m := machine(t, t.TempDir(), "boot-1", p)
+		var repaired atomic.Bool
+		open := m.open
+		m.open = func(path string, timeout time.Duration) (dog, error) {
+			if !repaired.Load() {
+				return nil, os.ErrNotExist
+			}
+			return open(path, timeout)
+		}
+		m.Start(t.Context())
+		defer func() { m.cancel(); <-m.ended }()
+		m.run(3*time.Second, false)
+		if _, err := d.Lookup("n1"); err != nil {
+			t.Fatalf("the node has no slot before its first lease: %v", err)
+		}
+		m.run(time.Second, true)
+		if _, err := d.Lookup("n1"); !errors.Is(err, sbd.ErrNoSlot) {
+			t.Fatalf("the node keeps its slot without a watchdog: %v", err)
+		}
+
+		repaired.Store(true)
+		_, fired := m.run(15*time.Second, true)
+		st, _ := m.State()
+		if _, err := d.Lookup("n1"); err != nil || fired || st.SBD != api.SBDWatching || st.Error != "" {
+			t.Errorf("after the repair: slot %v, reset %t, %+v", err, fired, st)
 		}
 	})
 }
