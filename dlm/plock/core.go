@@ -381,17 +381,22 @@ func (c *Core) decide(s *space, from int32, i Info) {
 	}
 }
 
-// grant grants the waiting requests that no longer conflict, oldest first.
+// grant grants the waiting requests that no longer conflict, oldest first. A granted read lock can
+// downgrade a write lock of its owner and unblock an older request, so it causes another pass.
 func (c *Core) grant(s *space) {
-	s.waits = slices.DeleteFunc(s.waits, func(i Info) bool {
-		r := i.lock()
-		if s.all[i.Inode].conflict(&r) != nil {
-			return false
-		}
-		s.all[i.Inode] = s.all[i.Inode].set(r)
-		c.send(i.Node, Answer, s, i)
-		return true
-	})
+	for again := true; again; {
+		again = false
+		s.waits = slices.DeleteFunc(s.waits, func(i Info) bool {
+			r := i.lock()
+			if s.all[i.Inode].conflict(&r) != nil {
+				return false
+			}
+			s.all[i.Inode] = s.all[i.Inode].set(r)
+			c.send(i.Node, Answer, s, i)
+			again = again || !i.Ex
+			return true
+		})
+	}
 }
 
 // answered passes the master's answer to the kernel.

@@ -447,3 +447,16 @@ func TestOnlyTheMasterAnswers(t *testing.T) {
 		t.Error("the master is not heard")
 	}
 }
+
+// A waiting read request of owner 1 downgrades its write lock when it is granted. The reader that
+// has waited longer for that write lock must be granted too.
+func TestGrantThatDowngradesWakesOlderWaiters(t *testing.T) {
+	t.Parallel()
+	writer := Info{Op: OpLock, Ex: true, Node: 1, Owner: 1, End: 9}
+	s := &space{all: map[uint64]file{0: file(nil).set(writer.lock())},
+		waits: []Info{{Op: OpLock, Wait: true, Node: 2, Owner: 2, End: 9}, {Op: OpLock, Wait: true, Node: 1, Owner: 1, End: 19}}}
+	var c Core
+	if c.grant(s); len(s.waits) != 0 || len(c.out) != 2 {
+		t.Errorf("%d requests are granted, and these still wait: %+v", len(c.out), s.waits)
+	}
+}
