@@ -287,9 +287,16 @@ func answer(c *net.UnixConn, s Source, orders bool) error {
 // dump returns s, truncated at the front if it does not fit into the client's buffer.
 func dump(s string) []byte { return []byte(s[max(0, len(s)-maxDump+1):]) }
 
+// maxNodes limits the entries that a client can request, because the reply is padded to that many.
+// dlm_tool requests 128.
+const maxNodes = 4096
+
 func (h *head) lockspace(l *Lockspace) []byte {
 	if h.command == cmdLockspaceInfo {
 		return h.reply(0, l.append(nil))
+	}
+	if h.command != cmdNodeInfo && h.data > maxNodes {
+		return h.reply(-int(unix.EINVAL), nil)
 	}
 	c := l.Next
 	if c == nil || h.command == cmdLockspaceNodes && h.option == nodesMembers {

@@ -53,3 +53,14 @@ func TestUnprivilegedConnectionsAreLimited(t *testing.T) {
 	_ = ln.Close()
 	<-done
 }
+
+// Any local user can send this request, so it must not decide how much memory the reply takes.
+func TestHugeNodeCountIsRefused(t *testing.T) {
+	t.Parallel()
+	l := &fake{}.Lockspaces()[0]
+	for count, want := range map[int32]int{128: headLen + 128*nodeLen, 1 << 20: headLen} {
+		if got := len((&head{command: cmdLockspaceNodes, data: count}).lockspace(l)); got != want {
+			t.Errorf("the reply for %d nodes has %d bytes, want %d", count, got, want)
+		}
+	}
+}
