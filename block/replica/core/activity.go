@@ -8,41 +8,41 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// The activity log: extents in which this copy may differ from the others after a
-// crash, or may have lost something after a loss of power. An extent enters it,
-// durably, before the first write to it is given to the store. It leaves it only when
-// every write to it is on all members and behind a flush of the store (SAFETY §1.7).
-// So whoever comes back has to compare these extents and no others.
+// The activity log lists the extents in which this replica may differ from the others after a
+// crash, or may have lost data after a power loss. An extent is added durably before the first
+// write to it is submitted to the backing store. It is removed only when every write to it has
+// reached all replicas and the backing store has been flushed (SAFETY §1.7). A returning replica
+// therefore has to compare only these extents.
 //
-// The log is bounded, or coming back would take for ever: extents leave it as fast as
-// new ones want in, and a write that needs one more than MaxExtents waits for that. The
-// primary has it wait before it is numbered, as no member's time runs then.
+// The log is bounded to limit the recovery time. Old extents are evicted as fast as new ones are
+// needed, and a write that would exceed MaxExtents waits for an eviction. The primary delays such a
+// write before assigning its LSN, because no replica's timeout is running yet.
 
-// idle is how long an extent stays in the log without a write. A volume that nobody
-// writes to has an empty one and comes back from anything at once.
+// idle is how long an extent stays in the log without a write. An idle volume therefore has an
+// empty log and recovers immediately from any failure.
 const idle = 10 * time.Second
 
 type extent struct {
 	id         uint32
-	busy       int32 // writes above the commit
-	pinned     bool  // holds a range in doubt (ring.go); not among those by last use
-	adding     bool  // is on its way into the durable log
+	busy       int32 // number of uncommitted writes
+	pinned     bool  // contains a range in doubt (ring.go); not in the LRU list
+	adding     bool  // is being added to the durable log
 	durable    bool
-	closing    bool // the primary's writes to it wait until it has left
+	closing    bool // the primary delays writes to it until it has been evicted
 	touched    uint64
 	last       env.Boot
-	prev, next *extent // by last use
-	wait       []*task // writes that need it durable
+	prev, next *extent // LRU list
+	wait       []*task // writes waiting for the extent to become durable
 }
 
 type activity struct {
 	at      map[uint32]*extent
-	use     extent   // ring of the extents, next is the latest used
-	pins    int      // how many are pinned
-	adding  []uint32 // not yet given to the durable part
+	use     extent   // head of the circular LRU list; next is the most recently used
+	pins    int      // number of pinned extents
+	adding  []uint32 // new extents not yet submitted in a Persist
 	touches uint64
-	leaving bool    // a flush is under way behind which some will leave
-	parked  []*task // writes of the primary that wait for room
+	leaving bool    // the flush that precedes an eviction is in progress
+	parked  []*task // writes on the primary that wait for space in the log
 }
 
 func (a *activity) init() {
@@ -68,7 +68,7 @@ func (a *activity) remove(e *extent) {
 	delete(a.at, e.id)
 }
 
-// pin keeps the extents of a range in the log, whatever is written elsewhere.
+// pin keeps the extents of a range in the log, regardless of writes elsewhere.
 func (a *activity) pin(off, end int64) {
 	first, last := extents(off, end)
 	for id := first; id <= last; id++ {
@@ -91,15 +91,15 @@ func (a *activity) unpin(off, end int64, now env.Boot) {
 	}
 }
 
-// loose is how many extents are in the log that may leave it some day.
+// loose returns the number of extents in the log that are not pinned.
 func (a *activity) loose() int { return len(a.at) - a.pins }
 
 func extents(off, end int64) (first, last uint32) {
 	return uint32(off / ExtentSize), uint32((end - 1) / ExtentSize)
 }
 
-// hold takes the extents of a range into use. t, which may be nil, waits (t.cold) for
-// those that are not durable.
+// hold marks the extents of a range as in use. If t is not nil, it waits for the extents that are
+// not yet durable, which t.cold counts.
 func (a *activity) hold(off, end int64, t *task, now env.Boot) {
 	if end <= off {
 		return
@@ -128,7 +128,7 @@ func (a *activity) hold(off, end int64, t *task, now env.Boot) {
 	}
 }
 
-// release ends one hold of a range.
+// release undoes one hold of a range.
 func (a *activity) release(off, end int64) {
 	if end <= off {
 		return
@@ -139,11 +139,12 @@ func (a *activity) release(off, end int64) {
 	}
 }
 
-// park has a write of the primary wait if the log has no room for its extents.
+// park delays a write on the primary if the log has no space for its extents, and reports whether
+// it did so.
 func (m *Member) park(t *task) bool {
 	a := &m.act
 	if a.loose() < m.o.MaxExtents || m.broken != "" || fault.Off(fault.ReplicaBoundsLog) {
-		return false // a broken store lets none leave: there is nothing to wait for
+		return false // a failed store evicts nothing, so waiting is pointless
 	}
 	first, last := extents(t.off, t.end)
 	for id := first; id <= last; id++ {
@@ -156,22 +157,22 @@ func (m *Member) park(t *task) bool {
 	return false
 }
 
-// unpark lets them try again, in their order.
+// unpark retries the parked writes in their original order.
 func (m *Member) unpark() {
 	m.ripe = append(m.ripe, m.act.parked...)
 	clear(m.act.parked)
 	m.act.parked = m.act.parked[:0]
 }
 
-// enter makes new extents durable, all of one event with one Persist.
+// enter makes new extents durable, using one Persist for all extents of an event.
 func (m *Member) enter() {
 	a := &m.act
 	if len(a.adding) == 0 {
 		return
 	}
 	if a.loose() > 2*m.o.MaxExtents {
-		// Here extents leave more slowly than on the primary, which holds its writes back
-		// earlier. Its patience is the limit.
+		// This replica evicts extents more slowly than the primary, which throttles its writes at a
+		// lower threshold. The primary's timeout limits this wait.
 		if m.leave(); a.leaving {
 			return
 		}
@@ -197,7 +198,7 @@ func (m *Member) enter() {
 				}
 				switch {
 				case t.kind == 0:
-					t.run(m, t) // it is no user's write (restore)
+					t.run(m, t) // not a client write (see restore)
 				case m.unlogged == nil:
 					m.store(t)
 				default:
@@ -208,9 +209,9 @@ func (m *Member) enter() {
 	})
 }
 
-// leave lets extents go that nobody has used for long, or the oldest of too many. One
-// flush and one Persist serve all of them: random writes over a large volume meet a
-// cold extent each time.
+// leave evicts idle extents, and the least recently used ones if the log is too large. It evicts
+// them in a batch with one flush and one Persist, because nearly every random write to a large
+// volume needs a new extent.
 func (m *Member) leave() {
 	a := &m.act
 	if m.broken != "" {
@@ -238,12 +239,14 @@ func (m *Member) leave() {
 		return
 	}
 	for _, e := range old {
-		// Where everything is hot a new extent would wait for ever.
+		// Block writes to the victims. If all extents stayed hot, a new one would wait
+		// indefinitely.
 		e.closing = len(a.parked) > 0
 	}
 	a.leaving = true
 	at := a.touches
-	slow := m.now.Add(3 * m.o.FlushTimeout) // much may be in the cache, and nobody asked for this flush
+	// Allow extra time, because the cache may hold much data and no client requested this flush.
+	slow := m.now.Add(3 * m.o.FlushTimeout)
 	m.begin(Action{Kind: Flush}, job{at: slow, then: func(r Result) {
 		a.leaving = false
 		m.unpark()
@@ -265,8 +268,9 @@ func (m *Member) leave() {
 			return
 		}
 		slices.Sort(p.Drop)
-		// The bits of these extents were never written: after a crash all of an active
-		// extent counts as dirty (New), which costs comparing and saves a Persist a write.
+		// The dirty bits of these extents have not been written yet. After a crash, New treats
+		// every active extent as entirely dirty, which costs some comparing but saves a Persist per
+		// write.
 		for peer, d := range m.maps {
 			if rs := d.within(p.Drop); len(rs) > 0 {
 				p.Mark = append(p.Mark, Mark{Peer: peer, Since: d.since, Ranges: rs})

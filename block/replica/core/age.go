@@ -9,61 +9,62 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// A disk can be put back to an older state: a snapshot of the machine, a backup, the
-// half of a mirror that was not written for a while. What was written since, while the
-// copy was in sync, is in nobody's dirty map. So each copy has an age, and the others
-// remember it.
+// A disk can be rolled back to an older state by a VM snapshot, a backup, or a stale mirror leg.
+// The writes that the replica received since then, while it was in sync, are in no dirty map. To
+// detect this, each replica has a data generation, called its age, which the other replicas
+// remember.
 //
-// The age rises, durably, with every extent that enters the copy's activity log. Its acks
-// tell it, and every message that moves the commit tells the others' ages on: whoever
-// knows that a write is everywhere also knows an age that each copy had by then. A member
-// makes the ages that it knows durable before it forgets anything that a copy may lack: an
-// extent of its activity log, a map, or bits of one.
+// The age increases durably with every extent that enters the replica's activity log. Acks carry
+// the sender's age, and every message that advances the commit passes on the ages of the other
+// replicas. A replica that knows that a write is committed therefore also knows an age that each
+// replica had reached by then. It persists the known ages before it discards any record of what
+// another replica may be missing: an activity log extent, a dirty map, or bits of a dirty map.
 //
-// A copy that comes back with the age that is remembered, or a higher one, has in its
-// activity log every extent to which it lost a write and which the others have forgotten:
-// those are compared, as after any restart. A lower age is an older state. It counts as
-// an empty copy until all of it was compared, and takes a higher age than any before then.
+// If a replica returns with the remembered age or a higher one, its activity log contains every
+// extent in which it lost a write and which the others no longer track. Those extents are compared,
+// as after any restart. A lower age indicates a rollback. Such a replica is treated as empty until
+// it has been compared in full, and then takes an age higher than any before.
 //
-// A copy that was put back may start while no other one is there. So the primary has the
-// record remember, too, how old every in-sync copy is: at once when one came into the set
-// or is written to after a pause, else from time to time. For that the age of a copy that is
-// written to rises also when its activity log gets no new extent. An age is durable before
-// anybody hears of it: a crash leaves the copy as old as the record says, or older.
+// A rolled-back replica may start while no other replica is up. The primary therefore also stores
+// the age of every in-sync replica in the volume record. It does so immediately when a replica
+// joins the in-sync set or is written to after a pause, and otherwise periodically. For this
+// purpose, the age of a replica that receives writes increases even when its activity log gains no
+// extent. An age is durable before it is reported, so after a crash the replica's age is at least
+// the one in the record.
 
-// ages is what a member knows of how old the copies are. A member that says 0 does not
-// count its age.
+// ages holds the data generations that a replica knows. A peer that reports 0 does not track its
+// age.
 type ages struct {
-	own   uint64            // of this copy, durable
-	next  uint64            // the last one that was given to the durable part
-	least uint64            // the next one is above it
-	in    bool              // this copy is in the in-sync set
-	old   bool              // this copy was put back to an older state
-	known map[string]uint64 // of the others
-	rev   uint64            // rises with every change of own and known
-	kept  uint64            // rev of which nothing is lost with the power, once the durable part has caught up
-	saved env.Boot          // when that was looked at last
+	own   uint64            // durable age of this replica
+	next  uint64            // last age submitted in a Persist
+	least uint64            // the next age must be higher than this
+	in    bool              // this replica is in the in-sync set
+	old   bool              // this replica was rolled back
+	known map[string]uint64 // ages of the other replicas
+	rev   uint64            // incremented whenever own or known changes
+	kept  uint64            // rev that survives a power loss once the pending Persists complete
+	saved env.Boot          // when save last checked
 
-	logged  map[string]uint64   // that the record remembers
-	asked   map[string]env.Boot // when it was to remember more, by copy
-	raised  env.Boot            // when the own age was raised last
-	touches uint64              // of the activity log, then
+	logged  map[string]uint64   // ages stored in the volume record
+	asked   map[string]env.Boot // time of the last request to update the record, by replica
+	raised  env.Boot            // when this replica's age was last increased
+	touches uint64              // activity.touches at that time
 
-	told            []Range // for the others: rev toldRev in the record's epoch toldAt
+	told            []Range // ages to send to peers, cached for rev toldRev and epoch toldAt
 	toldRev, toldAt uint64
 }
 
-// firstAge is that of a copy that never took anything in.
+// firstAge is the age of a replica that has never received a write.
 const firstAge = 1
 
-// wasReverted tells people why a copy is not good.
+// wasReverted is the reason shown to operators for a rolled-back replica.
 const wasReverted = "its disk was put back to an older state"
 
-// lifeAge is below every age of a copy that came into the in-sync set in an epoch. What
-// this node had before then has a lower one, also if nobody remembers that copy any more.
+// lifeAge returns a lower bound for the age of a replica that joined the in-sync set in the given
+// epoch. Any earlier replica on the same node has a lower age, even if no peer remembers it.
 func lifeAge(epoch uint64) uint64 { return epoch << 32 }
 
-// lifeOf is the epoch in which a copy of this age came into the in-sync set.
+// lifeOf returns the epoch in which a replica of this age joined the in-sync set.
 func lifeOf(age uint64) uint64 { return age >> 32 }
 
 func (a *ages) init(d Durable, node string) {
@@ -77,20 +78,22 @@ func (a *ages) init(d Durable, node string) {
 	}
 }
 
-// Unproven is an age for the record of a volume whose copies are not in sync before somebody
-// has compared what they know: none of an epoch before this one is so old. All of them wait.
+// Unproven returns an age that no replica from an earlier epoch can have reached. Storing it in the
+// volume record makes all replicas wait, which is needed when they must not count as in sync until
+// their metadata has been compared.
 func Unproven(epoch uint64) uint64 { return lifeAge(epoch) }
 
-// IsUnproven tells such an age from that of a copy, which is above the beginning of its epoch.
+// IsUnproven reports whether age was returned by Unproven. The age of a real replica is always
+// above the base age of its epoch.
 func IsUnproven(age uint64) bool { return age != 0 && age == lifeAge(lifeOf(age)) }
 
-// Ages are those of the in-sync copies, as their own processes told them.
+// Ages holds the data generations of the in-sync replicas, as reported by their own processes.
 type Ages struct {
-	Epoch uint64 // of the record that names them in sync
+	Epoch uint64 // epoch of the record that lists them as in sync
 	Of    map[string]uint64
 }
 
-// aged notes the age of another copy.
+// aged records the age of another replica.
 func (m *Member) aged(node string, age uint64) {
 	if a := &m.ages; age > a.known[node] {
 		a.known[node] = age
@@ -98,8 +101,9 @@ func (m *Member) aged(node string, age uint64) {
 	}
 }
 
-// stamp adds to a change of the durable part what it has to carry: the next age of a good
-// copy, and the others' ages if they are news. It gives what is to be done at its end.
+// stamp adds the required ages to a metadata update: this replica's next age, unless it is blank,
+// and the ages of the other replicas if they have changed. It returns the completion callback to
+// use in place of then.
 func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 	a := &m.ages
 	if p.Config != nil {
@@ -109,7 +113,7 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 			a.least = max(a.least, lifeAge(p.Config.Epoch))
 		}
 		if o := p.Config.Other(m.o.Node); o != nil && o.State == NewCopy && !fault.Off(fault.ReplicaWholeFirst) {
-			a.least = max(a.least, lifeAge(o.Since)) // somebody may remember the copy before this one
+			a.least = max(a.least, lifeAge(o.Since)) // a peer may remember this node's previous replica
 		}
 		a.in = in
 		maps.DeleteFunc(a.known, func(node string, _ uint64) bool { return !slices.Contains(all, node) })
@@ -137,8 +141,8 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 	}
 }
 
-// save makes the ages of the others durable that nothing else has carried there for a while:
-// if all members end now, and one comes back with an older state, somebody has to know.
+// save persists the ages of the other replicas if no other metadata update has done so recently. If
+// all replicas stop now and one returns rolled back, another replica must be able to detect it.
 func (m *Member) save() {
 	const lull = time.Second
 	if a := &m.ages; m.now.Sub(a.saved) >= lull {
@@ -148,8 +152,8 @@ func (m *Member) save() {
 	}
 }
 
-// turnOlder raises the age of a good copy to which only extents are written that its
-// activity log has already.
+// turnOlder increases the age of a valid replica that receives writes only to extents that are
+// already in its activity log.
 func (m *Member) turnOlder() {
 	a := &m.ages
 	if !a.in || m.blank || m.act.touches == a.touches || a.raised != 0 && m.now.Sub(a.raised) < m.o.AgeEvery {
@@ -159,14 +163,15 @@ func (m *Member) turnOlder() {
 	m.persist(&Persist{}, nil)
 }
 
-// register has the record remember the ages of the in-sync copies.
+// register requests that the ages of the in-sync replicas be stored in the volume record.
 func (m *Member) register() {
 	a := &m.ages
 	if m.term == nil || m.term.phase != serving || len(m.rec.Members()) == 1 {
 		return
 	}
 
-	// The record forgets who leaves the set, and hears at once of who comes back.
+	// The record drops the age of a replica that leaves the set, so report it as soon as it
+	// returns.
 	maps.DeleteFunc(a.asked, func(node string, _ env.Boot) bool { return !m.rec.InSync(node) })
 	news := Ages{m.rec.Epoch, map[string]uint64{}}
 	for _, n := range m.rec.ISR {
@@ -175,7 +180,7 @@ func (m *Member) register() {
 			age = m.peer(n).age
 		}
 		if lifeOf(age) > lifeOf(a.logged[n]) {
-			pause = min(pause, time.Second) // it has just come into the set
+			pause = min(pause, time.Second) // it has just joined the set
 		}
 		if at := a.asked[n]; age > max(a.logged[n], firstAge) && (at == 0 || m.now.Sub(at) >= pause) {
 			a.asked[n], news.Of[n] = m.now, age
@@ -186,9 +191,9 @@ func (m *Member) register() {
 	}
 }
 
-// Recall hands in the ages that the record remembers, of the same state as the last
-// Configure or a newer one, and is called between it and Attest: no member asks for a
-// promotion that does not know whether its disk was put back.
+// Recall supplies the ages stored in the volume record. They must come from the same cluster state
+// as the last Configure, or a newer one. Call it between Configure and Attest, so that a replica
+// never requests promotion before it knows whether its disk was rolled back.
 func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
 	m.at(now)
 	if fault.Off(fault.ReplicaRecordsAges) {
@@ -210,16 +215,16 @@ func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
 	m.settle()
 }
 
-// Last is what is to be remembered when a member ends in order, behind everything else.
+// Last returns the final metadata update to apply on a clean shutdown, after all others.
 func (m *Member) Last() *Persist {
 	p := &Persist{Age: m.ages.own, Ages: maps.Clone(m.ages.known), Sync: true}
 	if m.lossy != nil {
-		p.Boot = unflushed // also if failFlush came too late to say so
+		p.Boot = unflushed // in case failFlush ran too late to persist it
 	}
 	return p
 }
 
-// news are the ages that p was not told yet, nil if there are none.
+// news returns the ages if they have changed since they were last sent to p, and otherwise nil.
 func (m *Member) news(p *peer) []Range {
 	a := &m.ages
 	if p.ages == a.rev {
@@ -239,8 +244,8 @@ func (m *Member) news(p *peer) []Range {
 	return a.told
 }
 
-// hear takes the ages that the primary of c tells. It may know of this copy what the copy
-// itself does not.
+// hear records the ages sent by the primary of c. They may reveal that this replica was rolled
+// back.
 func (m *Member) hear(c *Config, told []Range) {
 	if len(told) == 0 {
 		return
@@ -256,14 +261,14 @@ func (m *Member) hear(c *Config, told []Range) {
 	}
 }
 
-// revert: this copy was put back from an age to an older state.
+// revert records that this replica was rolled back after it had reached the age from.
 func (m *Member) revert(from uint64) {
 	m.ages.old = !m.blank || m.ages.old
 	m.blank, m.ages.least = true, max(m.ages.least, from)
 }
 
-// chosen: an operator has made this very copy the truth, as old as it is, and whatever it
-// remembers. The lineage of a forced quorum chooses no replica.
+// chosen marks this replica as valid if an operator has force-promoted it, regardless of its age
+// and its metadata. The new lineage of a forced quorum does not select a replica.
 func (m *Member) chosen(old *Config) {
 	if m.blank && old.UUID != "" && m.rec.Lineage != old.Lineage && m.rec.Primary == m.o.Node && !m.rec.RolledBack() {
 		m.blank, m.ages.old = false, false
@@ -271,12 +276,12 @@ func (m *Member) chosen(old *Config) {
 	}
 }
 
-// reverted tells whether p, which says how old its copy is, was put back to an older state.
+// reverted reports whether the age reported by p shows that its replica was rolled back.
 func (m *Member) reverted(p *peer, age uint64) bool {
 	return age < m.ages.known[p.node] && !fault.Off(fault.ReplicaAges)
 }
 
-// returned looks at the age with which a member comes back. An older state is as good as none.
+// returned checks the age of a returning replica. A rolled-back replica is treated as blank.
 func (m *Member) returned(p *peer, msg *Message) {
 	p.old = m.reverted(p, msg.Seq) && (msg.Flags&flagBlank == 0 || msg.Seq > firstAge)
 	if p.old {
@@ -286,8 +291,8 @@ func (m *Member) returned(p *peer, msg *Message) {
 	m.aged(p.node, msg.Seq)
 }
 
-// settled: p is in sync, after all that it lacked was copied. If it does not count its
-// age, what was remembered says nothing about it any more.
+// settled is called when p is in sync after a resync. If p does not track its age, the age
+// remembered for it is no longer meaningful and is discarded.
 func (m *Member) settled(p *peer) {
 	if p.ageless && m.ages.known[p.node] != 0 {
 		delete(m.ages.known, p.node)
@@ -295,9 +300,9 @@ func (m *Member) settled(p *peer) {
 	}
 }
 
-// reckon looks at what the others remember of this copy. Where another in-sync member
-// knows of a later state, this one must not serve. Where none is left to do so the older
-// state is what there is: then nobody else's copy is like it.
+// reckon checks the ages that the peers remember for this replica. If another in-sync replica knows
+// a higher age, this replica must not serve. If no such replica is left, the older state is the
+// only data available, and the peer is marked entirely dirty.
 func (m *Member) reckon() {
 	for _, p := range m.peers {
 		knows := uint64(p.status.Len)

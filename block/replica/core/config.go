@@ -2,46 +2,47 @@ package core
 
 import "slices"
 
-// Config is the committed configuration of one volume, a record of the cluster's
-// log. Every change is a compare-and-set on Epoch and gives
-// Epoch+1 (SAFETY §1). Reads of it are copies; slices are never shared.
+// Config is the committed configuration of one volume, stored as a record in the Raft log. Every
+// change is a compare-and-set on Epoch that results in Epoch+1 (SAFETY §1). Readers get copies, and
+// slices are never shared.
 type Config struct {
 	UUID      string `json:"uuid"`       // RFC 9562 text form, the key of the data on every node
 	Size      int64  `json:"size"`       // bytes
 	BlockSize int    `json:"block_size"` // 512 or 4096
 	Epoch     uint64 `json:"epoch"`      // starts at 1
 	Primary   string `json:"primary"`    // node name
-	// Incarnation names the worker process that acts as the primary in this epoch.
-	// Only that process sets it, by the CAS that makes it the primary; whoever else
-	// changes the record keeps it (SAFETY §1.12). Empty: nobody has acted yet.
+	// Incarnation identifies the worker process that acts as the primary in this epoch. Only that
+	// process sets it, in the CAS that promotes it. All other changes to the record preserve it
+	// (SAFETY §1.12). It is empty if no process has acted yet.
 	Incarnation string   `json:"incarnation,omitempty"`
 	ISR         []string `json:"isr"` // in-sync set, contains Primary, never empty
 	Others      []Other  `json:"others,omitempty"`
 	Lineage     string   `json:"lineage"` // changes only by forced promotion and by a forced quorum
-	// Preferred is the in-sync member that shall be the primary; empty: no wish. The
-	// primary hands over to it when it can (../DESIGN.md, "Becoming the primary").
+	// Preferred is the in-sync replica that should be the primary, or empty if there is no
+	// preference. The primary hands over to it when possible (../DESIGN.md, "Becoming the
+	// primary").
 	Preferred string `json:"preferred,omitempty"`
-	// Want is the size that the volume shall grow to, 0 or above Size: every in-sync
-	// member grows its store first, then the primary commits Size = Want (SAFETY §4).
+	// Want is the size that the volume should grow to. It is 0 or greater than Size. Every in-sync
+	// replica grows its backing store first, and then the primary commits Size = Want (SAFETY §4).
 	Want int64 `json:"want,omitempty"`
 }
 
-// Other is a member outside the in-sync set.
+// Other is a replica outside the in-sync set.
 type Other struct {
 	Node  string `json:"node"`
 	State string `json:"state"` // "stale", "rebuilding" or NewCopy
-	Since uint64 `json:"since"` // epoch of the drop, the key of its dirty map (r3)
+	Since uint64 `json:"since"` // epoch in which it left the in-sync set; identifies its dirty map
 }
 
-// NewCopy is the state of a member that was never in sync in this lineage: all of the
-// volume is dirty for it, where no dirty map of {Node, Since} says what is left. It
-// stays so until the member is in sync.
+// NewCopy is the state of a replica that has never been in sync in this lineage. The whole volume
+// is dirty for it, unless a dirty map for {Node, Since} records what remains. The replica keeps
+// this state until it is in sync.
 const NewCopy = "new"
 
-// InSync tells whether node is in the in-sync set.
+// InSync reports whether node is in the in-sync set.
 func (c *Config) InSync(node string) bool { return slices.Contains(c.ISR, node) }
 
-// Other is the entry of a member outside the in-sync set, nil for anybody else.
+// Other returns the entry of a replica outside the in-sync set, or nil for any other node.
 func (c *Config) Other(node string) *Other {
 	for i := range c.Others {
 		if c.Others[i].Node == node {
@@ -51,7 +52,7 @@ func (c *Config) Other(node string) *Other {
 	return nil
 }
 
-// Members are all nodes that hold or should hold a copy.
+// Members returns all nodes that have or should have a replica.
 func (c *Config) Members() []string {
 	m := slices.Clone(c.ISR)
 	for _, o := range c.Others {
@@ -60,7 +61,7 @@ func (c *Config) Members() []string {
 	return m
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (c *Config) Clone() Config {
 	n := *c
 	n.ISR = slices.Clone(c.ISR)
@@ -68,7 +69,7 @@ func (c *Config) Clone() Config {
 	return n
 }
 
-// without moves members out of the in-sync set, as of the next epoch.
+// without returns the next configuration, with the given replicas moved out of the in-sync set.
 func (c *Config) without(gone ...string) Config {
 	n := c.Clone()
 	n.Epoch++
@@ -81,7 +82,7 @@ func (c *Config) without(gone ...string) Config {
 	return n
 }
 
-// with counts a member in, as of the next epoch.
+// with returns the next configuration, with node added to the in-sync set.
 func (c *Config) with(node string) Config {
 	n := c.Clone()
 	n.Epoch++

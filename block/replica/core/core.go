@@ -1,9 +1,7 @@
-// Package core decides what one member of a replicated volume does: the protocol
-// R-ISR of ../DESIGN.md. An event goes in, what is to be done comes out (Ready);
-// the runner beside it does it and tells how it ended. It is pure: no clock, no
-// chance, no files, no sockets, no goroutines, and payloads pass through it unread.
-//
-// Everyone may import it.
+// Package core is the state machine of one replica ("member") of a replicated volume. It implements
+// the R-ISR protocol described in ../DESIGN.md. The caller, known as the runner, feeds in events,
+// carries out the work returned by Ready, and reports the results. The package is pure: it uses no
+// clock, randomness, files, sockets or goroutines, and it never inspects payloads.
 package core
 
 import (
@@ -14,14 +12,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// LSN numbers a write: the epoch in which it was taken, and its place in it. Pairs
-// are compared as pairs.
+// LSN is the sequence number of a write: the epoch in which the primary accepted it, and its
+// position. LSNs are ordered by Epoch, then by N.
 type LSN struct {
 	Epoch uint64 `json:"epoch"`
 	N     uint64 `json:"n"`
 }
 
-// Compare orders LSNs.
+// Compare returns -1, 0 or +1 depending on whether l is before, equal to or after o.
 func (l LSN) Compare(o LSN) int {
 	if c := cmp.Compare(l.Epoch, o.Epoch); c != 0 {
 		return c
@@ -29,253 +27,266 @@ func (l LSN) Compare(o LSN) int {
 	return cmp.Compare(l.N, o.N)
 }
 
-// Range is a run of bytes.
+// Range is a byte range.
 type Range struct {
 	Off int64 `json:"off"`
 	Len int64 `json:"len"`
 }
 
-// Kind of an operation on a store. The numbers travel between members; they are
-// only ever appended.
+// Kind is the type of an operation on a backing store. The values are part of the wire protocol, so
+// new kinds must only be appended.
 type Kind uint8
 
-// The kinds.
+// Operation kinds.
 const (
 	Read  Kind = iota + 1
-	Write      // Data, of Len bytes
+	Write      // writes Len bytes of Data
 	Zero       // WriteZeroes
 	Unmap
 	Flush
-	Sum    // of every 4 KiB of the range, for comparing copies: see Result.Sums
-	Grow   // of the store to Len bytes, durably; as an Action only
-	Verify // of a range on every in-sync member, as an Op only: see Compare
-	Holes  // of the range, as an Action only: see Result.Holes
+	Sum    // checksums every 4 KiB of the range to compare replicas; see Result.Sums
+	Grow   // durably grows the backing store to Len bytes; Action only
+	Verify // compares a range on all in-sync replicas; Op only, see Compare
+	Holes  // lists the holes in the range; Action only, see Result.Holes
 )
 
-// SumSize is what one sum of a Sum covers, in bytes; the last one may cover less.
+// SumSize is the number of bytes covered by one checksum of a Sum. The last one may cover fewer.
 const SumSize = 4 << 10
 
-// MaxLen is the longest Op in bytes; the runner cuts longer ones. An Op may touch no
-// more than a few extents of the activity log.
+// MaxLen is the maximum length of an Op in bytes. The runner splits longer requests, so that an Op
+// touches only a few extents of the activity log.
 const MaxLen = 16 << 20
 
-// Op is what the user of the device asks for, on the primary. Off and Len are
-// multiples of the block size and within the volume, Len is at most MaxLen.
+// Op is a client request submitted on the primary. Off and Len are multiples of the block size and
+// lie within the volume. Len is at most MaxLen.
 type Op struct {
-	ID    uint64 // of the runner; Answer names it
+	ID    uint64 // chosen by the runner and repeated in the Answer
 	Kind  Kind   // Read Write Zero Unmap Flush Verify
 	Off   int64
 	Len   int64
 	Flags uint8  // block.Flags
-	Data  []byte // of a Write; of a Read: where to. Belongs to core until the Answer
+	Data  []byte // source of a Write or destination of a Read; owned by core until the Answer
 }
 
-// Answer ends an Op. A nil Err means: as block.Device promises, on every member of
-// the in-sync set, and a Read is not stale.
+// Answer completes an Op. A nil Err means that the guarantees of block.Device hold on every in-sync
+// replica, and that a Read did not return stale data.
 type Answer struct {
 	ID     uint64
-	Err    error // ErrNotServing, or that of the store
-	Differ int64 // of a Verify: bytes that were damaged or differed on some member, and were replaced
+	Err    error // ErrNotServing, or an error from the backing store
+	Differ int64 // for a Verify: bytes that were damaged or differed on some replica
 }
 
-// ErrNotServing ends an Op of a member that does not serve, or no longer does. It
-// says nothing about what became of a write. Its session is reset (Ready.Reset).
+// ErrNotServing is the result of an Op on a replica that is not serving or has stopped serving. The
+// outcome of a write is then unknown. The client's session is reset (Ready.Reset).
 var ErrNotServing = errors.New("this member does not serve the volume")
 
-// ErrNoSpace is to be in the chain of a Result's error when the store is full: a full
-// member is no broken one.
+// ErrNoSpace must be wrapped by a Result's error when the backing store is full, because a full
+// replica is not treated as failed.
 var ErrNoSpace = errors.New("no space left on the store")
 
-// ErrMedium is to be in the chain of a Result's error when a read found a damaged
-// block (a bad checksum, EIO): the range is then fetched from another member.
+// ErrMedium must be wrapped by a Result's error when a read found a damaged block (a bad checksum
+// or EIO). The range is then fetched from another replica.
 var ErrMedium = errors.New("medium error")
 
-// ErrPartialWrite is to be in the chain of a Result's error when the store refused a write because
-// it cannot read the rest of the first or the last SumSize, which the write changes only in part.
+// ErrPartialWrite must be wrapped by a Result's error when the backing store refused a write
+// because it cannot read the rest of the first or last SumSize block, which the write only partly
+// covers.
 var ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
 
-// ErrUnflushed is to be in the chain of a Result's error when a flush of the store has failed:
-// the sync of this write, or an earlier one. More than this Action may be lost.
+// ErrUnflushed must be wrapped by a Result's error when a flush of the backing store has failed,
+// whether it was the sync of this write or an earlier flush. Writes other than this Action may have
+// been lost too.
 var ErrUnflushed = errors.New("a flush of the store failed")
 
-// Action is a step on the local store or on the durable part of the member
-// (Persist != nil). Its end is told with Member.Done, also when it failed and also
-// when the member has changed its role meanwhile: a promise waits for it (SAFETY §1.9).
-// Actions on the store may run at once and in any order; core itself waits where an
-// order matters. Persists are carried out one after the other in their order; several
-// may share one fsync.
+// Action is an operation on the local backing store or, if Persist is not nil, on the replica's
+// metadata. The runner must report its completion with Member.Done, even if it failed or the
+// replica has changed its role, because the promise of an epoch waits for it (SAFETY §1.9).
+//
+// Actions on the backing store may run concurrently and in any order, because core itself waits
+// where order matters. Persists must be applied in order, but several may share one fsync.
 type Action struct {
-	ID      uint64
-	Kind    Kind
-	Off     int64
-	Len     int64
-	Flags   uint8
-	Data    []byte // Write: from. Read: where to; nil: the runner takes a buffer and gives it with Done
+	ID    uint64
+	Kind  Kind
+	Off   int64
+	Len   int64
+	Flags uint8
+	// Data is the source of a Write or the destination of a Read. If it is nil for a Read, the
+	// runner allocates a buffer and passes it to Done.
+	Data    []byte
 	Persist *Persist
 }
 
-// AsItIs among the Flags of a Sum: what the store does not vouch for after a crash is
-// taken as it is. Without it, and for a Read, that is ErrMedium.
+// AsItIs is a flag for Sum. It accepts blocks that the backing store cannot verify after a crash.
+// Without the flag, and for a Read, such blocks cause ErrMedium.
 const AsItIs uint8 = 1 << 7
 
-// Result is how an Action ended.
+// Result is the outcome of an Action.
 type Result struct {
-	Err   error
-	Data  []byte   // of a Read without Data; core may hold it until the next Done of a write or its Send is out, see Send.Data
-	Sums  []uint32 // of a Sum: a crc32c for each SumSize, then the two halves of a hash for each, which is not 0
-	Bad   []Range  // of a Sum that ended with ErrMedium: what cannot be read; none: perhaps all of it
-	Holes []Range  // of Holes: whole SumSizes that take no space and read as zeroes, in order
+	Err error
+	// Data is the buffer of a Read whose Action had none. Core may keep it until the write that
+	// uses it is done or the Send that carries it has been sent.
+	Data []byte
+	// Sums is the result of a Sum: a crc32c for each SumSize block, followed by the two halves of a
+	// nonzero hash for each block.
+	Sums []uint32
+	// Bad lists the unreadable ranges of a Sum that failed with ErrMedium. If it is empty, the
+	// whole range may be unreadable.
+	Bad []Range
+	// Holes lists, in order, the ranges of whole SumSize blocks that are unallocated and read as
+	// zeroes. It is set for Kind Holes.
+	Holes []Range
 }
 
-// Message is what members tell each other; which fields count depends on Type. A
-// stream between two worker processes carries the messages of one volume in order or
-// ends.
+// Message is a message between replicas. Type determines which fields are used. A stream between
+// two worker processes either delivers the messages of one volume in order or closes.
 //
-// Ages of copies travel in fields that were free, 0 for none. Seq of a status, an installed
-// and an ack, and Len of a grant, is that of the sender's copy, Len of a status the one that
-// it remembers of the receiver's. Ranges of an install, and of a write, beacon and release
-// with a Commit, are those of the members in the order of the configuration, as (0, age),
-// whenever one of them is news. Who does not know ages skips them.
+// Data generations (see age.go) are carried in otherwise unused fields, with 0 meaning none. Older
+// versions ignore them.
+//   - Seq of a status, installed or ack message, and Len of a grant, is the sender's age.
+//   - Len of a status is the age that the sender remembers for the receiver.
+//   - Ranges of an install, and of a write, beacon or release that has a Commit, lists the ages of
+//     all replicas as (0, age) in configuration order, whenever one of them has changed.
 type Message struct {
 	Type    MessageType
 	Epoch   uint64 // of the sender's configuration
 	LSN     LSN
-	Commit  LSN    // everything up to it is on every member of the in-sync set
-	Seq     uint64 // of a question; its answer repeats it
+	Commit  LSN    // all writes up to this LSN are on every in-sync replica
+	Seq     uint64 // identifies a request and is repeated in its response
 	Kind    Kind
-	Flags   uint8 // block.Flags of a write, else bits that Type explains
+	Flags   uint8 // block.Flags for a write; otherwise depends on Type
 	Off     int64
 	Len     int64
 	Ranges  []Range
 	Sums    []uint32
 	Config  *Config
-	Peer    string // whom a dirty map is about
-	Lineage string // of a beacon and of a status
+	Peer    string // the replica that a dirty map describes
+	Lineage string // set in a beacon and in a status
 	Err     string
 	Data    []byte
 }
 
-// MessageType names a message. The numbers travel; they are only ever appended.
+// MessageType identifies a message. The values are part of the wire protocol, so new types must
+// only be appended.
 type MessageType uint8
 
-// The messages. Those to the left of an arrow come from the primary (or from who is
-// becoming it), those to the right are the answers.
+// Message types. A message to the left of an arrow is sent by the primary, or by the replica that
+// is being promoted. The message to the right is the response.
 const (
-	// MsgStatus opens a stream, from both ends, and comes again when its Flags change: Epoch, LSN,
-	// Lineage, Flags (flagSuspect, flagBlank, flagBroken).
+	// MsgStatus is sent by both ends when a stream opens, and again when its Flags change. It has
+	// Epoch, LSN, Lineage and Flags (flagSuspect, flagBlank, flagBroken).
 	MsgStatus MessageType = iota + 1
-	// MsgInstall → MsgInstalled: Config is committed; promise its epoch, seed the dirty
-	// maps, tell the ranges in doubt (Ranges). Flags: flagContinue.
+	// MsgInstall → MsgInstalled: Config is committed. The receiver promises its epoch, seeds the
+	// dirty maps, and returns its ranges in doubt in Ranges. Flags may have flagContinue.
 	MsgInstall
 	MsgInstalled
-	// MsgWrite → MsgAck: LSN, Kind, Off, Len, Flags, Data. Err is what the store said.
+	// MsgWrite → MsgAck: LSN, Kind, Off, Len, Flags, Data. Err is the backing store's error.
 	MsgWrite
 	MsgAck
 	// MsgAsk → MsgTell: Seq; Kind is Flush, Sum, Read, Grow or Holes (in Ranges).
 	MsgAsk
 	MsgTell
-	// MsgMap → MsgTell: Seq; Ranges are what Peer lacks since epoch LSN.Epoch.
+	// MsgMap → MsgTell: Seq; Ranges are what Peer has missed since epoch LSN.Epoch.
 	MsgMap
 	// MsgBeacon → MsgGrant: Seq, Commit, Lineage.
 	MsgBeacon
 	MsgGrant
-	// MsgRefuse: the sender obeys Epoch, which is newer than that of the receiver.
+	// MsgRefuse reports that the sender follows Epoch, which is newer than the receiver's.
 	MsgRefuse
-	// MsgRelease: the primary has stopped; who gets it may take over at once. Flags:
-	// flagBroken when its own copy is no longer good.
+	// MsgRelease reports that the primary has stopped, so the receiver may take over immediately.
+	// Flags has flagBroken if the primary's own replica has failed.
 	MsgRelease
 )
 
-// Send is a message for a member. A message to a peer without a stream is lost.
+// Send is an outgoing message. It is dropped if there is no stream to the peer.
 type Send struct {
 	To  string
 	Msg Message
-	// Late: the Op of these Data may be answered before the peer has them. The runner
-	// copies them, or keeps the buffer until they are written or the stream is closed.
+	// Late means that the Op that owns Msg.Data may complete before the peer has received the data.
+	// The runner must copy the data, or keep the buffer until it is sent or the stream is closed.
 	Late bool
 }
 
-// CAS asks for a change of the record: a compare-and-set from Epoch to Config.
+// CAS requests a compare-and-set that replaces the volume record at Epoch with Config.
 type CAS struct {
-	Request string // unique; sent again it is the same one
+	Request string // unique ID; a retry uses the same one
 	Epoch   uint64
 	Config  Config
 }
 
-// Outcome of a CAS.
+// Outcome is the result of a CAS.
 type Outcome uint8
 
-// The outcomes.
+// CAS outcomes.
 const (
-	Unknown   Outcome = iota // no answer: it may be committed now, later or never
-	Committed                // the record was Config
-	Refused                  // the record had another epoch; possibly one that this very request made
+	Unknown   Outcome = iota // no response; it may be committed now, later or never
+	Committed                // the record was set to Config
+	Refused                  // the record had another epoch, possibly as a result of this same request
 )
 
-// Role is what a member does for its volume now.
+// Role is the current role of a replica in its volume.
 type Role string
 
-// The roles.
+// Replica roles.
 const (
-	Standby    Role = "standby"    // in-sync or not; takes writes of the primary
-	Promoting  Role = "promoting"  // the record names this member; it waits, installs and reconciles
-	Serving    Role = "serving"    // the primary, with a lease of every other in-sync member
-	Handing    Role = "handing"    // the primary, on its way to hand over: takes nothing new
-	Recovering Role = "recovering" // the primary whose lease ended: it promotes itself anew
-	Suspended  Role = "suspended"  // no copy may serve: Why says what would help
-	Removed    Role = "removed"    // the record does not name this node: the runner may erase the copy
+	Standby    Role = "standby"    // accepts writes from the primary; may or may not be in sync
+	Promoting  Role = "promoting"  // named as primary; waits, installs the epoch and reconciles
+	Serving    Role = "serving"    // primary with a lease from every other in-sync replica
+	Handing    Role = "handing"    // primary that is handing over; accepts no new requests
+	Recovering Role = "recovering" // primary whose lease expired; promotes itself again
+	Suspended  Role = "suspended"  // cannot serve; Why describes the remedy
+	Removed    Role = "removed"    // not in the record; the runner may delete the replica
 )
 
-// Ready is what is to be done after an event. The runner takes all of it; the slices
-// belong to core again at the next call of Ready.
+// Ready is the work to do after an event. The runner must process all of it. Core reuses the slices
+// after the next call of Member.Ready.
 type Ready struct {
 	Sends   []Send
 	Actions []Action
 	CAS     []CAS
 	Answers []Answer
-	// Ages are for the record to remember, nil: there is no news. Recall hands them in again.
+	// Ages, if not nil, should be stored in the volume record. Recall passes them back.
 	Ages *Ages
-	// Refresh: a linearizable read of the record is wanted; Configure and Attest follow.
+	// Refresh requests a linearizable read of the record, followed by Configure and Attest.
 	Refresh bool
-	// Reset: the lease incarnation changed. Every session on the volume is reset
-	// and what they asked for is thrown away (SAFETY §1.15 and §1.12).
+	// Reset reports that the lease incarnation has changed. Every session on the volume is reset
+	// and its outstanding requests are discarded (SAFETY §1.15 and §1.12).
 	Reset bool
-	// PowerLost goes with Reset: what was written and not flushed may be gone on every
-	// member; initiators are told (29/00).
+	// PowerLost accompanies Reset if unflushed writes may have been lost on every replica.
+	// Initiators then receive unit attention 29/00.
 	PowerLost bool
-	// Drop names peers whose streams are to be closed, before any Send of this Ready.
+	// Drop lists the peers whose streams must be closed before any Send of this Ready.
 	Drop []string
-	// Wake is when Tick is to be called next; 0: no need.
+	// Wake is when Tick should be called next, or 0 if no call is needed.
 	Wake env.Boot
 }
 
-// Options of a member. Zero durations take the defaults, which are those of
-// ../DESIGN.md and belong together (SAFETY §1).
+// Options configures a replica. Zero durations select the defaults, which are described in
+// ../DESIGN.md and depend on each other (SAFETY §1).
 type Options struct {
 	Node        string
-	Incarnation string // of this worker process, never used before
-	Boot        string // id of the kernel's boot
-	// New: the volume is being made, an empty store is what its record promises. Asked
-	// for until the first Persist of the member is done: from then on a durable part that
-	// remembers nothing is a lost one, and its copy is not taken for good.
+	Incarnation string // unique ID of this worker process
+	Boot        string // kernel boot ID
+	// New means that the volume is being created, so an empty backing store is valid. It matters
+	// only until the replica's first Persist completes. After that, empty metadata means that the
+	// metadata was lost, and the replica is not trusted.
 	New bool
-	// Sync: the store has no volatile cache, or every write is FUA: a loss of power
-	// takes nothing (SAFETY §1.20).
+	// Sync means that the backing store has no volatile cache, or that every write is FUA, so a
+	// power loss loses no data (SAFETY §1.20).
 	Sync bool
-	// ConfirmReads: a read is answered when every other in-sync member has answered a
-	// beacon that was sent after it (SAFETY §1.16). Else clock rates are trusted.
+	// ConfirmReads delays the completion of a read until every other in-sync replica has responded
+	// to a beacon sent after the read (SAFETY §1.16). Otherwise clock rates are trusted.
 	ConfirmReads bool
-	TTL          time.Duration // of a lease: 2 s
-	Beacon       time.Duration // between beacons: 250 ms
-	Timeout      time.Duration // of a member's ack: 1.5 s
-	FlushTimeout time.Duration // of a member's flush: 5 s
-	Extents      int           // that the activity log keeps: 1024
-	MaxExtents   int           // in it, and a write that needs another one waits: 8 x Extents
-	Copied       int           // ranges of a resync before their dirty bits are cleared: 64
-	AgeEvery     time.Duration // between two ages of a copy that is written to, and in the record: 10 s
+	TTL          time.Duration // lease duration; default 2 s
+	Beacon       time.Duration // interval between beacons; default 250 ms
+	Timeout      time.Duration // for a replica's ack; default 1.5 s
+	FlushTimeout time.Duration // for a replica's flush; default 5 s
+	Extents      int           // target size of the activity log; default 1024
+	MaxExtents   int           // log size at which writes to new extents wait; default 8 x Extents
+	Copied       int           // ranges resynced before their dirty bits are cleared; default 64
+	AgeEvery     time.Duration // interval for increasing and recording the age during writes; default 10 s
 }
 
-// WithDefaults is o with the defaults in the place of zeroes.
+// WithDefaults returns o with zero values replaced by the defaults.
 func (o Options) WithDefaults() Options {
 	def := func(v *time.Duration, d time.Duration) {
 		if *v == 0 {
@@ -300,34 +311,34 @@ func (o Options) WithDefaults() Options {
 	return o
 }
 
-// State is what there is to tell about a member.
+// State is the status of a replica.
 type State struct {
 	Role  Role
-	Why   string // it does not serve, or not fully; for people, with what would help
+	Why   string // for operators: why it is not serving or is degraded, and the remedy
 	Epoch uint64 // of the record
-	// Lease is the lease incarnation: it rises whenever this member begins to serve, and
-	// a session belongs to one (SAFETY §1.2). LeaseEnd is valid in role Serving; without
-	// other in-sync members it is the end of time.
+	// Lease is the lease incarnation. It increases whenever this replica starts serving, and each
+	// session belongs to one incarnation (SAFETY §1.2). LeaseEnd is valid in role Serving. It is
+	// the maximum time if no other replica is in sync.
 	Lease    uint64
 	LeaseEnd env.Boot
-	Suspect  bool  // lost power, or a flush, with writes that were never flushed
-	Blank    bool  // nobody knows what the copy holds: its disk was put back, or what it remembers is lost
-	Partial  bool  // was being brought up to date when its source was lost
-	Commit   LSN   // of role Suspended: the copy has everything until there
-	Failed   bool  // the store failed, and nothing but a new process or another copy helps
-	Repaired int64 // bytes of this copy that were damaged, or differed, and were replaced from another one
+	Suspect  bool  // had unflushed writes when it lost power or failed a flush
+	Blank    bool  // contents unknown: the disk was rolled back or the metadata is lost
+	Partial  bool  // was being resynced when its source was lost
+	Commit   LSN   // in role Suspended: the replica has all writes up to this LSN
+	Failed   bool  // the backing store failed; needs a new process or another replica
+	Repaired int64 // damaged or differing bytes of this replica that were replaced from another
 	Peers    []PeerState
 }
 
-// PeerState is what the primary knows of another member.
+// PeerState is the primary's view of another replica.
 type PeerState struct {
 	Node      string
 	InSync    bool
 	Connected bool
-	Syncing   bool  // is being brought up to date
+	Syncing   bool  // a resync is in progress
 	Dirty     int64 // bytes to compare and copy
-	Done      int64 // bytes of this resync compared and, where they differed, copied
-	Sent      int64 // of them, copied
-	Unread    Range // the first of this copy that cannot be read, and that the member needs
-	Repaired  int64 // bytes there that a comparison found damaged, or other, and replaced
+	Done      int64 // bytes compared, and copied if different, in this resync
+	Sent      int64 // bytes of Done that were copied
+	Unread    Range // first range that the peer needs but that cannot be read locally
+	Repaired  int64 // damaged or differing bytes on the peer that a verification replaced
 }

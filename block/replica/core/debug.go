@@ -2,7 +2,7 @@ package core
 
 import "fmt"
 
-// Debug is everything, for simulations.
+// Debug returns a dump of the internal state, for simulations.
 func (m *Member) Debug() string {
 	s := fmt.Sprintf("now %d rec %d inst %d promised %d shut %v ask %+v writing %d locks %d doubts %d ring %d bid %d", m.now, m.rec.Epoch, m.inst.Epoch, m.promised, m.shut, m.ask, m.writing, m.locks.n, len(m.doubts), len(m.ring.q)-m.ring.head, m.bidAt)
 	if tm := m.term; tm != nil {

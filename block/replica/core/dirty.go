@@ -8,9 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// dirty is the map of what a member outside the in-sync set lacks. Every in-sync
-// member keeps one, so that whoever is the primary next can bring the absent one up
-// to date. A bit goes only when its chunk was copied and acked (SAFETY §1.7).
+// dirty is the bitmap of the chunks that a replica outside the in-sync set is missing. Every
+// in-sync replica keeps one, so that any future primary can resync the absent replica. A bit is
+// cleared only after its chunk has been copied and acknowledged (SAFETY §1.7).
 type dirty struct {
 	since uint64
 	bits  []uint64
@@ -42,8 +42,8 @@ func (d *dirty) markAll(rs []Range) {
 	}
 }
 
-// clear takes the chunks that lie wholly in the range, or reach to the end of the
-// volume.
+// clear clears the chunks that lie entirely within the range. This includes a short last chunk if
+// the range extends to the end of the volume.
 func (d *dirty) clear(off, end, size int64) {
 	for i := (off + ChunkSize - 1) / ChunkSize; (i+1)*ChunkSize <= end || end >= size && i*ChunkSize < end; i++ {
 		if w := i / 64; w < int64(len(d.bits)) && d.bits[w]&(1<<(i%64)) != 0 {
@@ -53,7 +53,7 @@ func (d *dirty) clear(off, end, size int64) {
 	}
 }
 
-// next is the first run of set bits at or after chunk from, at most n long.
+// next returns the first run of set bits at or after chunk from, limited to n chunks.
 func (d *dirty) next(from int64, n int64) (first, count int64) {
 	for w := from / 64; w < int64(len(d.bits)); w++ {
 		v := d.bits[w]
@@ -76,7 +76,7 @@ func (d *dirty) has(i int64) bool {
 	return i/64 < int64(len(d.bits)) && d.bits[i/64]&(1<<(i%64)) != 0
 }
 
-// ranges lists the whole map.
+// ranges returns all dirty ranges.
 func (d *dirty) ranges() []Range {
 	var out []Range
 	for at := int64(0); ; {
@@ -89,7 +89,7 @@ func (d *dirty) ranges() []Range {
 	}
 }
 
-// extend appends r to ranges, or makes the last of them longer where r begins at most gap bytes behind it.
+// extend appends r to rs, or extends the last range if r starts at most gap bytes after it.
 func extend(rs []Range, r Range, gap int64) []Range {
 	if k := len(rs) - 1; k >= 0 {
 		if between := r.Off - (rs[k].Off + rs[k].Len); between >= 0 && between <= gap {
@@ -100,7 +100,7 @@ func extend(rs []Range, r Range, gap int64) []Range {
 	return append(rs, r)
 }
 
-// within lists what of the map lies in some extents, which are sorted.
+// within returns the dirty ranges that lie in the given extents, which must be sorted.
 func (d *dirty) within(ids []uint32) []Range {
 	const per = ExtentSize / ChunkSize
 	var out []Range
@@ -115,7 +115,7 @@ func (d *dirty) within(ids []uint32) []Range {
 	return out
 }
 
-// without lists what of some ranges, which are sorted, the map does not hold.
+// without returns the parts of the sorted ranges rs that are not dirty.
 func (d *dirty) without(rs []Range) []Range {
 	var out []Range
 	for _, r := range rs {
@@ -134,13 +134,13 @@ func sortMarks(ms []Mark) {
 	slices.SortFunc(ms, func(a, b Mark) int { return strings.Compare(a.Peer, b.Peer) })
 }
 
-// remaps makes the maps fit a configuration that is being installed, and adds to p
-// what has to be durable with it (SAFETY §1.5). Who leaves the in-sync set lacks at
-// least what is not known to be everywhere: the writes above the commit and the ranges
-// in doubt. Without that a write that was held during the change is in nobody's map.
+// remaps adapts the dirty maps to a configuration that is being installed, and adds to p the
+// changes that must become durable with it (SAFETY §1.5). A replica that leaves the in-sync set is
+// marked as missing everything that is not known to be on all replicas: the uncommitted writes and
+// the ranges in doubt. Otherwise a write that was held during the change would be in no map.
 //
-// A member outside the in-sync set begins with empty maps (fresh) and notes what it
-// sees; it gets the rest from the primary before it counts (rejoin.go).
+// If fresh is set, a replica outside the in-sync set starts with empty maps and records the writes
+// that it sees. The primary sends it the rest before it joins the set (rejoin.go).
 func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 	fresh = fresh && !c.InSync(m.o.Node)
 	for peer := range m.maps {
@@ -156,7 +156,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 		if o.Node == m.o.Node || d != nil && d.since == o.Since {
 			continue
 		}
-		// A new copy is empty, whatever is known of the one that this node had before.
+		// A new replica is empty, regardless of what is known about the node's previous replica.
 		known := (o.State != NewCopy || fault.Off(fault.ReplicaFillsNew)) && (d != nil || m.inst.InSync(o.Node) || m.inst.UUID == "" && !m.blank)
 		if d == nil {
 			d = &dirty{}
@@ -173,7 +173,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 			if !fault.Off(fault.ReplicaSeedsMaps) {
 				mk.Ranges = open
 			}
-		default: // the copy is empty or anything
+		default: // the replica is empty or its contents are unknown
 			mk.Ranges = []Range{{0, c.Size}}
 		}
 		d.markAll(mk.Ranges)

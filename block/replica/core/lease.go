@@ -7,13 +7,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Leases. The primary asks every other member with a beacon; an answer is a grant of TTL
-// from the beacon's sending on the primary's clock. Who granted asks for nothing before
-// the grant is over on its own clock, with 5 % for the rates of both and something for
-// the way. The lease is the least of all grants: a missing one ends it (SAFETY §1.13).
+// The primary requests its lease by sending a beacon to every other replica. A response is a grant
+// that lasts for TTL from the time the beacon was sent, on the primary's clock. The granting
+// replica does not take over until the grant has expired on its own clock, plus 5% for clock drift
+// and a margin for transit time. The lease ends with the earliest grant, so a single missing grant
+// ends it (SAFETY §1.13).
 //
-// Writes need no lease to be safe, only reads do: a write that another term does not
-// know is acked by nobody.
+// Only reads need the lease to be safe. Writes do not, because no replica acknowledges a write that
+// another term does not know about.
 
 type grant struct {
 	Holder
@@ -21,11 +22,11 @@ type grant struct {
 	dead bool
 }
 
-// grace is how long after a grant nobody can hold it any more.
+// grace returns how long after a grant it has certainly expired.
 func (m *Member) grace() time.Duration { return m.o.TTL*21/20 + 200*time.Millisecond }
 
-// visible is the commit that others may act on: none before this term serves, as the
-// ranges in doubt of the former one are not equal yet.
+// visible returns the commit that other replicas may act on. It is zero until this term serves,
+// because the previous term's ranges in doubt have not been reconciled yet.
 func (m *Member) visible() LSN {
 	if m.term.phase < serving {
 		return LSN{}
@@ -33,8 +34,8 @@ func (m *Member) visible() LSN {
 	return m.commit
 }
 
-// sendBeacon asks everybody for a grant. The number is the time: an answer says when
-// its question was sent.
+// sendBeacon requests a grant from all peers. The sequence number is the current time, so a
+// response shows when its beacon was sent.
 func (m *Member) sendBeacon() {
 	tm := m.term
 	tm.beacon, tm.sent = max(tm.beacon+1, uint64(m.now)), m.now
@@ -46,8 +47,8 @@ func (m *Member) sendBeacon() {
 	m.measure()
 }
 
-// takeBeacon grants a lease to the primary of the installed epoch, as long as this
-// member does not ask for its place.
+// takeBeacon grants a lease to the primary of the installed epoch, unless this replica is
+// requesting promotion itself.
 func (m *Member) takeBeacon(p *peer, msg *Message) {
 	if !m.obeys(p, msg) || msg.Lineage != m.inst.Lineage {
 		m.refuse(p)
@@ -82,7 +83,7 @@ func (m *Member) granted(p *peer, msg *Message) {
 	}
 }
 
-// measure computes the lease: the least of everybody's grant.
+// measure computes the end of the lease from the oldest grant in the effective set.
 func (m *Member) measure() {
 	tm := m.term
 	least, most, alone := tm.beacon, uint64(0), true
@@ -106,8 +107,9 @@ func (m *Member) measure() {
 	}
 }
 
-// leased checks the lease, before each status (SAFETY §1.2). When it is over, so is the
-// term (lead): the sessions are reset, and this member promotes itself anew.
+// leased reports whether the lease is valid. It is checked before every completion (SAFETY §1.2).
+// When the lease has expired, lead ends the term, the sessions are reset, and this replica promotes
+// itself again.
 func (m *Member) leased() bool {
 	if m.now < m.term.lease {
 		return true
@@ -116,10 +118,10 @@ func (m *Member) leased() bool {
 	return false
 }
 
-// clock looks at what time brings.
+// clock sends beacons and handles timeouts.
 func (m *Member) clock() {
-	// A process that stood still has the others' messages still before it. It judges
-	// nobody's silence by its own.
+	// After this process was paused, messages from its peers are still waiting to be read. Do not
+	// count the pause as their silence.
 	if m.now.Sub(m.ticked) > m.o.Timeout/2 {
 		m.heard, m.patient = m.now, m.now.Add(m.o.Timeout/2)
 	}
@@ -158,16 +160,17 @@ func (m *Member) clock() {
 			i = -1
 		}
 	}
-	m.watchStore() // behind the others: who is as slow as this one is lost first
+	m.watchStore() // last, so that an equally slow peer is dropped first
 }
 
-// attest takes the word of the cluster on who lives. It names the process: a node whose
-// new worker is up says nothing about a lease that the new one holds.
+// attest applies the cluster's list of live worker processes. The evidence refers to processes
+// rather than nodes, because the death of a node's old worker does not end a lease held by its new
+// worker.
 func (m *Member) attest(alive map[string]string) {
 	dead := func(h Holder) bool {
 		inc, known := alive[h.Node]
 		if fault.Off(fault.ReplicaAttestsProcess) {
-			return m.lived[h.Node] != "" && m.lived[h.Node] != inc // someone died there once
+			return m.lived[h.Node] != "" && m.lived[h.Node] != inc // some process on that node has died
 		}
 		return known && inc != h.Incarnation
 	}
@@ -184,7 +187,7 @@ func (m *Member) attest(alive map[string]string) {
 	}
 }
 
-// release ends the lease of who let go of it.
+// release ends the lease of a primary that has given it up.
 func (m *Member) release(p *peer, msg *Message) {
 	for i := range m.grants {
 		if m.grants[i].Holder == (Holder{p.node, p.inc}) {
@@ -195,7 +198,7 @@ func (m *Member) release(p *peer, msg *Message) {
 	m.released, m.bidAt, m.ctl = &r, 0, true
 }
 
-// waitOut is when every lease that this member granted is over.
+// waitOut returns the time at which all leases granted by this replica have expired.
 func (m *Member) waitOut() env.Boot {
 	var end env.Boot
 	for _, g := range m.grants {
@@ -206,7 +209,7 @@ func (m *Member) waitOut() env.Boot {
 	return end
 }
 
-// holders are who may hold a lease of this member, next among them.
+// holders returns the processes that may hold a lease from this replica, including next.
 func (m *Member) holders(next Holder) []Holder {
 	var hs []Holder
 	keep := m.grants[:0]
@@ -225,12 +228,12 @@ func (m *Member) holders(next Holder) []Holder {
 	return hs
 }
 
-// wake is when something is to be looked at again, as far as it is known now.
+// wake returns the next time at which a check is due, as far as is currently known.
 func (m *Member) wake() env.Boot {
 	if m.rec.UUID == "" {
 		return 0
 	}
-	// From the last tick on, not from now: else a busy member never has one.
+	// Count from the last tick rather than from now, or a busy replica would never get a tick.
 	next := max(m.now, m.ticked.Add(m.o.Beacon))
 	if m.term != nil {
 		if m.term.phase == reconciling {

@@ -21,15 +21,15 @@ func RollbackLineage(index uint64) string { return fmt.Sprint(rollbackPrefix, in
 // RolledBack reports whether a forced quorum began the lineage of c.
 func (c *Config) RolledBack() bool { return strings.HasPrefix(c.Lineage, rollbackPrefix) }
 
-// CompletedIn reports whether the history that a forced quorum discarded brought the replica on node in
-// sync, which c has out of sync. known is the configuration that this replica remembers.
+// CompletedIn reports whether the replica on node, which is out of sync in c, became in sync in the
+// history that a forced quorum discarded. known is the configuration stored by that replica.
 func (c *Config) CompletedIn(known *Config, node string) bool {
 	o := c.Other(node)
 	return o != nil && c.RolledBack() && known.Lineage != c.Lineage && known.InSync(node) && known.Epoch >= o.Since
 }
 
-// lineageAfter returns the lineage that this replica has once it has kept the promise s. A follower of
-// another lineage keeps its own until the primary has taken it out of the in-sync set. It therefore
+// lineageAfter returns this replica's lineage after it has persisted the promise s. A follower from
+// another lineage keeps its own until the primary has removed it from the in-sync set. It therefore
 // reports itself blank again, which makes even a primary of release 0.2.0 compare it in full.
 func (m *Member) lineageAfter(s *promise) string {
 	if s.from != nil && s.cfg.InSync(m.o.Node) && m.beginsLineage(&s.cfg) {

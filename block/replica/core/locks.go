@@ -2,54 +2,54 @@ package core
 
 import "github.com/blockhouse-san/blockhouse/internal/env"
 
-// task is an operation under way: an Op of the primary, a write that a replica took,
-// a range that is being copied. It is one struct for all because the path of a write
-// allocates nothing: tasks are used again (Member.free).
+// task is an operation in progress: an Op on the primary, a write received by a secondary, or a
+// range being copied. All of them share one struct so that tasks can be pooled (Member.free) and
+// the write path does not allocate.
 type task struct {
 	span
-	run func(*Member, *task) // when the range is its own
+	run func(*Member, *task) // called when the range lock is acquired
 
 	kind    Kind
 	flags   uint8
 	data    []byte
-	op      uint64 // Op.ID; 0: nobody waits for an Answer
-	seq     uint64 // of the question, or of the beacon that confirms a read
-	from    *peer  // who sent it, on a replica
+	op      uint64 // Op.ID, or 0 if no Answer is expected
+	seq     uint64 // of the request, or of the beacon that confirms a read
+	from    *peer  // sender, on a secondary
 	lsn     LSN
-	at      env.Boot // when it was sent to the members
+	at      env.Boot // when it was sent to the replicas
 	cold    int32    // extents that are not in the activity log yet
-	tries   uint8    // repairs of a read or a write so far
-	stale   bool     // another task has restored a part of its range, so what it has compared may have changed
-	nowhere bool     // a repair has found no member that can read a part of the range
+	tries   uint8    // number of repairs so far for this read or write
+	stale   bool     // another task restored part of the range, so the comparison may be outdated
+	nowhere bool     // a repair found no replica that can read some part of the range
 
-	sent, acks uint64 // members, a bit each
-	full       uint64 // members that have refused it, and have not failed
-	partial    uint64 // those of them that reported ErrPartialWrite; the others have no space
-	repeated   bool   // another task repeats it, and ends it
-	err        error  // of the own store, which has refused it
-	inStore    bool   // an Action of it is under way: its data are in use
-	answered   bool   // the client has its status, the range is free
-	over       bool   // everybody who got it has it
-	owned      bool   // the range is its own
-	dead       bool   // of a former term or stream: nothing more comes of it
+	sent, acks uint64 // bit sets of replicas
+	full       uint64 // replicas that refused the write without failing
+	partial    uint64 // subset of full that reported ErrPartialWrite; the rest are out of space
+	repeated   bool   // another task repeats the write and completes this one
+	err        error  // error with which the local store refused the write
+	inStore    bool   // an Action is in progress, so data is in use
+	answered   bool   // the client has its status and the range is unlocked
+	over       bool   // every replica that was sent the write has acknowledged it
+	owned      bool   // holds the range lock
+	dead       bool   // belongs to an earlier term or stream and is not continued
 	then       func(ok bool)
 }
 
-// span is a range of the range lock, and a node of the treap that holds them all by
-// offset. Whoever comes waits for those before it that overlap, if one of the two
-// writes: so overlapping writes happen in the order of their arrival on every member.
+// span is a locked or requested range, and a node of the treap that orders all spans by offset. A
+// new span waits for earlier overlapping spans if either of the two is exclusive. Overlapping
+// writes are therefore applied in arrival order on every replica.
 type span struct {
 	off, end    int64
-	max         int64 // highest end below this node
+	max         int64 // highest end in this subtree
 	left, right *task
 	prio        uint32
 	excl        bool
-	ahead       bool // it has overtaken those that waited (addAhead)
+	ahead       bool // was queued ahead of the waiting tasks (addAhead)
 	waits       int32
-	after       []*task // who waits for this one
+	after       []*task // tasks that wait for this one
 }
 
-// locks is the range lock of a volume: O(log n) and what overlaps.
+// locks is the range lock of a volume. An operation costs O(log n) plus the number of overlaps.
 type locks struct {
 	root *task
 	rnd  uint32
@@ -68,7 +68,7 @@ func (t *task) fix() {
 
 func (s *span) whole() Range { return Range{s.off, s.end - s.off} }
 
-// split cuts a tree into what begins before off, and the rest.
+// split divides a tree into the spans that start before off and the rest.
 func split(t *task, off int64) (l, r *task) {
 	switch {
 	case t == nil:
@@ -116,7 +116,8 @@ func insert(root, t *task) *task {
 	return root
 }
 
-// remove looks on both sides of equal offsets: several reads may share one.
+// remove deletes t from the tree. It searches both subtrees of a node with the same offset, because
+// several reads may share an offset.
 func remove(root, t *task) (*task, bool) {
 	if root == nil || root.max < t.end {
 		return root, false
@@ -151,14 +152,14 @@ func overlaps(n, t *task) {
 	}
 }
 
-// add queues t for its range and tells whether it has it at once.
+// add queues t for its range and reports whether it acquired the lock immediately.
 func (l *locks) add(t *task) bool {
 	overlaps(l.root, t)
 	return l.insert(t)
 }
 
-// addAhead queues t, a writer, behind those that hold a part of its range or were added in the same
-// way, and ahead of all others. It reports whether t has the range at once.
+// addAhead queues the writer t behind the tasks that hold part of its range or were also added by
+// addAhead, and ahead of all others. It reports whether t acquired the lock immediately.
 func (l *locks) addAhead(t *task) bool {
 	t.ahead = true
 	each(l.root, func(n *task) {
@@ -175,7 +176,7 @@ func (l *locks) addAhead(t *task) bool {
 }
 
 func (l *locks) insert(t *task) bool {
-	// A xorshift balances the tree as well as chance would.
+	// A deterministic xorshift balances the tree as well as real randomness would.
 	if l.rnd == 0 {
 		l.rnd = 2463534242
 	}
@@ -188,7 +189,7 @@ func (l *locks) insert(t *task) bool {
 	return t.waits == 0
 }
 
-// drop frees the range of t and gives those who have theirs now.
+// drop unlocks the range of t and appends to free the tasks that have now acquired their ranges.
 func (l *locks) drop(t *task, free []*task) []*task {
 	var found bool
 	if l.root, found = remove(l.root, t); !found {

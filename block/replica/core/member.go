@@ -9,37 +9,39 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Member is one member of a replicated volume. It is not safe for concurrent use: the
-// runner calls one method after the other, and after each (or after several) Ready.
-// now never goes backwards.
+// Member is one replica of a replicated volume. It is not safe for concurrent use. The runner calls
+// its methods sequentially, and calls Ready after one or more of them. The now argument must never
+// go backwards.
 //
-// Where to read on: record.go has the record and its changes, promote.go how a member
-// becomes the primary, write.go and read.go what it does then, replica.go what the
-// others do, lease.go who may serve until when, rejoin.go how a copy becomes good again.
+// The implementation is divided as follows: record.go handles changes to the volume record,
+// promote.go promotion, write.go and read.go I/O on the primary, replica.go the secondaries,
+// lease.go leases, and rejoin.go resync.
 type Member struct {
 	o    Options
 	now  env.Boot
-	out  [2]Ready // filled and handed out by turns
+	out  [2]Ready // filled and returned alternately
 	turn int
-	ctl  bool // control has something to look at
+	ctl  bool // control needs to run
 
 	rec      Config // newest record seen
-	inst     Config // the one that this member obeys; its epoch is promised
+	inst     Config // installed configuration, whose epoch is promised
 	promised uint64
 	lineage  string
-	named    bool   // Attest named this process
+	named    bool   // Attest has listed this process
 	current  bool   // the last Configure was as new as rec
 	format   uint32 // see UseFormat
 
-	// What the store holds.
-	broken   string // the store or the durable part failed: nothing but a new process helps
-	full     bool   // that is all: it is good again once the others went on without it, or had their time to
+	// State of the local data.
+	broken string // why the store or metadata failed; only a new process recovers
+	// full means that broken is temporary. It clears once the other replicas have continued without
+	// this one, or have had time to do so.
+	full     bool
 	fullAt   env.Boot
-	lossy    error // of a flush: what the store held may be gone, whatever it says later
-	unlogged error // of the activity log: it takes no extent any more
-	blank    bool  // the copy is empty and should not be
+	lossy    error // flush error; data may be lost even if later flushes succeed
+	unlogged error // activity log write error; no more extents can be added
+	blank    bool  // the replica is unexpectedly empty
 	suspect  bool  // see State
-	said     uint8 // flags that the others were told
+	said     uint8 // flags last sent to the peers
 	commit   LSN
 	act      activity
 	ring     ring
@@ -47,97 +49,97 @@ type Member struct {
 	maps     map[string]*dirty
 	ages     ages
 	repaired int64
-	judge    judge // of the comparison that runs
+	judge    judge // state of the running verification
 
-	// What is under way.
+	// Operations in progress.
 	jobs    []job
-	idle    []int32 // free places of jobs
-	writing int     // Actions that change the store
+	idle    []int32 // free slots in jobs
+	writing int     // number of Actions that modify the store
 	locks   locks
-	ripe    []*task // have their range, wait to run
+	ripe    []*task // tasks that hold their range lock and are ready to run
 	pool    []*task
 
-	peers  []*peer // sorted by when they were first heard of
-	prim   *peer   // whom this member obeys, while their stream lasts
+	peers  []*peer // in order of discovery
+	prim   *peer   // the primary that this replica follows, while its stream is open
 	shut   *promise
-	held   []Message // from prim, behind an Install
+	held   []Message // messages from prim that wait for an Install to complete
 	grants []grant
 
-	heard    env.Boot // the last sign of a primary
+	heard    env.Boot // when a primary was last seen
 	gone     bool     // the primary's process is dead (Attest)
-	released *Message // the primary let go
-	bidAt    env.Boot // no promotion is asked for before
+	released *Message // the primary's MsgRelease, if any
+	bidAt    env.Boot // earliest time to request promotion
 	spent    uint64   // highest epoch in which this process acted as the primary
 	ask      *ask
-	asked    uint64 // numbers requests
+	asked    uint64 // counter for request IDs
 
 	term    *term
 	lease   uint64
 	window  int64
-	again   env.Boot          // no handover is tried before, if the last one was not taken
-	handed  bool              // let go of the volume for another
-	lived   map[string]string // of the first Attest, for a rule that is off
-	stray   []Range           // copied by any resync, for a rule that is off
-	patient env.Boot          // nobody is late before
+	again   env.Boot          // earliest time to retry a handover that was not accepted
+	handed  bool              // this replica has handed the volume over
+	lived   map[string]string // argument of the first Attest; for mutation tests only
+	stray   []Range           // ranges copied by any resync; for mutation tests only
+	patient env.Boot          // no peer times out before this time
 	ticked  env.Boot
 }
 
-// peer is another member.
+// peer is another replica of the volume.
 type peer struct {
 	node, inc string
 	bit       uint64
 	up        bool
-	hello     bool // its status came
+	hello     bool // its status has been received
 	status    Message
-	fresh     bool // the status came since this copy told its own last
+	fresh     bool // the status arrived after this replica last announced its own
 
-	// Of the primary.
+	// The remaining fields are used by the primary.
 	mode    mode
 	since   env.Boot
-	failed  bool // was lost in this term
+	failed  bool // was dropped in this term
 	why     string
 	retry   env.Boot
-	granted uint64  // the last beacon that it answered
-	sync    *resync // is being made equal
-	barrier uint64  // writes up to it went out before the member counted
-	handed  bool    // maps and flush are under way or done
+	granted uint64  // last beacon that it acknowledged
+	sync    *resync // resync in progress, or nil
+	barrier uint64  // last write sent before the peer entered mode counted
+	handed  bool    // admit has started sending the dirty maps and the flush
 	ready   bool    // may be added to the in-sync set
 	done    int64
 	sent    int64
-	ages    uint64 // revision of the ages that it was told (age.go)
-	old     bool   // it came back with an older state
-	ageless bool   // it does not count its age
-	age     uint64 // that its process told with a grant
+	ages    uint64 // revision of the ages last sent to it (age.go)
+	old     bool   // it returned rolled back
+	ageless bool   // it does not track its age
+	age     uint64 // age that its process reported in a grant
 
-	repaired int64 // bytes that a comparison has replaced there
+	repaired int64 // bytes on the peer that a verification has replaced
 }
 
-// mode of a peer, as its primary sees it.
+// mode is the state of a peer from the primary's point of view.
 type mode uint8
 
 const (
-	away       mode = iota // gets nothing
+	away       mode = iota // receives nothing
 	installing             // is promising the epoch
-	following              // gets every write; nobody waits for its acks
-	counted                // is waited for, is not in the record yet
+	following              // receives every write, but its acks are not required
+	counted                // its acks are required, but it is not yet in the in-sync set
 	inSync
 )
 
-// job is an Action under way.
+// job is an Action in progress.
 type job struct {
 	gen    uint32
 	used   bool
 	writes bool
 	flush  bool
-	at     env.Boot // when it began, or later for what may take longer (stall.go)
+	at     env.Boot // start time, or a later time for slow Actions (stall.go)
 	t      *task
-	done   func(*Member, *task, Result) // for tasks: no closure for each write
+	done   func(*Member, *task, Result) // used for tasks, to avoid a closure per write
 	then   func(Result)
 }
 
-const self = 1 // own bit among the members
+const self = 1 // this replica's bit in a set of replicas
 
-// New makes a member from what it remembers. It does nothing before the first
+// New creates a replica from its stored metadata. The replica does nothing until the first
 // Configure.
 func New(o Options, d Durable, now env.Boot) *Member {
 	o = o.WithDefaults()
@@ -146,8 +148,8 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	m.act.init()
 	m.blank = d.Boot == "" && !o.New
 	m.ages.init(d, o.Node)
-	// Extents in the activity log may differ from the other copies, and nobody knows
-	// where in them: all of each is in doubt, and everybody absent lacks it.
+	// The extents in the activity log may differ from the other replicas at unknown offsets. Each
+	// extent is therefore entirely in doubt, and is marked dirty for every absent replica.
 	for _, id := range d.Active {
 		m.act.at[id] = &extent{id: id, durable: true}
 	}
@@ -171,8 +173,8 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	if fault.Off(fault.ReplicaRemembersGrants) {
 		m.grants, m.heard = nil, 0
 	}
-	// The machine lost its power, or may have, or a flush failed: what was never flushed may be
-	// gone, here only. An empty log says that nothing was (SAFETY §1.20).
+	// If the node may have lost power, or a flush failed, unflushed writes may be missing from this
+	// replica alone. An empty activity log shows that there were no such writes (SAFETY §1.20).
 	m.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !fault.Off(fault.ReplicaSuspects)
 	if !m.suspect && !m.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
@@ -181,14 +183,15 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	return m
 }
 
-// at begins an event.
+// at advances the clock at the start of an event.
 func (m *Member) at(now env.Boot) { m.now = max(m.now, now) }
 
-// Attest tells which worker process lives on each node, from the same state of the
-// cluster as the last Configure or a newer one, and is called after it. Every other
-// process of these nodes is dead, which ends the leases it held (SAFETY §1.15). A member
-// asks for no promotion before it was named here itself: else its own name in the
-// record could be younger than another member's knowledge of who lives.
+// Attest supplies the live worker process of each node. Call it after Configure, with data from the
+// same cluster state or a newer one. All other processes of these nodes are dead, which ends their
+// leases (SAFETY §1.15).
+//
+// A replica does not request promotion until Attest has listed its own process. Otherwise its
+// incarnation could appear in the record before another replica knows that it is alive.
 func (m *Member) Attest(alive map[string]string, now env.Boot) {
 	m.at(now)
 	m.named = m.named || alive[m.o.Node] == m.o.Incarnation
@@ -199,16 +202,17 @@ func (m *Member) Attest(alive map[string]string, now env.Boot) {
 	m.settle()
 }
 
-// FormatWithHoles is the cluster format since which members ask each other for their holes, and
-// report ErrPartialWrite as such. A member that does not know it answers as before.
+// FormatWithHoles is the first cluster format in which replicas query each other for holes and
+// report ErrPartialWrite as such. A replica that does not know this format responds as before.
 const FormatWithHoles = 3
 
-// UseFormat sets the cluster format in force. The member sends nothing that a later one has added.
+// UseFormat sets the active cluster format. The replica sends nothing that was added in a later
+// format.
 func (m *Member) UseFormat(format uint32) { m.format = format }
 
-// Connected tells that a stream to the worker process of a peer is open. An older one
-// to the same node has ended before: whatever was accepted from it is in the store or
-// dropped by then.
+// Connected reports that a stream to a peer's worker process has opened. Any older stream to the
+// same node must already be closed, and everything accepted from it is by then in the store or
+// discarded.
 func (m *Member) Connected(node, incarnation string, now env.Boot) {
 	m.at(now)
 	p := m.peer(node)
@@ -219,7 +223,7 @@ func (m *Member) Connected(node, incarnation string, now env.Boot) {
 	m.settle()
 }
 
-// Disconnected tells that the stream ended. What was sent and not answered is lost.
+// Disconnected reports that the stream to node has closed. Unacknowledged messages are lost.
 func (m *Member) Disconnected(node string, now env.Boot) {
 	m.at(now)
 	m.disconnected(m.peer(node))
@@ -233,8 +237,8 @@ func (m *Member) disconnected(p *peer) {
 	p.up, p.hello = false, false
 	m.lose(p, "its stream ended", 0)
 	if m.prim == p {
-		// What it sent and what did not reach the store by now must not land later, when the
-		// next stream has brought newer writes (SAFETY §1.10).
+		// Writes from this stream that have not yet reached the store must not be applied after
+		// newer writes from the next stream (SAFETY §1.10).
 		m.prim, m.held = nil, nil
 		if m.shut != nil && m.shut.from == p {
 			m.shut = nil
@@ -244,8 +248,8 @@ func (m *Member) disconnected(p *peer) {
 	m.ctl = true
 }
 
-// Receive takes a message from a peer. Its Data belong to core until the Done of the
-// Action that carries them.
+// Receive processes a message from a peer. Core owns msg.Data until Done is called for the Action
+// that carries the data.
 func (m *Member) Receive(node string, msg *Message, now env.Boot) {
 	m.at(now)
 	if p := m.peer(node); p.up {
@@ -282,10 +286,10 @@ func (m *Member) receive(p *peer, msg *Message) {
 		again := p.hello && p.status.Flags != msg.Flags
 		p.hello, p.fresh, p.status, m.ctl = true, true, *msg, true
 		if again {
-			m.greet(p) // it compares itself with this copy as it is now
+			m.greet(p) // so that the peer compares itself with this replica's current state
 		}
 	case MsgRefuse:
-		// Somebody has promised a newer epoch: the record says whose.
+		// The peer has promised a newer epoch. Read the record to find its primary.
 		if msg.Epoch > m.rec.Epoch {
 			m.ready().Refresh = true
 		}
@@ -297,8 +301,8 @@ func (m *Member) receive(p *peer, msg *Message) {
 	}
 }
 
-// Submit takes an operation. Its Answer comes with a later Ready, which may be the next.
-// now may be that of an earlier event, or 0: no Answer rests on it.
+// Submit starts an operation. Its Answer appears in the next or a later Ready. The time now may be
+// that of an earlier event, or 0, because no Answer depends on it.
 func (m *Member) Submit(op Op, now env.Boot) {
 	m.at(now)
 	if m.term == nil || m.term.phase != serving || !m.leased() {
@@ -332,7 +336,7 @@ func (m *Member) Submit(op Op, now env.Boot) {
 	m.settle()
 }
 
-// Done tells how an Action ended.
+// Done reports the result of an Action.
 func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	m.at(now)
 	i := int(uint32(id)) - 1
@@ -340,7 +344,7 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 		return
 	}
 	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !fault.Off(fault.ReplicaCountsSyncs) {
-		m.Unflushed(r.Err, now) // who waits for the Action would take it for one that failed alone
+		m.Unflushed(r.Err, now) // the callback would assume that only this Action failed
 	}
 	j := m.jobs[i]
 	m.jobs[i] = job{gen: j.gen + 1}
@@ -360,7 +364,7 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	m.settle()
 }
 
-// Tick lets time pass: at Ready.Wake, or earlier, or later with less availability.
+// Tick advances time. Call it at Ready.Wake or earlier. A late call only reduces availability.
 func (m *Member) Tick(now env.Boot) {
 	m.at(now)
 	m.ctl = true
@@ -368,16 +372,16 @@ func (m *Member) Tick(now env.Boot) {
 	m.settle()
 }
 
-// SetResync limits what copying to members outside the in-sync set may take: bytes in
-// flight at once (at least one ChunkSize). The runner lowers it while the foreground
-// suffers; 0 stops the copying.
+// SetResync limits the bytes in flight for the resync of replicas outside the in-sync set. A
+// nonzero window allows at least one ChunkSize, and 0 pauses the resync. The runner lowers the
+// limit while there is foreground load.
 func (m *Member) SetResync(window int64, now env.Boot) {
 	m.at(now)
 	m.window, m.ctl = window, true
 	m.settle()
 }
 
-// settle lets everything run that an event made possible.
+// settle runs all work that an event has unblocked.
 func (m *Member) settle() {
 	for {
 		for i := 0; i < len(m.ripe); i++ {
@@ -396,10 +400,11 @@ func (m *Member) settle() {
 	}
 }
 
-// control is whatever is not in the path of an operation.
+// control runs all work that is not on the I/O path.
 func (m *Member) control() {
 	if m.full && m.term == nil && !m.stalls() && (!m.rec.InSync(m.o.Node) || m.lossy == nil && m.now >= m.fullAt.Add(pause)) {
-		// What it lacks is in the others' maps, or was never acknowledged, or is in its log.
+		// Any write that this replica is missing is in the peers' dirty maps, was never
+		// acknowledged, or is in its own activity log.
 		if m.lossy != nil {
 			m.doubtLog(m.inst.Size)
 			m.suspect = true
@@ -419,7 +424,7 @@ func (m *Member) control() {
 	m.register()
 }
 
-// Ready is what is to be done.
+// Ready returns the pending work.
 func (m *Member) Ready() Ready {
 	r := m.out[m.turn]
 	r.Wake = m.wake()
@@ -433,7 +438,8 @@ func (m *Member) Ready() Ready {
 
 func (m *Member) ready() *Ready { return &m.out[m.turn] }
 
-// Valid tells whether a status of this lease incarnation may be sent now (SAFETY §1.2).
+// Valid reports whether a command status may be sent now under the given lease incarnation (SAFETY
+// §1.2).
 func (m *Member) Valid(lease uint64, now env.Boot) bool {
 	return m.term != nil && m.term.phase >= serving && lease == m.lease && now < m.term.lease
 }
@@ -449,7 +455,7 @@ func (m *Member) send(p *peer, msg Message) {
 	}
 }
 
-// begin takes a place for an Action and hands it to the runner.
+// begin allocates a job slot for an Action and queues the Action for the runner.
 func (m *Member) begin(a Action, j job) {
 	var i int
 	if n := len(m.idle); n > 0 {
@@ -461,7 +467,7 @@ func (m *Member) begin(a Action, j job) {
 	}
 	j.gen, j.used, j.at = m.jobs[i].gen, true, max(j.at, m.now)
 	if a.Kind == Grow {
-		j.at = never // it takes as long as it takes
+		j.at = never // no timeout
 	}
 	j.writes, j.flush = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap, a.Kind == Flush
 	if j.writes {
@@ -474,7 +480,7 @@ func (m *Member) begin(a Action, j job) {
 
 func (m *Member) do(a Action, then func(Result)) { m.begin(a, job{then: then}) }
 
-// doTask runs an Action of a task, whose data are in use until it is done.
+// doTask runs an Action for a task. The task's data is in use until the Action is done.
 func (m *Member) doTask(a Action, t *task, done func(*Member, *task, Result)) {
 	t.inStore = true
 	m.begin(a, job{t: t, done: done})
@@ -494,7 +500,7 @@ func (m *Member) task() *task {
 	return &task{}
 }
 
-// free gives a task back that nothing points to any more.
+// free returns a task to the pool. No references to it may remain.
 func (m *Member) free(t *task) {
 	after := t.after[:0]
 	*t = task{span: span{after: after}}
@@ -518,8 +524,8 @@ func (m *Member) answer(t *task, err error) {
 	}
 }
 
-// abandon ends everything that has not reached the store. What has is waited for where
-// it matters (keepPromise), and its Op is answered when its data are free.
+// abandon cancels all tasks. Actions that have already reached the store are awaited where it
+// matters (keepPromise), and their Ops are answered once their buffers are no longer in use.
 func (m *Member) abandon() {
 	end := func(t *task) {
 		t.dead = true
@@ -546,20 +552,20 @@ func (m *Member) abandon() {
 	}
 }
 
-// standAside gives the volume to another replica. The own one is good again once the others have
-// continued without it.
+// standAside gives the volume up to another replica. This replica becomes usable again once the
+// others have continued without it.
 func (m *Member) standAside(why string) {
 	m.broken, m.full, m.fullAt, m.ctl = why, true, m.now, true
 }
 
-// fail gives the own copy up: a store that failed a write or a flush once proves
-// nothing with what it says later.
+// fail marks this replica as failed. Once a store has failed a write or a flush, its later
+// successes cannot be trusted.
 func (m *Member) fail(what string, err error) {
 	if m.broken == "" || m.full && !noSpace(err) {
 		m.broken, m.full, m.fullAt = fmt.Sprintf("%s: %v", what, err), noSpace(err), m.now
 		if m.term == nil && m.prim != nil {
-			// The primary has to do without this copy from now on, also if it asks for nothing: the
-			// next process of this node knows nothing of it.
+			// Notify the primary now, even if it has no request outstanding. It must drop this
+			// replica, because the next process on this node will not know about the failure.
 			m.send(m.prim, Message{Type: MsgInstalled, Epoch: m.inst.Epoch, Err: m.broken})
 		}
 	}
@@ -577,7 +583,7 @@ func (m *Member) peer(node string) *peer {
 	return p
 }
 
-// bits are those of some members.
+// bits returns the bit set for the given replicas.
 func (m *Member) bits(nodes []string) uint64 {
 	var b uint64
 	for _, n := range nodes {

@@ -9,73 +9,74 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// How a member becomes the primary. The compare-and-set in the record decides who; that
-// the one who won may serve follows from what it does afterwards: it promises, every
-// other in-sync member promises, whatever may differ between them is made equal, and
-// every lease that this member granted is over. As the old primary needs a lease of each
-// member, it has stopped by then, whatever it knows (SAFETY §1.13).
+// This file implements promotion. A compare-and-set on the volume record selects the primary. The
+// winner may serve only after it has promised the epoch, every other in-sync replica has promised
+// it, all possible differences between them are reconciled, and every lease that the winner granted
+// has expired. Because the old primary needs a lease from each replica, it has stopped by then,
+// even if it does not know about the promotion (SAFETY §1.13).
 //
-// The same way is gone by a new process of the same node, and by a primary whose lease
-// ended: nobody acts under an epoch in which another process acted, or in which it has
+// A new process on the same node, and a primary whose lease expired, go through the same steps. A
+// process never acts under an epoch in which another process has acted, or in which it has already
 // stopped once (SAFETY §1.12).
 
-// turn is by how much later each next in-sync member asks for promotion: the first one
-// usually has it by then.
+// turn staggers the promotion requests of successive in-sync replicas. The first replica has
+// usually won before the next one tries.
 const turn = 300 * time.Millisecond
 
-// phase of a term.
+// phase is the stage that a term has reached.
 type phase uint8
 
 const (
-	promising   phase = iota // older I/O drains, the epoch becomes durable
-	connecting               // the other in-sync members promise it, too
-	reconciling              // what may differ becomes equal; grants are waited out
+	promising   phase = iota // older I/O drains and the epoch is persisted
+	connecting               // the other in-sync replicas promise the epoch
+	reconciling              // differences are reconciled and earlier grants expire
 	serving
-	handing // takes nothing new; the wanted primary is next
+	handing // accepts no new requests before handing over to the preferred primary
 )
 
-// term is a time as the primary: from the record that says so to its end.
+// term is one period as the primary. It starts when the record names this process.
 type term struct {
 	phase     phase
 	began     env.Boot
 	since     uint64 // its first epoch
-	resumed   bool   // everybody lost power: the best copy goes on
-	asItIs    bool   // its store fails, and no other copy was better when it began
-	yields    bool   // the own store failed something that others have done
-	eff       uint64 // members that are waited for (relate)
-	installed uint64 // members that have promised the record's epoch
+	resumed   bool   // all replicas lost power, and the best one continues
+	asItIs    bool   // the store is failing, but no replica was better when the term began
+	yields    bool   // the local store failed an operation that succeeded on other replicas
+	eff       uint64 // effective set: replicas whose acks are required (see relate)
+	installed uint64 // replicas that have promised the record's epoch
 	doubts    []Range
 
-	// Writes that some member may lack, by LSN: win[head] has N first.
+	// win holds the writes that some replica may be missing, in LSN order. The LSN.N of win[head]
+	// is first.
 	win   []*task
 	head  int
 	first uint64
-	n     uint64 // of the last one
+	n     uint64 // LSN.N of the last write
 
-	crowded bool // some member has refused a write
+	crowded bool // some replica has refused a write
 
 	flushes []*task
-	reads   []*task // read, to be confirmed
+	reads   []*task // completed reads that await confirmation
 	asks    []question
 
-	beacon uint64   // of the last beacon
-	sent   env.Boot // when
-	least  uint64   // the latest beacon that everybody answered
+	beacon uint64   // sequence number of the last beacon
+	sent   env.Boot // when the last beacon was sent
+	least  uint64   // latest beacon that all replicas acknowledged
 	lease  env.Boot
 
-	grown     int64  // the stores of sized have this size
-	sized     uint64 // members
+	grown     int64  // size reached by the stores of the replicas in sized
+	sized     uint64 // bit set of replicas
 	growing   bool
 	retryGrow env.Boot
 	handed    env.Boot
 }
 
-// consider asks for promotion when this member may and should be the primary.
+// consider requests promotion if this replica may and should become the primary.
 func (m *Member) consider() {
 	if m.term != nil || m.ask != nil || m.shut != nil || !m.named || m.blank || !m.rec.InSync(m.o.Node) {
 		return
 	}
-	// The last copy goes on as it is.
+	// The only in-sync replica continues regardless of its condition.
 	doubtful := !m.alone() && (m.suspect || m.broken != "")
 	if doubtful && m.broken != "" && !m.best() {
 		return
@@ -92,7 +93,7 @@ func (m *Member) consider() {
 	c.Epoch++
 	switch {
 	case doubtful:
-		// Another one may have come to the same idea before: it has its time like any.
+		// Another replica may have promoted itself first. It gets the same timeout as any primary.
 		if !m.best() || !mine && m.now < m.due() {
 			return
 		}
@@ -117,8 +118,8 @@ func (m *Member) consider() {
 	m.cas(c, true)
 }
 
-// due is when this member may ask for the place of a silent primary. One whose process
-// is dead need not be waited for; the others have their turn all the same.
+// due returns when this replica may request to replace an unresponsive primary. There is no grace
+// period if the primary's process is dead, but the candidates are still staggered.
 func (m *Member) due() env.Boot {
 	rank := 0
 	for _, n := range m.rec.ISR {
@@ -139,7 +140,7 @@ func (m *Member) due() env.Boot {
 	return m.heard.Add(m.grace() + d)
 }
 
-// take begins a term: the record names this process.
+// take starts a term after the record has named this process as the primary.
 func (m *Member) take() {
 	m.abandon()
 	m.prim, m.held, m.handed = nil, nil, false
@@ -153,11 +154,11 @@ func (m *Member) take() {
 	m.ctl = true
 }
 
-// stop ends the term: another is the primary, or nobody for now.
+// stop ends the term. Another replica may or may not have become the primary.
 func (m *Member) stop() {
 	tm := m.term
-	// What is on its way to a member outside the in-sync set may never get there. The next term
-	// may be this member's, too, and would only look at those that are in it.
+	// Writes in flight to a replica outside the in-sync set may never arrive, so mark them dirty.
+	// This replica may also lead the next term, which reconciles only the in-sync replicas.
 	for _, t := range tm.win[tm.head:] {
 		m.missed(t, t.acks)
 	}
@@ -173,13 +174,13 @@ func (m *Member) stop() {
 		m.ready().Reset = true
 	}
 	if m.ask != nil && !m.ask.bid {
-		m.ask = nil // what it comes to is in the record
+		m.ask = nil // the record will show its outcome
 	}
 	m.heard = m.now
 	m.ctl = true
 }
 
-// lead takes the next steps of the term.
+// lead advances the term.
 func (m *Member) lead() {
 	tm := m.term
 	if tm.phase >= serving && !m.leased() {
@@ -217,7 +218,7 @@ func (m *Member) lead() {
 	m.propose()
 }
 
-// connect has each member that should have the epoch promise it.
+// connect installs the epoch on each connected in-sync replica that does not have it yet.
 func (m *Member) connect() {
 	tm := m.term
 	if tm.phase < connecting || tm.phase >= serving {
@@ -233,11 +234,11 @@ func (m *Member) connect() {
 
 func (m *Member) install(p *peer, flags uint8) {
 	c := m.rec.Clone()
-	p.ages = 0 // also of a new stream, and of members in another order: it hears all of them
+	p.ages = 0 // resend all ages, because the stream may be new or the replica order different
 	m.send(p, Message{Type: MsgInstall, Epoch: c.Epoch, Flags: flags, Config: &c, Ranges: m.news(p)})
 }
 
-// installed: a member has promised the epoch.
+// installed handles a replica's confirmation that it has promised the epoch.
 func (m *Member) installed(p *peer, msg *Message) {
 	tm := m.term
 	if tm == nil || msg.Epoch != m.rec.Epoch || p.mode == away {
@@ -255,8 +256,8 @@ func (m *Member) installed(p *peer, msg *Message) {
 			m.follow(p, msg)
 			return
 		}
-		// A copy that lost acknowledged writes, or is empty, is no member of the in-sync
-		// set, whatever the record says: it comes back as one that was away.
+		// A replica that is empty or has lost acknowledged writes is not in sync, regardless of the
+		// record. It is dropped and rejoins like an absent replica.
 		if msg.Flags&flagBlank != 0 || msg.Flags&flagSuspect != 0 && !tm.resumed {
 			why := "it lost power, or failed a flush, with writes that were not flushed"
 			if p.old {
@@ -272,8 +273,8 @@ func (m *Member) installed(p *peer, msg *Message) {
 	m.recheck()
 }
 
-// reconcile makes equal what may differ between the in-sync members, before the first
-// read: a write that was never acknowledged is then on all of them or on none.
+// reconcile starts to resolve all possible differences between the in-sync replicas before the
+// first read. Afterwards, an unacknowledged write is either on all of them or on none.
 func (m *Member) reconcile() {
 	tm := m.term
 	tm.doubts = union(append(tm.doubts, m.open()...))
@@ -285,7 +286,7 @@ func (m *Member) reconcile() {
 	}
 }
 
-// serve begins to, when nothing is left to be done or to be waited for.
+// serve starts serving once reconciliation is complete and there is nothing left to wait for.
 func (m *Member) serve() {
 	tm := m.term
 	equal := true
@@ -328,11 +329,12 @@ func (m *Member) serve() {
 	m.ctl = true
 }
 
-// stepDown gives the volume to another member when the own copy is no longer good. The
-// last copy goes on as it is: its user gets the store's errors.
+// stepDown gives the volume up to another replica after the local one has failed, and reports
+// whether it did so. The last replica continues to serve and returns the store's errors to the
+// client.
 func (m *Member) stepDown() bool {
 	if m.last() && !m.term.yields {
-		return false // also while another one is being counted in: it is next, if it comes to that
+		return false // even while another replica is joining; it can take over once it is in sync
 	}
 	for _, p := range m.peers {
 		if p.mode == inSync {
@@ -343,8 +345,9 @@ func (m *Member) stepDown() bool {
 	return true
 }
 
-// handover lets the wanted primary have the volume: this one ends what runs, takes
-// nothing new and says so. The other need not wait for leases then.
+// handover transfers the volume to the preferred primary. This replica stops accepting requests,
+// completes those in progress, and sends a release. The new primary then does not have to wait for
+// leases to expire.
 func (m *Member) handover() {
 	tm := m.term
 	to := m.rec.Preferred
@@ -352,7 +355,7 @@ func (m *Member) handover() {
 		if to == "" || to == m.o.Node || !m.rec.InSync(to) || m.peer(to).mode != inSync || m.ask != nil || m.now < m.again {
 			return
 		}
-		// Who does not take it is not asked again at once: each try resets the sessions.
+		// Do not retry a declined handover immediately, because each attempt resets the sessions.
 		tm.phase, m.again = handing, m.now.Add(time.Minute)
 		tm.handed = m.now
 		m.sendBeacon()
@@ -362,7 +365,7 @@ func (m *Member) handover() {
 		m.stop()
 		m.handed, m.bidAt = true, m.now.Add(m.o.TTL)
 	} else if m.now >= tm.handed.Add(m.o.TTL) || p.mode != inSync {
-		tm.phase = serving // it was not to be; sessions stay
+		tm.phase = serving // abort the handover and keep the sessions
 	}
 }
 
@@ -405,7 +408,7 @@ func (m *Member) role() (Role, string) {
 	return Standby, ""
 }
 
-// State tells about the member.
+// State returns the status of the replica.
 func (m *Member) State() State {
 	s := State{Epoch: m.rec.Epoch, Lease: m.lease, Suspect: m.suspect || m.lossy != nil, Blank: m.blank,
 		Partial: m.inst.UUID != "" && !m.inst.InSync(m.o.Node), Failed: m.broken != "" && !m.full, Repaired: m.repaired}

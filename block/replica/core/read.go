@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// The primary's reads come from its own store, once no write overlaps. That the lease
-// held *after* the data were read is what makes them current (SAFETY §1.16).
+// The primary reads from its local store once no write overlaps the range. The data is known to be
+// current because the lease is checked after the read (SAFETY §1.16).
 
-// read: no write overlaps.
+// read submits a read once no write overlaps it.
 func (m *Member) read(t *task) {
 	m.doTask(Action{Kind: Read, Off: t.off, Len: t.end - t.off, Data: t.data}, t, (*Member).didRead)
 }
@@ -35,8 +35,8 @@ func (m *Member) didRead(t *task, r Result) {
 		m.free(t)
 		return
 	}
-	// Only an answer to a question that is asked from now on counts. One beacon at a time
-	// serves all the reads that came meanwhile.
+	// Only a beacon sent after this point can confirm the read. One beacon is outstanding at a
+	// time, and the next one confirms all reads that completed in the meantime.
 	t.seq = tm.beacon + 1
 	tm.reads = append(tm.reads, t)
 	if tm.least == tm.beacon {
@@ -44,11 +44,12 @@ func (m *Member) didRead(t *task, r Result) {
 	}
 }
 
-// readRepairs is how often a read is repeated after a repair.
+// readRepairs is the maximum number of times that a read is retried after a repair.
 const readRepairs = 2
 
-// readFailed repairs the range, whatever the error is (SAFETY §1.36). If the own store still cannot
-// read what another member can, that member takes over, and the host repeats the read there.
+// readFailed repairs the range, regardless of the error (SAFETY §1.36). If the local store still
+// cannot read data that another replica can, that replica takes over and the host retries the read
+// there.
 func (m *Member) readFailed(t *task, err error) {
 	switch {
 	case t.nowhere, fault.Off(fault.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
@@ -64,7 +65,7 @@ func (m *Member) readFailed(t *task, err error) {
 	m.free(t)
 }
 
-// confirm answers the reads that everybody has confirmed.
+// confirm completes the reads that all replicas have confirmed.
 func (m *Member) confirm() {
 	tm := m.term
 	if tm == nil || len(tm.reads) == 0 || tm.phase < serving || !m.leased() {
@@ -88,10 +89,9 @@ func (m *Member) confirm() {
 	}
 }
 
-// repair has what a read could not read fetched from another in-sync member and written
-// anew (sums), and reads again. That is a write to whoever else wants the range, so the read
-// itself asks for it as a writer: it is among the locks all the time, where the end of a
-// term finds and answers it.
+// repair fetches the unreadable data from another in-sync replica, rewrites it (see sums), and
+// retries the read. The repair is a write, so the read's own task locks the range exclusively. The
+// task stays in the range lock throughout, where abandon finds and answers it if the term ends.
 func (m *Member) repair(t *task) {
 	off, end := t.off, t.end
 	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.rec.Size), true
@@ -105,10 +105,10 @@ func (m *Member) repair(t *task) {
 	m.lock(t)
 }
 
-// fetch brings a part of the range of t, which it holds, from the first member from index
-// i on that can read it. It is durable before it counts: else a loss of power brings the
-// damage back, where nobody looks for it. If the term ends meanwhile, then is not called
-// and the Op of t is answered.
+// fetch restores x, a part of the range locked by t, from the first peer at index i or later that
+// can read it. The repair is durable before it counts, because otherwise a power loss could bring
+// the damage back in a range that is not checked again. If the term ends in the meantime, then is
+// not called and the Op of t is answered.
 func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 	for ; i < len(m.peers); i++ {
 		if p := m.peers[i]; p.mode == inSync {
@@ -128,9 +128,9 @@ func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 	then(false)
 }
 
-// restore writes what another member has for a part of the range of t to the own store. As
-// with any write the activity log has the extent before: a loss of power halfway brings the
-// damage back, perhaps in a form that no longer shows, and this copy has to be compared there.
+// restore writes another replica's data for x, a part of the range of t, to the local store. As for
+// any write, the extent enters the activity log first. A power loss during the write can bring the
+// damage back, possibly in an undetectable form, so the range must then be compared.
 func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 	if fault.Off(fault.ReplicaMendsDurably) {
 		m.overwrite(t, x, data, 0, then, func() {})
@@ -158,7 +158,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 	}
 }
 
-// overwrite is the write of restore. When the store is done with it ended is called, also if t
+// overwrite performs the write for restore. It calls ended when the store has finished, even if t
 // is dead by then.
 func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func(ok bool), ended func()) {
 	m.doTask(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
@@ -178,8 +178,9 @@ func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func
 	})
 }
 
-// restored has a range compared again that t has fetched during the reconciliation. The members may
-// still differ then, so a member that was equal to the own replica may no longer be.
+// restored schedules another comparison of a range that t fetched during reconciliation. The
+// replicas may still differ in that phase, so a peer that matched the local replica may no longer
+// match.
 func (m *Member) restored(t *task, x Range) {
 	if m.term.phase >= serving {
 		return

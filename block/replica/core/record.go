@@ -8,25 +8,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// The record and its changes. A member believes a configuration when it is committed:
-// from the record, from a CAS of its own that was answered, or from the primary that
-// installs it.
+// This file handles the volume record and changes to it. A replica accepts a configuration only
+// when it is committed. It learns this from the record, from the response to its own CAS, or from
+// the primary that installs the configuration.
 
-// retryCAS is when a CAS without an answer is sent again. It is the same one: epoch and
-// request make it harmless twice.
+// retryCAS is the delay before a CAS without a response is sent again. The epoch and the request ID
+// make the retry idempotent.
 const retryCAS = 200 * time.Millisecond
 
-// ask is a CAS under way.
+// ask is a CAS in progress.
 type ask struct {
 	CAS
-	bid     bool // asks for promotion: whoever asks can also stop asking
+	bid     bool // a promotion request, which the replica may abandon
 	at      env.Boot
 	unknown bool
 }
 
-// Configure hands in the record of the volume: at start, at every change, and after a
-// Refresh one that is at least as new as the moment of asking. Level-triggered: any
-// number of times; an older one than was seen is ignored.
+// Configure supplies the volume record. Call it at startup, after every change, and after a Refresh
+// with a record at least as new as that request. It is level-triggered and may be called any number
+// of times. A record older than one already seen is ignored.
 func (m *Member) Configure(cfg Config, now env.Boot) {
 	m.at(now)
 	m.current = cfg.Epoch >= m.rec.Epoch
@@ -42,7 +42,7 @@ func (m *Member) learn(c Config) {
 	m.rec = c.Clone()
 	m.ctl = true
 	m.chosen(&old)
-	m.bits(m.rec.Members()) // everybody has one from now on
+	m.bits(m.rec.Members()) // assigns a bit to every replica
 	if m.ask != nil && c.Epoch > m.ask.Epoch {
 		m.ask = nil
 	}
@@ -53,9 +53,9 @@ func (m *Member) learn(c Config) {
 		}
 	}
 	if c.Primary != m.o.Node {
-		m.again = 0 // who took the volume may be asked again when it is back here
+		m.again = 0 // the last handover succeeded, so the next one need not wait
 		if m.handed {
-			m.handed, m.bidAt = false, 0 // and may lose it at once
+			m.handed, m.bidAt = false, 0 // the new primary may fail right away
 		}
 	}
 	m.released = nil
@@ -77,8 +77,8 @@ func (m *Member) cas(c Config, bid bool) {
 	}
 }
 
-// Answered tells what became of a CAS. After Refused the runner reads the record
-// (linearizable) and calls Configure; so it does after Unknown, when it can.
+// Answered reports the outcome of a CAS. After Refused, the runner does a linearizable read of the
+// record and calls Configure. It does the same after Unknown, as soon as it can.
 func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 	m.at(now)
 	a := m.ask
@@ -89,13 +89,15 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 	case o == Committed:
 		m.learn(a.Config)
 	case a.bid:
-		// It may be committed yet: then the record names this process, and learn begins.
-		// Until then this member is one of many and grants leases again (SAFETY §1.14).
+		// The request may still be committed. The record then names this process, and the term
+		// starts after learn. Until then this replica is a secondary and grants leases again
+		// (SAFETY §1.14).
 		m.ask, m.bidAt = nil, m.now.Add(2*retryCAS)
 		m.ready().Refresh = true
 	default:
-		// In doubt, also when refused: the record that refused it may be its own doing. Both
-		// configurations count until a record beyond this epoch is seen (SAFETY §1.8).
+		// The outcome is in doubt even after a refusal, because this same request may have produced
+		// the conflicting record. Both configurations apply until a later epoch is seen (SAFETY
+		// §1.8).
 		a.unknown, a.at = true, m.now
 		m.ready().Refresh = true
 		if fault.Off(fault.ReplicaCountsDoubt) {
@@ -111,7 +113,7 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 	m.settle()
 }
 
-// propose asks for the next change that the primary needs.
+// propose requests the next change of the record that the primary needs.
 func (m *Member) propose() {
 	if m.ask != nil {
 		if m.ask.unknown && m.now >= m.ask.at.Add(retryCAS) {
@@ -154,9 +156,10 @@ func (m *Member) propose() {
 	}
 }
 
-// relate computes who is waited for: the in-sync set, the other side of a CAS in
-// doubt, and who is being counted in (SAFETY §1.8). The lease follows, and what was
-// waiting for somebody who is no longer in it goes on.
+// relate computes the effective set, whose acks are required. It is the union of the in-sync set,
+// the in-sync set of a pending CAS, and the replicas that are joining (SAFETY §1.8). It then
+// updates the lease and resumes the operations that were waiting for a replica that has left the
+// set.
 func (m *Member) relate() {
 	tm := m.term
 	eff := m.bits(m.rec.ISR)
@@ -176,12 +179,11 @@ func (m *Member) relate() {
 	m.recheck()
 }
 
-// adopt goes on as the primary under a newer record: its own change, or one that an
-// operator made.
+// adopt continues the term under a newer record, which this primary or an operator has written.
 func (m *Member) adopt() {
 	tm := m.term
 	if tm.phase == promising {
-		m.shut = &promise{cfg: m.rec.Clone()} // begins anew, with this one
+		m.shut = &promise{cfg: m.rec.Clone()} // restart the promise with the new record
 		m.spent = m.rec.Epoch
 		m.relate()
 		return
@@ -194,7 +196,8 @@ func (m *Member) adopt() {
 			p.mode, p.sync = inSync, nil
 			m.settled(p)
 		case in && tm.phase >= serving && p.mode != inSync:
-			// Counted in by a change whose answer was long in coming, and lost since.
+			// The replica was added by a CAS whose response was delayed, and has been dropped
+			// since.
 			m.lose(p, "it was lost while it was counted in", 0)
 			p.failed = true
 		case !in && p.mode == inSync:
@@ -202,7 +205,7 @@ func (m *Member) adopt() {
 		case !in && m.rec.Other(p.node) == nil:
 			m.lose(p, "it is no member", 0)
 		case !in && p.sync != nil && p.sync.work.since != m.rec.Other(p.node).Since:
-			m.lose(p, "it was removed and is a new copy", 0) // what the old one had got says nothing
+			m.lose(p, "it was removed and is a new copy", 0) // the old replica's resync progress does not apply
 		}
 		if !m.rec.InSync(p.node) {
 			p.failed = false

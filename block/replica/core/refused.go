@@ -6,8 +6,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// A store may refuse a write without having failed: it has no space, or it cannot read the rest of
-// a block that the write changes only in part. The primary decides when all members have answered.
+// A backing store may refuse a write without having failed. Either it is out of space, or it cannot
+// read the rest of a block that the write only partly covers. The primary decides what to do once
+// all replicas have responded.
 
 func noSpace(err error) bool { return errors.Is(err, ErrNoSpace) }
 
@@ -17,7 +18,7 @@ func partial(err error) bool {
 
 func refused(err error) bool { return noSpace(err) || partial(err) }
 
-// refusedBy notes that a member has refused a write.
+// refusedBy records that a replica has refused a write.
 func (m *Member) refusedBy(member uint64, t *task, partial bool) {
 	if t.full |= member; partial {
 		t.partial |= member
@@ -25,8 +26,8 @@ func (m *Member) refusedBy(member uint64, t *task, partial bool) {
 	m.progress(t)
 }
 
-// leaveToResync notes that a member which is being brought up to date has refused a write. Its
-// resync goes on, because only that frees its space or repairs its block.
+// leaveToResync records that a replica that is being resynced has refused a write. Its resync
+// continues, because only the resync can free its space or repair its block.
 func (m *Member) leaveToResync(p *peer, t *task) {
 	t.sent &^= p.bit
 	p.sync.work.mark(t.off, t.end)
@@ -35,9 +36,9 @@ func (m *Member) leaveToResync(p *peer, t *task) {
 	m.advance()
 }
 
-// crowded decides about writes that some member has refused. A partial write is repeated once.
-// After that, a member's replica is no longer good if other members have the write. If none has it,
-// the write fails: no replica is worse than the others, so dropping one would not help.
+// crowded handles writes that some replica has refused. A partial write is retried once. After
+// that, a replica that refused the write is dropped if other replicas have it. If no replica has
+// it, the write fails. No replica is then worse than the others, so dropping one would not help.
 func (m *Member) crowded() {
 	tm := m.term
 	tm.crowded = false
@@ -48,13 +49,13 @@ func (m *Member) crowded() {
 		}
 		full := t.full
 		t.full = 0
-		tm.crowded, m.ctl = true, true // the window changes: it is looked at anew
+		tm.crowded, m.ctl = true, true // the window changes, so scan it again
 		if t.partial&full != 0 && t.tries == 0 {
 			m.repeat(t)
 			return
 		}
 		if t.acks&m.bits(m.rec.ISR) == 0 {
-			m.tooFull(t) // who is only being counted in could not take over
+			m.tooFull(t) // a replica that is still joining could not take over
 			return
 		}
 		if full&self != 0 {
@@ -64,7 +65,7 @@ func (m *Member) crowded() {
 				m.standAside("its store failed a write: " + t.err.Error())
 			}
 			tm.yields = true
-			return // another one has it: stepDown
+			return // another replica has the write; see stepDown
 		}
 		for _, p := range m.peers {
 			switch {
@@ -78,12 +79,12 @@ func (m *Member) crowded() {
 	}
 }
 
-// tooFull ends a write that every replica has refused. Each may have a part of it, and a range
-// that is not written must be the same on all of them.
+// tooFull fails a write that every replica has refused. Each replica may have applied a part of it,
+// so the range is first made equal on all of them.
 func (m *Member) tooFull(t *task) {
 	t.at = m.now
 	for _, d := range m.maps {
-		d.mark(t.off, t.end) // also of who is being brought up to date
+		d.mark(t.off, t.end) // including replicas that are being resynced
 	}
 	for _, p := range m.peers {
 		if p.mode == inSync || p.mode == counted {
@@ -91,7 +92,7 @@ func (m *Member) tooFull(t *task) {
 		}
 	}
 	parts := []Range{t.whole()}
-	if t.partial != 0 { // an unreadable block at either end must not keep the rest from being compared
+	if t.partial != 0 { // an unreadable block at either end must not prevent comparing the rest
 		ends := endsOf(t)
 		parts = append(subtract(parts, ends), ends...)
 	}
@@ -125,10 +126,10 @@ func endsOf(t *task) []Range {
 	return []Range{{t.off, second - t.off}, {last, t.end - last}}
 }
 
-// repeat repairs the first and the last block of a write on every member that counts, and then
-// writes again (SAFETY §1.37). No operation that waits for the range runs in between, because some
-// members have the write and others do not. t stays in the window, so that the range is in doubt
-// until the second write has taken its place there.
+// repeat repairs the first and last block of a write on every replica in the effective set, and
+// then retries the write (SAFETY §1.37). No operation that waits for the range runs in between,
+// because only some replicas have the write. t stays in the window, so that the range remains in
+// doubt until the second write has replaced it there.
 func (m *Member) repeat(t *task) {
 	for _, d := range m.maps {
 		d.mark(t.off, t.end)
@@ -140,7 +141,7 @@ func (m *Member) repeat(t *task) {
 			again := m.handOn(blocks, t.off, t.end)
 			again.kind, again.flags, again.data, again.tries = t.kind, t.flags, t.data, 1
 			again.run = func(m *Member, again *task) {
-				if m.write(again); again.sent != 0 { // or it waits for the activity log
+				if m.write(again); again.sent != 0 { // otherwise it is waiting for the activity log
 					t.repeated, t.answered = false, true
 					m.progress(t)
 					m.advance()
@@ -150,18 +151,18 @@ func (m *Member) repeat(t *task) {
 	}
 }
 
-// handOn returns a task that takes over the Op of t, and gets the range [off, end) before any task
-// that waits. The caller sets its run function.
+// handOn returns a task that takes over the Op of t and locks the range [off, end) ahead of all
+// waiting tasks. The caller sets its run function.
 func (m *Member) handOn(t *task, off, end int64) *task {
 	next := m.task()
 	next.off, next.end, next.excl, next.op, t.op = off, end, true, t.op, 0
-	m.locks.addAhead(next) // it waits for t at least
+	m.locks.addAhead(next) // it waits at least for t
 	m.unlock(t)
 	return next
 }
 
-// repairEnds makes the first and the last block of the range of t readable and equal on every
-// member that counts, as far as some member can read them.
+// repairEnds makes the first and last block of the range of t readable and equal on every replica
+// in the effective set, provided that some replica can read them.
 func (m *Member) repairEnds(t *task, then func()) {
 	ends := endsOf(t)
 	left := len(ends)

@@ -7,17 +7,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// How a copy becomes good again. A member that comes back first promises the epoch, so
-// that nothing older lands on it (SAFETY §1.10). What it lacks is in the dirty map that
-// every in-sync member keeps for it; where it may have something that nobody else has
-// is in its own activity log. Both are compared, and what differs is copied, while new
-// writes flow to it uncounted. When nothing is left it is counted, gets what it has to
-// know about others who are away, flushes, and only then the record names it.
+// This file implements resync. A returning replica first promises the epoch, so that no older write
+// can be applied to it (SAFETY §1.10). The dirty map that every in-sync replica keeps for it shows
+// what it is missing. Its own activity log shows where it may have data that no other replica has.
+// Both sets of ranges are compared and the differences are copied. Meanwhile it receives new
+// writes, but its acks are not required.
+//
+// When nothing is left to copy, its acks become required, it receives the dirty maps of other
+// absent replicas, and it flushes. Only then is it added to the in-sync set in the record.
 
-// unit is what is compared at once. Writes to it wait, reads do not.
+// unit is the number of bytes compared at a time. Writes to that range wait, but reads do not.
 const unit = 4 * ChunkSize
 
-// rejoin looks after the members outside the in-sync set, one at a time.
+// rejoin resyncs the replicas outside the in-sync set, one at a time.
 func (m *Member) rejoin() {
 	busy := false
 	for _, p := range m.peers {
@@ -43,7 +45,8 @@ func (m *Member) rejoin() {
 	}
 	for _, p := range m.peers {
 		if !busy && m.rec.Other(p.node) != nil && p.mode == away && p.up && p.hello && m.now >= p.retry && m.maps[p.node] != nil &&
-			(m.ask == nil || !m.ask.Config.InSync(p.node)) { // in doubt: it may be in sync, and has to leave first
+			// a pending CAS may make it in sync, and it must leave the set first
+			(m.ask == nil || !m.ask.Config.InSync(p.node)) {
 			busy = true
 			p.mode, p.since = installing, m.now
 			m.install(p, 0)
@@ -51,7 +54,7 @@ func (m *Member) rejoin() {
 	}
 }
 
-// follow begins to bring p up to date: it has promised, and told what is in doubt.
+// follow starts the resync of p, which has promised the epoch and reported its ranges in doubt.
 func (m *Member) follow(p *peer, msg *Message) {
 	d := m.maps[p.node]
 	if msg.Flags&flagBlank != 0 {
@@ -69,8 +72,8 @@ func (m *Member) follow(p *peer, msg *Message) {
 	m.sendBeacon()
 }
 
-// reached tells whether p got every write that is still waited for: nobody can wait for
-// an ack of a write that was never sent.
+// reached reports whether every unanswered write was sent to p. Otherwise the primary would wait
+// for an ack that can never arrive.
 func (m *Member) reached(p *peer) bool {
 	tm := m.term
 	for _, t := range tm.win[tm.head:] {
@@ -81,7 +84,7 @@ func (m *Member) reached(p *peer) bool {
 	return true
 }
 
-// barred tells whether a member waits for the commit to move.
+// barred reports whether a joining replica is waiting for the commit to advance.
 func (m *Member) barred() bool {
 	for _, p := range m.peers {
 		if p.mode == counted && !p.handed {
@@ -91,9 +94,10 @@ func (m *Member) barred() bool {
 	return false
 }
 
-// admit does what is left before a member that counts may be in the record. Writes that
-// were acknowledged without it have to reach it first; then it learns what others lack,
-// and flushes: an acknowledged flush holds for every in-sync member.
+// admit performs the last steps before a replica in mode counted may be added to the in-sync set.
+// First, the writes that were acknowledged without it must reach it. Then it receives the dirty
+// maps of the other absent replicas. Finally it flushes, because an acknowledged flush must hold
+// for every in-sync replica.
 func (m *Member) admit(p *peer) {
 	tm := m.term
 	if p.handed || tm.head < len(tm.win) && tm.first <= p.barrier {
@@ -134,23 +138,23 @@ func (m *Member) admit(p *peer) {
 	told(&Message{})
 }
 
-// resync is one attempt to make the copy of a member equal. What it has found out belongs to
-// it and ends with it: the next one begins with what the dirty map says then.
+// resync is the state of one attempt to make a replica equal to the local one. The state is
+// discarded with the attempt, and the next attempt starts from the dirty map.
 type resync struct {
 	work   *dirty // chunks to compare and copy
-	freed  bool   // the first pass, which sends the holes, is over
+	freed  bool   // the first pass, which sends the holes, is complete
 	cursor int64
-	units  int      // being compared
-	copied []Range  // their bits are clear here and still set in the durable map
+	units  int      // number of units being compared
+	copied []Range  // ranges cleared in memory but still set in the durable map
 	failed bool     // some chunk of this round could not be copied
-	lost   Range    // the first one in it that the own store did not read
-	unread Range    // that of the last round
+	lost   Range    // first range of this round that the local store could not read
+	unread Range    // value of lost in the previous round
 	again  env.Boot // when the next round begins
 }
 
 func (s *resync) over() bool { return s.work.n == 0 && s.units == 0 }
 
-// copyOn keeps up to window bytes of comparing under way.
+// copyOn keeps comparisons of up to window bytes in progress.
 func (m *Member) copyOn(p *peer, window int64) {
 	tm, s := m.term, p.sync
 	if !s.freed {
@@ -160,7 +164,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 		first, n := s.work.next(s.cursor, unit/ChunkSize)
 		if n == 0 {
 			if s.cursor == 0 || s.units > 0 {
-				return // what is set still is under way, or there is nothing
+				return // any remaining dirty chunks are in progress
 			}
 			s.cursor, s.unread, s.lost = 0, s.lost, Range{}
 			if s.failed {
@@ -184,7 +188,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 				}
 				m.unlock(t)
 				if p.sync != s {
-					return // it was lost meanwhile
+					return // p was dropped in the meantime
 				}
 				s.units--
 				m.ctl = true
@@ -208,13 +212,14 @@ func (m *Member) copyOn(p *peer, window int64) {
 	}
 }
 
-// copied notes that p has a range. The durable map learns it later, many ranges at once: by
-// then a newer write may have missed p, so that only those bits go that are still clear here.
+// copied records that a range has been copied to p. The durable map is updated later, in batches.
+// By then p may have missed a newer write, so only the bits that are still clear in memory are
+// cleared on disk.
 func (m *Member) copied(p *peer, r Range) {
 	s := p.sync
 	d := m.maps[p.node]
 	if d != s.work {
-		return // reconcile: it is in sync, and has no map
+		return // reconciliation: p is in sync and has no dirty map
 	}
 	all := &s.copied
 	if fault.Off(fault.ReplicaClearsOwn) {
@@ -234,10 +239,10 @@ func (m *Member) copied(p *peer, r Range) {
 	}
 }
 
-// have tells whether the store of everybody who counts has a size.
+// have reports whether the store of every replica in the effective set has grown to size.
 func (tm *term) have(size int64) bool { return tm.grown == size && tm.eff&^tm.sized == 0 }
 
-// grow has every store grow to what the record wants.
+// grow grows every backing store to the size requested in the record.
 func (m *Member) grow() {
 	tm := m.term
 	want, eff := m.rec.Want, tm.eff

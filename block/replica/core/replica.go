@@ -4,30 +4,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// What a member does for the primary. It obeys one stream at a time: that of the
-// process which installed the epoch. Overlapping writes reach the store in the order in
-// which they came.
+// This file implements the secondary role. A secondary accepts requests from one stream at a time,
+// that of the process that installed the epoch. Overlapping writes reach the store in arrival
+// order.
 
-// Flags of messages.
+// Message flags.
 const (
-	flagSuspect  uint8 = 1 << iota // the copy may have lost acknowledged writes (SAFETY §1.20)
-	flagBlank                      // the copy is empty, or of another lineage
-	flagContinue                   // of an Install: the same term goes on, nothing is in doubt
-	flagBroken                     // the store fails; of a Release: another copy has to go on
-	flagFull                       // of an Ack: the store has no space for the write
-	flagWhole                      // of an Ask to flush: the copy has all that it lacked
-	flagPartial                    // of an Ack: ErrPartialWrite; since FormatWithHoles
+	flagSuspect  uint8 = 1 << iota // the replica may have lost acknowledged writes (SAFETY §1.20)
+	flagBlank                      // the replica is empty or from another lineage
+	flagContinue                   // Install: the same term continues, so nothing is in doubt
+	flagBroken                     // the store is failing; in a Release, another replica must take over
+	flagFull                       // Ack: the store has no space for the write
+	flagWhole                      // Ask for a flush: the replica has received everything it was missing
+	flagPartial                    // Ack: ErrPartialWrite; since FormatWithHoles
 )
 
-// promise is an epoch that this member is about to promise.
+// promise is an epoch that this replica is about to promise, after which it rejects older epochs.
 type promise struct {
-	from    *peer // nil: this member is the primary
+	from    *peer // nil if this replica is the primary
 	cfg     Config
 	goesOn  bool // flagContinue
 	running bool
 }
 
-// obeys tells whether a message comes from the primary of the installed epoch.
+// obeys reports whether a message comes from the primary of the installed epoch.
 func (m *Member) obeys(p *peer, msg *Message) bool {
 	return m.prim == p && m.term == nil && msg.Epoch == m.inst.Epoch && msg.Epoch >= m.promised
 }
@@ -36,8 +36,8 @@ func (m *Member) refuse(p *peer) {
 	m.send(p, Message{Type: MsgRefuse, Epoch: max(m.promised, m.rec.Epoch)})
 }
 
-// takeInstall shuts the gate for everything older than the epoch; keepPromise goes on
-// when the store is quiet (SAFETY §1.9).
+// takeInstall starts rejecting requests from older epochs. keepPromise continues once the store has
+// drained (SAFETY §1.9).
 func (m *Member) takeInstall(p *peer, msg *Message) {
 	c := msg.Config
 	if c == nil || c.Primary != p.node || c.Incarnation != p.inc || c.Epoch < m.promised || c.Epoch < m.rec.Epoch && (c.Primary != m.rec.Primary || c.Incarnation != m.rec.Incarnation) {
@@ -64,7 +64,7 @@ func (m *Member) takeInstall(p *peer, msg *Message) {
 	m.ctl = true
 }
 
-// drains tells whether older I/O has to end before this promise.
+// drains reports whether older I/O must complete before c is promised.
 func (m *Member) drains(c *Config) bool {
 	if c.InSync(m.o.Node) {
 		return !fault.Off(fault.ReplicaDrains)
@@ -72,9 +72,9 @@ func (m *Member) drains(c *Config) bool {
 	return !fault.Off(fault.ReplicaRejoinPromises)
 }
 
-// keepPromise makes the epoch durable once nothing older is in the store any more: a
-// slow write of the old epoch would land after a newer one of the next. Only then the
-// ranges in doubt are told.
+// keepPromise persists the epoch once no older write is in progress in the store. Otherwise a slow
+// write from the old epoch could overwrite a write from the new one. The ranges in doubt are
+// reported only after that.
 func (m *Member) keepPromise() {
 	s := m.shut
 	if s == nil || s.running || m.broken != "" && s.from == nil && !m.term.asItIs && !m.alone() {
@@ -90,12 +90,12 @@ func (m *Member) keepPromise() {
 		return
 	}
 	s.running = true
-	if m.inst.Size < s.cfg.Size { // also a new copy: it was made under an older record
+	if m.inst.Size < s.cfg.Size { // also true for a new replica, which was created under an older record
 		m.do(Action{Kind: Grow, Len: s.cfg.Size}, func(r Result) {
 			if r.Err != nil {
 				m.fail("its store cannot grow", r.Err)
 			}
-			s.running = r.Err != nil && s.from == nil // nobody is to be told: it stays as it is
+			s.running = r.Err != nil && s.from == nil // a primary has no peer to notify, so its promise stays pending
 			if m.shut == s && r.Err == nil {
 				m.inst.Size = s.cfg.Size
 			}
@@ -105,7 +105,7 @@ func (m *Member) keepPromise() {
 	}
 	flags := m.flags()
 	if m.lineage != "" && m.lineage != s.cfg.Lineage {
-		flags |= flagBlank // copies of two lineages never mix (SAFETY §1.25)
+		flags |= flagBlank // replicas of different lineages never mix (SAFETY §1.25)
 	}
 	if !s.goesOn {
 		m.doubt()
@@ -144,7 +144,7 @@ func (m *Member) keepPromise() {
 	})
 }
 
-// catchUp takes what the primary sent behind its Install.
+// catchUp processes the messages that the primary sent after its Install.
 func (m *Member) catchUp() {
 	held := m.held
 	m.held = nil
@@ -160,7 +160,7 @@ func (m *Member) catchUp() {
 	}
 }
 
-// takeWrite queues a write for its range and for the store.
+// takeWrite queues a write for its range lock and then for the store.
 func (m *Member) takeWrite(p *peer, msg *Message) {
 	if !m.obeys(p, msg) {
 		m.refuse(p)
@@ -176,7 +176,7 @@ func (m *Member) takeWrite(p *peer, msg *Message) {
 	m.lock(t)
 }
 
-// missed notes a write in the maps of those who do not get it.
+// missed marks a write in the dirty maps of the replicas that are not in the bit set sent.
 func (m *Member) missed(t *task, sent uint64) {
 	for peer, d := range m.maps {
 		if sent == 0 || sent&m.peer(peer).bit == 0 {
@@ -185,7 +185,8 @@ func (m *Member) missed(t *task, sent uint64) {
 	}
 }
 
-// own: the range is the task's; the store is next, unless an extent is still cold.
+// own runs when t has acquired its range lock. It submits the write to the store, unless an extent
+// is not yet in the durable activity log.
 func (m *Member) own(t *task) {
 	t.owned = true
 	if t.cold == 0 {
@@ -193,14 +194,14 @@ func (m *Member) own(t *task) {
 	}
 }
 
-// store gives a write to the store.
+// store submits a write to the backing store if t holds its range lock.
 func (m *Member) store(t *task) {
 	if t.owned {
 		m.doTask(Action{Kind: t.kind, Off: t.off, Len: t.end - t.off, Flags: t.flags, Data: t.data}, t, (*Member).stored)
 	}
 }
 
-// stored: the own copy has it, or does not.
+// stored handles the local store's result for a write.
 func (m *Member) stored(t *task, r Result) {
 	if t.from == nil {
 		m.wrote(t, r)
@@ -230,7 +231,7 @@ func (m *Member) stored(t *task, r Result) {
 	}
 }
 
-// takeCommit ends what is on every in-sync member.
+// takeCommit retires the writes that are on every in-sync replica.
 func (m *Member) takeCommit(msg *Message) {
 	if msg.Commit.Epoch == 0 {
 		return
@@ -238,15 +239,16 @@ func (m *Member) takeCommit(msg *Message) {
 	m.hear(&m.inst, msg.Ranges)
 	if m.inst.InSync(m.o.Node) {
 		m.certain()
-		// Not earlier: as long as the primary is only becoming one, an epoch that goes on says
-		// nothing about this copy.
+		// This must not happen earlier. While the primary is still being promoted, a continued
+		// epoch does not show that this replica is complete.
 		m.whole(func(Result) {})
 	}
 	m.retire(msg.Commit)
 }
 
-// whole notes that what this copy had lost, or never had, was copied to it. That is durable
-// before the record calls the copy in sync: it may be the only one from then on.
+// whole records that all data that this replica had lost or never had has been copied to it. This
+// must be durable before the record lists the replica as in sync, because it may be the only
+// replica from then on.
 func (m *Member) whole(then func(Result)) {
 	if !m.suspect && !m.blank || m.broken != "" {
 		then(Result{})
@@ -259,7 +261,7 @@ func (m *Member) whole(then func(Result)) {
 	m.persist(&Persist{Boot: m.o.Boot, Sync: true}, then)
 }
 
-// takeAsk answers what the primary wants to know or to have done.
+// takeAsk handles a MsgAsk request from the primary.
 func (m *Member) takeAsk(p *peer, msg *Message) {
 	if !m.obeys(p, msg) {
 		m.refuse(p)
@@ -292,7 +294,7 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 		})
 		return
 	}
-	// A look at the range comes after what was written to it before.
+	// Lock the range, so that the request is ordered after earlier writes to it.
 	t := m.task()
 	t.off, t.end = msg.Off, msg.Off+msg.Len
 	t.run = func(m *Member, t *task) {
@@ -306,8 +308,8 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 	m.lock(t)
 }
 
-// takeMap takes over what another absent member lacks: this one may be the primary
-// that brings it up to date.
+// takeMap stores the dirty map of another absent replica, because this replica may later be the
+// primary that resyncs it.
 func (m *Member) takeMap(p *peer, msg *Message) {
 	if !m.obeys(p, msg) {
 		m.refuse(p)

@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// What is not known to be on every member. While a stream lasts that is the ring: the
-// writes above the commit, in order. When the primary, the stream or this process
-// changes, nobody will say any more whether those writes are everywhere: they become
-// ranges in doubt, which the next primary copies to everybody (promote.go) or, if this
-// member left the in-sync set, to it (rejoin.go). They are in doubt until a commit of
-// an epoch in which this member is in sync says otherwise.
+// This file tracks the writes that are not known to be on every replica. While a stream is open,
+// they are in the ring, which lists the uncommitted writes in order. When the primary, the stream
+// or this process changes, no commit will ever arrive for those writes, so they become ranges in
+// doubt. The next primary copies these ranges to all replicas (promote.go), or to this replica if
+// it has left the in-sync set (rejoin.go). They stay in doubt until a commit arrives from an epoch
+// in which this replica is in sync.
 
 type ringEntry struct {
 	lsn      LSN
@@ -23,17 +23,19 @@ type ring struct {
 	head int
 }
 
-// note enters a write before it goes to the store: t waits for its extents.
+// note records a write in the ring and the activity log before it goes to the store. t waits until
+// its extents are durable.
 func (m *Member) note(t *task) {
 	m.act.hold(t.off, t.end, t, m.now)
 	if !m.act.leaving && m.act.loose() > 2*m.o.Extents {
-		m.ctl = true // some have to leave
+		m.ctl = true // some extents must be evicted
 	}
 	m.ring.q = append(m.ring.q, ringEntry{t.lsn, t.off, t.end})
 }
 
-// retire ends what a commit covers. The caller has checked that it is stamped with the
-// installed epoch: an older one knows nothing of members that were dropped since (r3).
+// retire removes the writes covered by commit from the ring. The caller has checked that the commit
+// was sent under the installed epoch, because an older epoch does not account for replicas that
+// have been dropped since.
 func (m *Member) retire(commit LSN) {
 	if commit.Compare(m.commit) <= 0 {
 		return
@@ -46,7 +48,7 @@ func (m *Member) retire(commit LSN) {
 		r.head++
 	}
 	if len(m.act.parked) > 0 && !m.act.leaving {
-		m.ctl = true // some may leave now
+		m.ctl = true // some extents can be evicted now
 	}
 	if r.head == len(r.q) {
 		r.q, r.head = r.q[:0], 0
@@ -67,7 +69,7 @@ func (m *Member) doubt() {
 	m.doubts = union(m.doubts)
 }
 
-// doubtLog puts all of the activity log in doubt.
+// doubtLog marks every extent of the activity log as in doubt.
 func (m *Member) doubtLog(size int64) {
 	for _, id := range slices.Sorted(maps.Keys(m.act.at)) {
 		off := int64(id) * ExtentSize
@@ -81,7 +83,7 @@ func (m *Member) doubtLog(size int64) {
 	m.doubts = union(m.doubts)
 }
 
-// certain ends every doubt.
+// certain clears all ranges in doubt.
 func (m *Member) certain() {
 	if len(m.doubts) == 0 {
 		return
@@ -92,7 +94,7 @@ func (m *Member) certain() {
 	m.doubts = nil
 }
 
-// open lists what may not be everywhere.
+// open returns the ranges that may not be on every replica.
 func (m *Member) open() []Range {
 	out := slices.Clone(m.doubts)
 	for _, e := range m.ring.q[m.ring.head:] {
@@ -101,7 +103,7 @@ func (m *Member) open() []Range {
 	return union(out)
 }
 
-// union sorts ranges and joins those that touch.
+// union sorts ranges and merges those that overlap or are adjacent.
 func union(rs []Range) []Range {
 	if len(rs) < 2 {
 		return rs

@@ -2,13 +2,13 @@ package core
 
 import "fmt"
 
-// Stalled begins the State.Why of a member whose store hangs.
+// Stalled is the prefix of State.Why for a replica whose backing store hangs.
 const Stalled = "its store has not answered"
 
-// watchStore gives the volume to another copy when the own store, or the durable part, stands
-// still: a dead disk says so after minutes, if ever, and until then everybody would wait for
-// it. What hangs in it is waited for before this copy promises anything again (SAFETY §1.9).
-// So it is on the way to serving, as soon as the others hear this member and wait for it.
+// watchStore gives the volume up to another replica when the local store or the metadata file
+// hangs. A dead disk reports an error only after minutes, if ever, and all I/O would wait until
+// then. The hung I/O must complete before this replica promises another epoch (SAFETY §1.9). The
+// check also applies during promotion, as soon as other replicas follow this one and wait for it.
 func (m *Member) watchStore() {
 	if m.term == nil || m.term.phase < connecting || m.broken != "" {
 		return
@@ -25,7 +25,7 @@ func (m *Member) watchStore() {
 	}
 }
 
-// stalls tells whether something has been in the own store for too long.
+// stalls reports whether an Action has been outstanding for too long.
 func (m *Member) stalls() bool {
 	for i := range m.jobs {
 		if j := &m.jobs[i]; j.used && m.now.Sub(j.at) > m.o.FlushTimeout {

@@ -1,19 +1,19 @@
 package core
 
-// digest is what tells whether two copies hold the same in a SumSize.
+// digest identifies the contents of one SumSize block when replicas are compared.
 //
-// The crc32c alone does not: all blocks that end with their own crc32c have the same one,
-// and file systems write such blocks. And where much differs, chance finds two.
+// The crc32c alone is not enough. All blocks that end with their own crc32c have the same checksum,
+// and filesystems write such blocks. Random collisions also occur when many blocks differ.
 type digest struct {
 	crc  uint32
-	hash uint64 // 0: of a member of an older version, which tells none
+	hash uint64 // 0 if the peer runs an older version, which sends no hash
 }
 
 func (d digest) is(o digest) bool {
 	return d.crc == o.crc && (d.hash == o.hash || d.hash == 0 || o.hash == 0)
 }
 
-// digests reads the sums of a range of n bytes (Result.Sums); nil if there are none.
+// digests decodes the Result.Sums of a range of n bytes. It returns nil if there are none.
 func digests(sums []uint32, n int64) []digest {
 	units := int((n + SumSize - 1) / SumSize)
 	if len(sums) < units {

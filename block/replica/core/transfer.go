@@ -4,11 +4,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Allocation is part of a replica. A hole travels as an Unmap (SAFETY §1.38), and a resync sends the
-// large holes before any data, so that a replica whose disk is full gets its space back.
+// Allocation is replicated along with the data. A hole is sent as an Unmap (SAFETY §1.38). A resync
+// sends the large holes before any data, so that a replica whose disk is full regains space.
 
-// holes calls then with the holes of the own store in x, which t holds. It finds none if the store
-// cannot tell, and does not call then if the term has ended.
+// holes calls then with the holes of the local store in x, which t has locked. It reports no holes
+// if the store cannot list them, and does not call then if the term has ended.
 func (m *Member) holes(t *task, x Range, then func([]Range)) {
 	m.do(Action{Kind: Holes, Off: x.Off, Len: x.Len}, func(r Result) {
 		if r.Err != nil || fault.Off(fault.ReplicaSendsHoles) {
@@ -20,7 +20,8 @@ func (m *Member) holes(t *task, x Range, then func([]Range)) {
 	})
 }
 
-// transfer copies sorted ranges, which t holds, to p. then gets their total length.
+// transfer copies the sorted ranges rs, which t has locked, to p. It passes their total length to
+// then.
 func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) {
 	if len(rs) == 0 {
 		then(0, true)
@@ -36,8 +37,8 @@ func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) 
 	})
 }
 
-// ship sends holes and data to p. Each range is a write with its own LSN, so that p holds it in doubt
-// until the commit has passed it: the next primary compares what an interrupted one has left.
+// ship sends holes and data to p. Each range is a write with its own LSN, so that p keeps it in
+// doubt until it is committed. If this primary is interrupted, the next one compares those ranges.
 func (m *Member) ship(p *peer, t *task, holes, data []Range, then func(ok bool)) {
 	left, all := len(holes)+len(data)+1, true
 	done := func(ok bool) {
@@ -89,7 +90,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 		t.run = func(m *Member, t *task) {
 			m.punch(p, t, func(equal []Range) {
 				if m.unlock(t); p.sync != s {
-					return // p was lost meanwhile
+					return // p was dropped in the meantime
 				}
 				s.units--
 				m.ctl = true
@@ -133,7 +134,7 @@ func (m *Member) punch(p *peer, t *task, then func(equal []Range)) {
 			case a == nil:
 				then(nil)
 			default:
-				send(a.Ranges) // an older member reports none
+				send(a.Ranges) // an older replica reports none
 			}
 		})
 	})

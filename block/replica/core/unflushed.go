@@ -7,22 +7,23 @@ import (
 
 // After a failed flush, any write that was not flushed before may be missing from the store.
 
-// unflushed stands for the boot in the durable part of a copy whose store failed a flush. The
-// next process finds a store that knows nothing of it, and takes it as after a loss of power.
+// unflushed replaces the boot ID in the metadata of a replica whose store failed a flush. The next
+// process cannot learn about the failure from the store, so this value makes it recover as after a
+// power loss.
 const unflushed = "a flush failed"
 
-// Unflushed tells that a flush of the store failed of which core knows nothing.
+// Unflushed reports the failure of a flush that core did not request.
 func (m *Member) Unflushed(err error, now env.Boot) {
 	m.at(now)
 	m.failFlush(err)
 	m.settle()
 }
 
-// SyncInterrupted returns what the runner applies to the durable part d before New, if the previous
-// process died during a sync of the store. That sync may have failed (SAFETY §1.40).
+// SyncInterrupted returns the update that the runner applies to the metadata d before New if the
+// previous process died during a sync of the store. That sync may have failed (SAFETY §1.40).
 func SyncInterrupted(d *Durable) *Persist {
 	if d.Boot == "" || fault.Off(fault.ReplicaMarksSyncs) {
-		return &Persist{} // a replica that remembers nothing stays blank
+		return &Persist{} // a replica without metadata stays blank
 	}
 	return &Persist{Boot: unflushed, Sync: true}
 }
@@ -33,7 +34,7 @@ func (d *Durable) MayHaveLostWrites(boot string) bool {
 	return d.Boot != "" && d.Boot != boot && (!d.Clean || d.Boot == unflushed)
 }
 
-// failFlush is fail for a flush.
+// failFlush marks this replica as failed after a flush error.
 func (m *Member) failFlush(err error) {
 	if m.lossy == nil {
 		m.persist(&Persist{Boot: unflushed, Sync: true}, nil)
@@ -43,9 +44,9 @@ func (m *Member) failFlush(err error) {
 	m.fail("its store failed a flush", err)
 }
 
-// compareLogAgain notes that the replicas which are not in sync may now differ from this one anywhere
-// in its activity log. If the record may already call one of them in sync, the term ends, because that
-// replica may have writes which this one has lost (SAFETY §1.39).
+// compareLogAgain records that the replicas that are not in sync may now differ from this one
+// anywhere in its activity log. If the record may already list one of them as in sync, the term
+// ends, because that replica may have writes that this one has lost (SAFETY §1.39).
 func (m *Member) compareLogAgain() {
 	if fault.Off(fault.ReplicaStopsWhenLossy) {
 		return

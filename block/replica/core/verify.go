@@ -7,43 +7,44 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// How copies are compared, range by range, and made equal.
+// This file compares replicas range by range and makes them equal.
 //
-// A resync copies from the primary: the other one is known to lack something. A Verify
-// meets copies that should be equal and are not, and nobody wrote that down, so the
-// primary's is as good as any. A copy that finds its own data damaged says so itself.
-// Among the others more than half of all copies decide. Where there is no such majority
-// the difference stays, and is told, until an operator says whose data are right.
+// A resync copies from the primary, because the other replica is known to be missing data. A Verify
+// finds unrecorded differences between replicas that should be equal, so the primary's data is no
+// more trustworthy than any other. A replica whose own data is damaged reports that itself. Among
+// the remaining replicas, data held by more than half of all replicas wins. Without such a
+// majority, the difference is reported and left in place until an operator chooses the correct
+// replica.
 
-// gap of equal bytes is copied along rather than begun anew behind.
+// gap is the longest run of equal bytes that is copied anyway to avoid starting a new range.
 const gap = 16 << 10
 
-// FUA among the Flags of a Write: it is durable when it is done. The value is that of
-// block.FUA.
+// FUA is the flag for a Write that must be durable on completion. Its value equals block.FUA.
 const FUA uint8 = 1
 
-// judge is what the comparison that runs goes by, and what it has found.
+// judge is the state of the running verification: the authoritative replica, if any, and the number
+// of bytes that still differ.
 type judge struct {
 	from string
 	open int64
 }
 
-// Compare begins a comparison of the copies, which Ops of kind Verify carry out. from is
-// the in-sync member whose data an operator calls right wherever copies differ; "": none.
+// Compare starts a verification of the replicas, which Ops of kind Verify then carry out. from is
+// the in-sync replica that an operator has declared correct wherever replicas differ, or "".
 func (m *Member) Compare(from string) { m.judge = judge{from: from} }
 
-// Differing is how many bytes the comparison found that differ and were left so, because
-// nothing tells which copy is right.
+// Differing returns the number of differing bytes that the verification left unchanged because it
+// could not determine which replica is correct.
 func (m *Member) Differing() int64 { return m.judge.open }
 
-// opinion is what a copy has in a range: a digest for each SumSize of it, none if it cannot
-// read all of them.
+// opinion is one replica's contents in a range, as a digest for each SumSize block. It has no
+// digests if the replica cannot read all of the blocks.
 type opinion struct {
-	p    *peer // nil: the own copy
+	p    *peer // nil for the local replica
 	sums []digest
 }
 
-// verify asks every in-sync member for its sums of a range. Writes to it wait.
+// verify requests the checksums of a range from every in-sync replica. Writes to the range wait.
 func (m *Member) verify(t *task) {
 	copies := []opinion{{}}
 	for _, p := range m.peers {
@@ -79,8 +80,8 @@ func (m *Member) verify(t *task) {
 	m.do(Action{Kind: Sum, Off: t.off, Len: t.end - t.off}, func(r Result) { said(0, r.Sums) })
 }
 
-// verified ends a Verify. After ErrMedium the runner tries smaller ranges, which tell
-// where the damage is, or tries again, as a member may have been lost on the way.
+// verified completes a Verify. After ErrMedium, the runner tries smaller ranges to locate the
+// damage, or retries in case a replica was dropped during the comparison.
 func (m *Member) verified(t *task, differ int64, err error) {
 	m.unlock(t)
 	m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Differ: differ})
@@ -88,8 +89,8 @@ func (m *Member) verified(t *task, differ int64, err error) {
 	m.free(t)
 }
 
-// right tells which copy has what unit i should hold; -1: nobody can say. word is the
-// copy that an operator calls right, or -1.
+// right returns the index of a replica that has the correct data for block i, or -1 if this cannot
+// be determined. word is the index of the replica chosen by an operator, or -1.
 func right(copies []opinion, i, word int) int {
 	if word >= 0 && copies[word].sums != nil {
 		return word
@@ -119,14 +120,14 @@ func right(copies []opinion, i, word int) int {
 	return -1
 }
 
-// plan is what makes the copies of a range equal.
+// plan lists the transfers that make the replicas of a range equal.
 type plan struct {
-	take         [][]Range // by copy: what the own one gets from it
-	give         [][]Range // by copy: what it gets from the own one, after that
+	take         [][]Range // by replica: ranges to copy from it to the local replica
+	give         [][]Range // by replica: ranges to copy to it from the local replica, after take
 	differ, open int64
 }
 
-// takes tells whether the own copy has something wrong.
+// takes reports whether the local replica has incorrect data.
 func (p *plan) takes() bool {
 	return slices.ContainsFunc(p.take, func(rs []Range) bool { return len(rs) > 0 })
 }
@@ -160,7 +161,7 @@ func (m *Member) plan(t *task, copies []opinion, units, word int) plan {
 	return p
 }
 
-// decide mends what can be mended and counts the rest.
+// decide repairs what can be repaired and counts the remaining differences.
 func (m *Member) decide(t *task, copies []opinion, units int) {
 	word, damaged, readable := -1, false, false
 	for k, c := range copies {
@@ -177,7 +178,7 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 		m.verified(t, 0, ErrMedium)
 		return
 	case !readable:
-		// Or nobody is sure of it after a crash.
+		// The block may only be unverifiable on every replica after a crash, which sums handles.
 		m.sums(t, t.whole(), func(sums []digest, ok bool) {
 			if !ok {
 				m.verified(t, 0, ErrMedium)
@@ -192,15 +193,15 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 	p := m.plan(t, copies, units, word)
 	if p.takes() {
 		if !t.excl {
-			// The own copy changes: nobody may read it meanwhile, least of all to bring another
-			// one up to date with it. So all is asked anew, as a writer.
+			// The local replica will change, so nothing may read the range in the meantime,
+			// especially not a resync. Repeat the comparison under an exclusive lock.
 			m.unlock(t)
 			t.excl = true
 			m.lock(t)
 			return
 		}
 		if m.ask != nil {
-			m.verified(t, 0, ErrMedium) // it may count somebody in who has what is wrong here
+			m.verified(t, 0, ErrMedium) // the pending CAS may add a replica that has the same bad data
 			return
 		}
 	}
@@ -221,8 +222,8 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 	})
 }
 
-// takeAll brings what other copies have right to the own one, and looks whether it is
-// what they had. It ends like fetch.
+// takeAll copies the correct data from other replicas to the local one, and checks the result
+// against their checksums. It handles the end of the term like fetch.
 func (m *Member) takeAll(t *task, copies []opinion, p *plan, then func(ok bool)) {
 	if !p.takes() {
 		then(true)
@@ -270,7 +271,7 @@ func (m *Member) takeAll(t *task, copies []opinion, p *plan, then func(ok bool))
 	})
 }
 
-// took tells whether the own copy, which has now, holds what the others had.
+// took reports whether the local digests now match those of the replicas that were copied from.
 func (p *plan) took(t *task, copies []opinion, now []digest) bool {
 	for k, rs := range p.take {
 		for _, x := range rs {
@@ -284,8 +285,9 @@ func (p *plan) took(t *task, copies []opinion, now []digest) bool {
 	return true
 }
 
-// absentLack notes what is about to change on this copy in the maps of those who are away:
-// they are compared there when they come back. So is who was about to be in sync.
+// absentLack marks ranges that are about to change locally in the dirty maps of the absent
+// replicas, so that they are compared on return. A replica that was about to join the in-sync set
+// is dropped and treated the same way.
 func (m *Member) absentLack(rs []Range, then func(ok bool)) {
 	for _, p := range m.peers {
 		if p.mode == counted {
@@ -305,7 +307,7 @@ func (m *Member) absentLack(rs []Range, then func(ok bool)) {
 	m.persist(p, func(r Result) { then(r.Err == nil) })
 }
 
-// giveAll overwrites what other copies have wrong with the own one's.
+// giveAll overwrites the incorrect ranges of the other replicas with the local data.
 func (m *Member) giveAll(t *task, copies []opinion, p *plan, then func(ok bool)) {
 	left, all := 1, true
 	done := func(ok bool) {
@@ -326,15 +328,16 @@ func (m *Member) giveAll(t *task, copies []opinion, p *plan, then func(ok bool))
 	done(true)
 }
 
-// level makes the range x of p equal to the own copy. t holds the range, so no
-// write changes it meanwhile; what was written before reaches p before the question.
+// level makes the range x of p equal to the local replica. t has locked the range, so no write
+// changes it in the meantime, and earlier writes reach p before the checksum request.
 func (m *Member) level(p *peer, t *task, x Range, then func(differ int64, ok bool)) {
 	m.levelBy(p, t, x, func(then func([]digest, bool)) { m.sums(t, x, then) }, then)
 }
 
-// levelAll makes the range x of every member that counts equal to the own replica. It reads that only
-// once, because reading may repair it. then gets the members that could not be made equal, and whether
-// the own replica was readable; it is not called if the term has ended.
+// levelAll makes the range x of every replica in the effective set equal to the local replica. It
+// reads the local range only once, because reading may repair it. then receives the replicas that
+// could not be made equal, and whether the local replica was readable. It is not called if the term
+// has ended.
 func (m *Member) levelAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
 	m.sums(t, x, func(mine []digest, readable bool) {
 		var unequal []*peer
@@ -360,7 +363,7 @@ func (m *Member) levelAll(t *task, x Range, then func(unequal []*peer, readable 
 	})
 }
 
-// levelBy is level with the own sums from a function.
+// levelBy is like level, but obtains the local checksums from the function own.
 func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest, bool)), then func(differ int64, ok bool)) {
 	var mine, its []digest
 	left, failed := 2, false
@@ -378,7 +381,7 @@ func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest,
 		if a == nil {
 			failed = true
 		} else {
-			its = digests(a.Sums, x.Len) // none if it cannot read them: all is copied
+			its = digests(a.Sums, x.Len) // nil if p cannot read the range, so all of it is copied
 		}
 		compare()
 	})
@@ -388,10 +391,10 @@ func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest,
 	})
 }
 
-// sums are those of the own copy for the range x, which t holds. What is damaged is
-// fetched from another member first, perhaps the very one that is to be made equal. What
-// the store is not sure of after a crash counts as damaged too, and is taken as it is only
-// if no other member has it. It ends like fetch.
+// sums computes the local checksums of the range x, which t has locked. Damaged blocks are first
+// fetched from another replica, possibly the one that is being made equal. Blocks that the store
+// cannot verify after a crash also count as damaged, and are accepted unchanged only if no other
+// replica has them. It handles the end of the term like fetch.
 func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
 	a := Action{Kind: Sum, Off: x.Off, Len: x.Len}
 	m.do(a, func(r Result) {
@@ -423,9 +426,9 @@ func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
 	})
 }
 
-// mistrust takes up where the store does not vouch for what it holds: the copies are
-// compared there before this one serves or counts, as in the extents of the activity log.
-// Those may have left the log already.
+// mistrust marks as in doubt the ranges that the store cannot verify. Like the extents of the
+// activity log, they are compared before this replica serves or joins the in-sync set. Their
+// extents may already have left the log.
 func (m *Member) mistrust(rs []Range) {
 	for _, r := range rs {
 		m.act.hold(r.Off, r.Off+r.Len, nil, m.now)
@@ -434,7 +437,7 @@ func (m *Member) mistrust(rs []Range) {
 	m.doubt()
 }
 
-// differing lists where the sums of a range are not the same.
+// differing returns the parts of a range whose digests differ.
 func differing(off, end int64, a, b []digest) []Range {
 	var out []Range
 	for i := range a {

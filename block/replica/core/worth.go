@@ -7,22 +7,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// Every in-sync copy may have a reason not to serve: its machine lost power, its disk fails. As
-// long as one has none it is waited for. When all of them are heard and have one, the copy goes
-// on that is worth the most, so that two faults at once need no person.
+// Every in-sync replica may be impaired, because its node lost power or its disk is failing. As
+// long as one replica may be healthy, the others wait for it. Once all of them have reported an
+// impairment, the best one serves, so that two simultaneous faults need no operator.
 
-// worth of a copy. The order counts: lower is better.
+// worth ranks the condition of a replica. Lower is better.
 type worth uint8
 
 const (
-	sound   worth = iota // nothing speaks against it, or nothing that lasts
-	failing              // its store failed something: it has every acknowledged write, its user gets errors
-	cut                  // it lost power, or a flush: writes that were not flushed may be gone
-	lossy                // and its store fails
-	empty                // nobody knows what it holds
+	sound   worth = iota // healthy, or only temporarily impaired
+	failing              // the store returns errors, but has every acknowledged write
+	cut                  // lost power or failed a flush, so unflushed writes may be missing
+	lossy                // both cut and failing
+	empty                // contents unknown
 )
 
-// worthOf reads the flags that a member tells of itself.
+// worthOf returns the rank for the status flags that a replica reports.
 func worthOf(flags uint8) worth {
 	switch {
 	case flags&flagBlank != 0:
@@ -37,8 +37,8 @@ func worthOf(flags uint8) worth {
 	return sound
 }
 
-// flags are what speaks against the own copy. A store that is only full, or slow, is good again
-// before long.
+// flags returns the status flags that describe the impairments of this replica. A store that is
+// only full or slow is not flagged, because it recovers soon.
 func (m *Member) flags() uint8 {
 	var f uint8
 	if m.suspect || m.lossy != nil {
@@ -53,14 +53,14 @@ func (m *Member) flags() uint8 {
 	return f
 }
 
-// greet tells a member what this copy is.
+// greet sends this replica's status to a peer.
 func (m *Member) greet(p *peer) {
 	m.send(p, Message{Type: MsgStatus, Epoch: m.inst.Epoch, LSN: m.commit, Lineage: m.lineage, Flags: m.flags(),
 		Seq: m.ages.own, Len: int64(m.ages.known[p.node])})
 }
 
-// announce tells everybody when that has changed: they may wait for this copy, or it for them. They
-// answer with what they are by now.
+// announce sends the status to all peers when its flags have changed, because they may be waiting
+// for this replica, or it for them. They respond with their current status.
 func (m *Member) announce() {
 	f := m.flags()
 	if f == m.said {
@@ -75,14 +75,14 @@ func (m *Member) announce() {
 	}
 }
 
-// last tells whether the primary's copy goes on whatever its store says: no other one is in sync,
-// or none has turned out to be better.
+// last reports whether the primary must continue regardless of errors from its store, because no
+// other replica is in sync or none has turned out to be better.
 func (m *Member) last() bool {
 	return m.alone() || m.term.asItIs && !slices.ContainsFunc(m.peers, func(p *peer) bool { return p.mode == inSync })
 }
 
-// best tells whether this copy is the one to go on with though something speaks against it: no
-// other in-sync copy is better.
+// best reports whether this replica should serve although it is impaired, because no other in-sync
+// replica is better.
 func (m *Member) best() bool {
 	mine := worthOf(m.flags())
 	if mine == sound || mine == empty || mine != cut && fault.Off(fault.ReplicaGoesOn) {
@@ -91,9 +91,9 @@ func (m *Member) best() bool {
 	return !slices.ContainsFunc(m.rec.ISR, m.precedes)
 }
 
-// precedes tells whether an in-sync copy has to serve rather than this one, or may have to: one that
-// was not heard is waited for. Of several that lost power the highest has the most of what was not
-// flushed (SAFETY §1.20).
+// precedes reports whether the in-sync replica on node has or may have priority over this one. A
+// replica whose current status is unknown has priority. Among replicas that lost power, the one
+// with the highest commit has the most unflushed data (SAFETY §1.20).
 func (m *Member) precedes(node string) bool {
 	if node == m.o.Node {
 		return false
@@ -105,11 +105,12 @@ func (m *Member) precedes(node string) bool {
 	mine, its := worthOf(m.flags()), worthOf(p.status.Flags)
 	switch {
 	case its == empty && p.status.Seq != 0 && m.reverted(p, p.status.Seq):
-		// One that was put back says so when it has heard this one (reckon). The age alone proves
-		// nothing: a good copy has grown older since its status, too.
+		// A rolled-back replica reports itself blank after it has received this replica's status
+		// (see reckon). The age alone proves nothing, because the age of a healthy replica may also
+		// have increased since its status.
 		return false
 	case its == empty && mine != failing:
-		return true // perhaps only what it remembers is gone
+		return true // it may have lost only its metadata
 	case its != mine:
 		return its < mine
 	case mine != cut:
@@ -123,7 +124,7 @@ func (m *Member) precedes(node string) bool {
 	return c < 0 || c == 0 && m.o.Node > node
 }
 
-// waits says for whom a copy waits that something speaks against.
+// waits returns a message suffix that names the replicas for which this impaired replica waits.
 func (m *Member) waits() string {
 	if !m.rec.InSync(m.o.Node) {
 		return ""

@@ -8,26 +8,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// The primary's writes. One goes to the own store and to every member at once, and is
-// acknowledged when all that count have it. Whoever does not take it is removed from
-// the in-sync set by a committed change first; until then the write is held.
+// The primary sends each write to its local store and to all replicas in parallel, and acknowledges
+// it when the whole effective set has it. A replica that does not accept the write is first removed
+// from the in-sync set by a committed change. The write is held until then.
 
-// question is what a member was asked.
+// question is an outstanding request to a replica.
 type question struct {
 	p    *peer
 	seq  uint64
 	end  env.Boot
-	then func(*Message) // nil: the member is lost
+	then func(*Message) // called with nil if the replica is dropped
 }
 
-// pause is how long a member that failed to do what it was asked for is left alone.
+// pause is how long to wait before retrying a replica that has failed a request.
 const pause = 10 * time.Second
 
-// alone tells whether no other copy is in sync. What is committed says so: a member that
-// is being counted in may be lost yet, and with it all that only it has.
+// alone reports whether no other replica is in sync according to the committed record. A joining
+// replica does not count, because it may still be dropped, together with any data that only it has.
 func (m *Member) alone() bool { return m.bits(m.rec.ISR) == self }
 
-// write: the range is its own.
+// write starts a write that has acquired its range lock.
 func (m *Member) write(t *task) {
 	if m.park(t) {
 		return
@@ -49,7 +49,7 @@ func (m *Member) write(t *task) {
 	}
 }
 
-// number gives a write its LSN and its place in the window.
+// number assigns a write its LSN and appends it to the window.
 func (m *Member) number(t *task) {
 	tm := m.term
 	tm.n++
@@ -68,7 +68,7 @@ func (m *Member) sendWrite(p *peer, t *task) {
 	}})
 }
 
-// wrote: the own copy has a write, or does not.
+// wrote handles the local store's result for a write on the primary.
 func (m *Member) wrote(t *task, r Result) {
 	if t.dead {
 		if r.Err != nil && !refused(r.Err) {
@@ -84,7 +84,7 @@ func (m *Member) wrote(t *task, r Result) {
 			return
 		}
 		if !m.last() {
-			// The others have it. This copy is the one that is no longer good.
+			// The other replicas have the write, so this replica is the one that must leave.
 			m.fail("its store failed a write", r.Err)
 			m.term.yields = true
 			return
@@ -96,8 +96,9 @@ func (m *Member) wrote(t *task, r Result) {
 	m.advance()
 }
 
-// spoil answers a write that the only copy in sync did not take. It goes on, and its user
-// knows that the range may hold anything; others that got the write are made equal to it.
+// spoil completes a write that failed on the only in-sync replica. The replica continues to serve,
+// and the error shows the client that the range's contents are undefined. Other replicas that
+// received the write are resynced to match.
 func (m *Member) spoil(t *task, err error) {
 	m.answer(t, err)
 	for _, d := range m.maps {
@@ -110,17 +111,17 @@ func (m *Member) spoil(t *task, err error) {
 	}
 }
 
-// unstored ends a write that could not be given to the store.
+// unstored fails a write that could not be submitted to the store.
 func (m *Member) unstored(t *task, err error) {
 	if t.from == nil {
 		m.wrote(t, Result{Err: err})
 		return
 	}
-	// The primary ends the stream, and with it the task.
+	// The primary closes the stream, which cancels the task.
 	m.send(t.from, Message{Type: MsgAck, Epoch: m.inst.Epoch, LSN: t.lsn, Err: err.Error()})
 }
 
-// acked: a member has a write.
+// acked handles a replica's response to a write.
 func (m *Member) acked(p *peer, msg *Message) {
 	m.aged(p.node, msg.Seq)
 	tm := m.term
@@ -148,8 +149,8 @@ func (m *Member) acked(p *peer, msg *Message) {
 	m.advance()
 }
 
-// progress acknowledges a write that everybody has who counts, under an epoch that they
-// all have promised: only then every map knows who lacks it (SAFETY §1.5).
+// progress acknowledges a write once the whole effective set has it and has promised the current
+// epoch. Only then do all dirty maps record which replicas are missing it (SAFETY §1.5).
 func (m *Member) progress(t *task) {
 	tm := m.term
 	if tm == nil || t.dead || t.repeated {
@@ -178,7 +179,7 @@ func (m *Member) progress(t *task) {
 	}
 }
 
-// advance moves the commit over what everybody has.
+// advance moves the commit past the writes that all replicas have.
 func (m *Member) advance() {
 	tm := m.term
 	if tm == nil {
@@ -207,7 +208,7 @@ func (m *Member) advance() {
 	}
 }
 
-// recheck looks at everything that waits, after a change of who counts.
+// recheck reevaluates all waiting operations after the effective set has changed.
 func (m *Member) recheck() {
 	tm := m.term
 	for i := tm.head; i < len(tm.win) && m.term == tm; i++ {
@@ -220,9 +221,9 @@ func (m *Member) recheck() {
 	}
 }
 
-// flush makes durable what was acknowledged, on every member that counts.
+// flush makes all acknowledged writes durable on every replica in the effective set.
 func (m *Member) flush(t *task) {
-	if m.lossy != nil { // this is the last copy: stepDown
+	if m.lossy != nil { // this is the last replica; see stepDown
 		m.answer(t, m.lossy)
 		m.free(t)
 		return
@@ -244,7 +245,7 @@ func (m *Member) flush(t *task) {
 				return
 			}
 			if m.last() {
-				t.dead = true // also for answers of who is being counted in
+				t.dead = true // ignore later responses from a joining replica
 				m.answer(t, r.Err)
 				m.term.flushes = slices.DeleteFunc(m.term.flushes, func(o *task) bool { return o == t })
 				return
@@ -258,7 +259,8 @@ func (m *Member) flush(t *task) {
 	m.flushed()
 }
 
-// flushed asks whom a flush still needs, and answers those that have everybody.
+// flushed sends pending flushes to the replicas that have not received them, and completes the
+// flushes that all replicas have acknowledged.
 func (m *Member) flushed() {
 	tm := m.term
 	if len(tm.flushes) == 0 {
@@ -274,7 +276,7 @@ func (m *Member) flushed() {
 				switch {
 				case t.dead:
 				case a == nil:
-					t.sent &^= p.bit // if it is back before this flush has ended, it is asked again
+					t.sent &^= p.bit // resend if the replica returns before this flush completes
 				default:
 					t.acks |= p.bit
 					m.flushed()
@@ -300,14 +302,14 @@ func (m *Member) flushed() {
 	}
 }
 
-// question asks a member for something; then runs once, with the answer or with nil.
+// question sends a request to a replica. It calls then exactly once, with the response or with nil.
 func (m *Member) question(p *peer, msg Message, then func(*Message)) {
 	if p.mode == away {
-		then(nil) // it was lost while the question waited for its range
+		then(nil) // p was dropped while the request waited for its range lock
 		return
 	}
 	tm := m.term
-	m.asked++ // over all terms: a late answer to a former one is no answer
+	m.asked++ // unique across terms, so that a late response is never mismatched
 	msg.Seq, msg.Epoch = m.asked, m.rec.Epoch
 	tm.asks = append(tm.asks, question{p, m.asked, m.now.Add(m.o.FlushTimeout), then})
 	m.send(p, msg)
@@ -333,8 +335,8 @@ func (m *Member) told(p *peer, msg *Message) {
 	}
 }
 
-// lose gives a member up until it has connected anew. One that is in the record's
-// in-sync set still counts: propose has it removed first (SAFETY §1).
+// lose drops a replica until it reconnects. A replica in the record's in-sync set remains in the
+// effective set until propose has removed it from the record (SAFETY §1).
 func (m *Member) lose(p *peer, why string, pause time.Duration) {
 	tm := m.term
 	if tm == nil || p.mode == away {
@@ -342,7 +344,7 @@ func (m *Member) lose(p *peer, why string, pause time.Duration) {
 	}
 	p.mode, p.failed, p.why, p.retry, p.sync, p.handed, p.ready = away, true, why, m.now.Add(pause), nil, false, false
 	if p.up {
-		// What is under way to it must not arrive behind newer writes.
+		// Close the stream, so that writes in flight cannot arrive after newer ones.
 		p.up, p.hello = false, false
 		m.ready().Drop = append(m.ready().Drop, p.node)
 	}
