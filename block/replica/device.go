@@ -11,22 +11,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// device is the volume as a block.Device. While nobody else has a copy, calls go
-// straight to the store: core has nothing to decide about them.
+// device presents the volume as a block.Device. While there is no other replica, it is in direct
+// mode, in which calls bypass core and go straight to the backing store.
 type device struct {
 	v     *Volume
 	store block.Device
 
-	// gate is read-locked by calls that go straight to the store, so that a change of
-	// mode waits for them.
+	// gate is read-locked by calls in direct mode, so that a mode change waits for them.
 	gate   sync.RWMutex
 	direct atomic.Bool // written under gate
 	closed bool
-	size   atomic.Int64 // of the volume; the store may have grown already
+	size   atomic.Int64 // of the volume; the backing store may already be larger
 
-	starter block.ReadStarter // the store, if it is one
+	starter block.ReadStarter // the backing store, if it implements ReadStarter
 	local   local
-	handed  atomic.Bool // core has writes that were started and not pushed
+	handed  atomic.Bool // core has requests that were started but not yet pushed
 }
 
 func newDevice(v *Volume, store block.Device) *device {
@@ -36,7 +35,7 @@ func newDevice(v *Volume, store block.Device) *device {
 	return d
 }
 
-// setDirect changes the mode and tells what it was.
+// setDirect switches direct mode on or off and returns the previous mode.
 func (d *device) setDirect(on bool) (was bool) {
 	d.gate.Lock()
 	defer d.gate.Unlock()
@@ -50,14 +49,14 @@ func (d *device) close() {
 	d.gate.Unlock()
 }
 
-// enter begins a call. After direct the caller runs gate.RUnlock.
+// enter starts a call. If it returns direct, the caller must call gate.RUnlock.
 func (d *device) enter(ctx context.Context, off, n int64) (direct bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
 	d.gate.RLock()
 	if d.direct.Load() && off+n <= d.size.Load() && off+n >= 0 {
-		return true, nil // the store checks the rest
+		return true, nil // the backing store does the remaining checks
 	}
 	defer d.gate.RUnlock()
 	if d.closed {
@@ -66,8 +65,8 @@ func (d *device) enter(ctx context.Context, off, n int64) (direct bool, err erro
 	return false, d.Info().Check(off, n)
 }
 
-// Info does not wait for a change of mode, which waits for the disk: it is asked for all
-// volumes at once.
+// Info does not take the gate, because a mode change waits for the disk and callers query all
+// volumes together.
 func (d *device) Info() block.Info {
 	i := d.store.Info()
 	i.Size = min(i.Size, d.size.Load())
@@ -75,10 +74,10 @@ func (d *device) Info() block.Info {
 	return i
 }
 
-// Inner is the own copy (block.Wrapper).
+// Inner returns the local backing store (block.Wrapper).
 func (d *device) Inner() block.Device { return d.store }
 
-// each cuts a range into operations that core takes.
+// each splits a request into operations of at most core.MaxLen and submits them.
 func (d *device) each(k core.Kind, p []byte, off, n int64, fl block.Flags) error {
 	for {
 		c := min(n, core.MaxLen)
@@ -88,7 +87,7 @@ func (d *device) each(k core.Kind, p []byte, off, n int64, fl block.Flags) error
 		}
 		_, err := d.v.submit(k, q, off, c, fl)
 		if k == core.Read && c > core.SumSize && errors.Is(err, block.ErrMedium) {
-			// Damage here and damage there need not be in the same place.
+			// The replicas may be damaged in different places, so retry each half separately.
 			h := (off+c/2)/core.SumSize*core.SumSize - off
 			if h <= 0 {
 				h = core.SumSize - off%core.SumSize
@@ -170,7 +169,7 @@ func (d *device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	return d.each(core.Zero, nil, off, n, fl)
 }
 
-// Extents are those of the own copy, if it may serve.
+// Extents returns the extents of the local replica, provided that it may serve.
 func (d *device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	direct, err := d.enter(ctx, off, n)
 	if direct {
@@ -188,21 +187,21 @@ func (d *device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 	return es, err
 }
 
-// Close ends the Volume.
+// Close closes the Volume.
 func (d *device) Close() error { return d.v.Close() }
 
-// AtomicLimits are those of the store while there is one copy (block.AtomicWriter):
-// members that a primary left behind in the middle of a write are made equal, and not
-// whole.
+// AtomicLimits returns the backing store's limits while there is only one replica
+// (block.AtomicWriter). Otherwise atomic writes are not supported, because after a primary fails
+// during a write, reconciliation makes the replicas equal but may leave the write incomplete.
 func (d *device) AtomicLimits() (longest, unit int64) {
 	a, ok := d.store.(block.AtomicWriter)
-	if !ok || !d.direct.Load() { // nor does this wait
+	if !ok || !d.direct.Load() { // like Info, without taking the gate
 		return 0, 0
 	}
 	return a.AtomicLimits()
 }
 
-// WriteAtomic writes whole or not at all.
+// WriteAtomic writes all of p or none of it.
 func (d *device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	a, ok := d.store.(block.AtomicWriter)
 	if !ok {

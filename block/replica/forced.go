@@ -7,9 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// GiveUp is the configuration in which a volume goes on when an operator gives up the copies that are
-// dead, and for which the others wait after a loss of power. Those that run stay in sync, and find out
-// which of them has the most (SAFETY §1.29). The primary is one of them. Pure.
+// GiveUp returns the configuration in which a volume continues after an operator has abandoned the
+// dead replicas that the others are waiting for after a power loss. The running replicas stay in
+// sync and determine which of them has the most data (SAFETY §1.29). The primary is one of them.
+// GiveUp has no side effects.
 func GiveUp(c *Config, primary string, dead func(node string) bool) Config {
 	var keep []string
 	for _, n := range c.ISR {
@@ -20,8 +21,8 @@ func GiveUp(c *Config, primary string, dead func(node string) bool) Config {
 	return Narrow(c, primary, keep)
 }
 
-// Narrow is the next configuration, with these members alone in sync, and one of them as the primary
-// that has still to take its place. Pure.
+// Narrow returns the next configuration, in which only the replicas in keep are in sync. One of
+// them is named as the primary but has yet to take over. Narrow has no side effects.
 func Narrow(c *Config, primary string, keep []string) Config {
 	n := c.Clone()
 	n.Epoch++

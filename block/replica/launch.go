@@ -11,25 +11,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// landed are reads and writes that the store has ended and core has not heard of. Those that end together
-// are one event for it.
+// landed collects the reads and writes that the backing store has completed but that have not been
+// reported to core. Requests that complete together are reported as one event.
 type landed struct {
-	under atomic.Int64 // under way
+	under atomic.Int64 // requests in flight
 	sync.Mutex
 	ls []*launched
 }
 
-// launched is a read or a write of core's that the store was given to start.
+// launched is a read or write from core that was submitted to the backing store asynchronously.
 type launched struct {
 	v     *Volume
 	a     core.Action
 	r     core.Result
-	begin time.Time // of a write that came alone; zero: it is not timed
+	begin time.Time // start time of a lone write, or zero if it is not timed
 }
 
-// launch starts reads and writes on a store that can do many at once, and returns what it leaves: what
-// is neither, what is read as it is, and a write that comes alone and is sooner done than started. One that
-// is started all the same is timed, or a store that was slow once would be taken for slow for ever.
+// launch starts reads and writes on a backing store that supports asynchronous I/O, and returns the
+// remaining actions. These are other kinds of action, reads with AsItIs or without a buffer, and a
+// lone write that is faster when done synchronously. A lone write that is started anyway is timed,
+// because otherwise a store that was slow once would be considered slow permanently.
 func (v *Volume) launch(as []core.Action, wait time.Duration) []core.Action {
 	var begin time.Time
 	if len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0 {
@@ -68,21 +69,22 @@ func (l *launched) Ended(err error, _ env.Boot) {
 	d.Unlock()
 }
 
-// Told implements block.Ender. Core may answer with a change of mode, which waits for commands that
-// have passed it by: whoever tells of the end of those must not be held up.
+// Told implements block.Ender. It reports to core from a new goroutine, because core may respond
+// with a mode change, which waits for direct-mode commands. The caller completes those commands and
+// so must not block.
 func (l *launched) Told() {
 	d := &l.v.landed
 	d.Lock()
 	ls := d.ls
 	d.ls = nil
 	d.Unlock()
-	if len(ls) == 0 { // another one was told for all
+	if len(ls) == 0 { // an earlier call has handled the whole batch
 		return
 	}
 	go l.v.land(ls)
 }
 
-// land tells core of what has ended.
+// land reports completed requests to core.
 func (v *Volume) land(ls []*launched) {
 	v.mu.Lock()
 	for _, x := range ls {

@@ -9,29 +9,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// push is the TCP connection beneath a stream's TLS. TLS reads and writes a record of 16 KiB
-// at most at a time; push has one system call for many of them. And who has something to
-// send need not hand it to another goroutine, which costs more than to send it: send can do
-// without waiting for the peer.
+// push is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of at
+// most 16 KiB at a time, and push batches many records into one system call. It also offers a
+// nonblocking send, so that a sender need not hand its data to another goroutine, which would cost
+// more than sending it.
 type push struct {
 	*net.TCPConn
 	raw syscall.RawConn
 
-	// What was read ahead, in[r:w]; of who reads. left is what TLS has not read yet of the
-	// record that it is at.
+	// in[r:w] is the read-ahead data, owned by the reader. left is the number of bytes of the
+	// current record that TLS has not yet read.
 	in   []byte
 	r, w int
 	left int
 
 	mu      sync.Mutex
-	gather  bool   // Write takes, and send sends
-	patient bool   // Write may wait
-	out     []byte // taken and not sent
+	gather  bool   // Write only buffers, and send transmits
+	patient bool   // Write may block
+	out     []byte // buffered and not yet sent
 }
 
 const (
 	readAhead = 64 << 10
-	sendAt    = 64 << 10 // who may wait gathers no more
+	sendAt    = 64 << 10 // a blocking sender flushes at this size
 	recordLen = 5        // of a TLS record's header
 )
 
@@ -40,7 +40,7 @@ func newPush(c *net.TCPConn) (*push, error) {
 	return &push{TCPConn: c, raw: raw}, err
 }
 
-// Read returns no more than the rest of a record, so that whole knows where one begins.
+// Read returns at most the rest of the current record, so that whole knows the record boundaries.
 func (c *push) Read(p []byte) (int, error) {
 	if c.in == nil {
 		c.in = make([]byte, readAhead)
@@ -67,22 +67,22 @@ func (c *push) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// record is the length of the record that begins at r.
+// record returns the length of the record that starts at c.r.
 func (c *push) record() int { return recordLen + (int(c.in[c.r+3])<<8 | int(c.in[c.r+4])) }
 
-// whole tells whether the next record can be read without waiting.
+// whole reports whether the next record can be read without blocking.
 func (c *push) whole() bool {
 	return c.left == 0 && c.w-c.r >= recordLen && c.w-c.r >= c.record()
 }
 
-// begin has Write gather what send will send; patient: send may wait for the peer.
+// begin makes Write buffer its data until send is called. If patient is set, sending may block.
 func (c *push) begin(patient bool) {
 	c.mu.Lock()
 	c.gather, c.patient = true, patient
 	c.mu.Unlock()
 }
 
-// behind tells whether something is left that only a patient send can send.
+// behind reports whether unsent data remains, which needs a blocking send.
 func (c *push) behind() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +102,8 @@ func (c *push) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// send sends what was gathered: all of it, or, unless it is patient, what the kernel takes now.
+// send transmits the buffered data. In patient mode it sends everything, and otherwise only what
+// the kernel accepts immediately.
 func (c *push) send() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,7 +123,7 @@ func (c *push) flush() error {
 	var werr error
 	err := c.raw.Write(func(fd uintptr) bool {
 		n, werr = unix.Write(int(fd), c.out)
-		return true // never wait
+		return true // never block
 	})
 	if err == nil && werr != nil && !errors.Is(werr, unix.EAGAIN) && !errors.Is(werr, unix.EINTR) {
 		err = werr

@@ -1,11 +1,10 @@
-// Package replica is the synchronous, epoch-checked replica set (R-ISR) behind a
-// volume. Package core decides, this package acts: it keeps what a member has to
-// remember on disk, carries the frames between members, and is the block.Device
-// that the primary's target writes to. DESIGN.md has the protocol.
+// Package replica implements synchronous, epoch-checked replication (R-ISR) for a volume. Package
+// core makes the decisions, and this package carries them out. It stores the replica's metadata on
+// disk, exchanges frames with the other replicas, and provides the block.Device that the target on
+// the primary writes to. DESIGN.md describes the protocol.
 //
-// Storage row: it imports nothing of the cluster. Who is a member and who is the
-// primary comes from a record that the caller hands in, and changes of it go
-// through the caller (Options.CAS).
+// The package does not depend on the cluster. The caller supplies a record that lists the replicas
+// and the primary, and applies changes to that record (Options.CAS).
 package replica
 
 import (
@@ -24,92 +23,102 @@ import (
 // Config is the committed configuration of one volume.
 type Config = core.Config
 
-// Other is a member outside the in-sync set.
+// Other is a replica outside the in-sync set.
 type Other = core.Other
 
 // Errors that callers branch on.
 var (
-	// ErrConflict is what Options.CAS returns when the record had another epoch.
+	// ErrConflict is returned by Options.CAS when the record had another epoch.
 	ErrConflict = errors.New("the volume's record has changed meanwhile")
-	// ErrReset is what Valid returns when the lease incarnation is over: no status may
-	// be sent, the session is reset (SAFETY §1.2).
+	// ErrReset is returned by Valid when the lease incarnation has ended. No status may be sent,
+	// and the session must be reset (SAFETY §1.2).
 	ErrReset = errors.New("the lease under which the command was read has ended")
 )
 
-// Options of Open.
+// Options configures Open.
 type Options struct {
 	Node        string // this node's name
-	Incarnation string // this worker process; never used before
-	Boot        string // id of this kernel's boot (env.BootID)
-	Config      Config // the record at opening
-	// New: the volume is being created, so an empty store is right.
+	Incarnation string // unique ID of this worker process
+	Boot        string // kernel boot ID (env.BootID)
+	Config      Config // the current volume record
+	// New means that the volume is being created, so an empty backing store is valid.
 	New bool
-	// Store is the own copy, with checksums and journal of atomic writes under it.
-	// Volume closes it, also when Open fails.
+	// Store is the local backing store, including its checksum and atomic write layers. The Volume
+	// closes it, even if Open fails.
 	Store block.Device
-	// Path is the file of the durable part, UUID.rep beside the store. Open makes it
-	// where there is none and none is needed.
+	// Path is the metadata file, UUID.rep next to the backing store. Open creates it if it is
+	// missing.
 	Path string
-	Mesh *Mesh // nil: a volume that never has another member
-	// CAS asks control for a change of the record. nil: committed. ErrConflict: refused.
-	// Anything else: the outcome is unknown.
+	Mesh *Mesh // nil if the volume will never have another replica
+	// CAS requests a change of the record from the control process. It returns nil if the change
+	// was committed and ErrConflict if it was refused. After any other error the outcome is
+	// unknown.
 	CAS func(ctx context.Context, c core.CAS) error
-	// Read returns nil after Configure and Attest were called with a record that is at
-	// least as new as the moment of the call (a linearizable read).
+	// Read performs a linearizable read. It returns nil after Configure and Attest have been called
+	// with a record that is at least as new as the start of the call.
 	Read func(ctx context.Context) error
-	// Ages gets how old the in-sync copies are, for the record to remember: Recall hands it in
-	// again. It is called with locks held, and must not wait. nil = nobody remembers.
+	// Ages, if not nil, receives the data generations of the in-sync replicas to store in the
+	// record. Recall passes them back. Ages is called with locks held and must not block.
 	Ages func(core.Ages)
-	// OnState tells that State changed. It is called without locks held, one call at a
-	// time, and must not block. nil = nobody wants to know.
+	// OnState, if not nil, is called when State has changed. Calls are sequential and made without
+	// locks held. It must not block.
 	OnState func()
-	Clock   env.Clock   // nil = the machine's
+	Clock   env.Clock   // nil = the system clock
 	Log     *zap.Logger // nil = none
-	// ConfirmReads: every read is confirmed by the other in-sync members before it is
-	// answered; else clock rates are trusted (SAFETY §1.16).
+	// ConfirmReads makes the other in-sync replicas confirm every read before it completes.
+	// Otherwise clock rates are trusted (SAFETY §1.16).
 	ConfirmReads bool
-	// Shown: nodes without a copy have ports for the volume, too, and may ask about it (Mesh.Ask).
+	// Shown means that nodes without a replica also have target ports for the volume, and may query
+	// its state (Mesh.Ask).
 	Shown bool
-	// ClusterFormat returns the cluster format in force, and must not wait. nil = the newest.
+	// ClusterFormat returns the active cluster format, and must not block. nil = the newest.
 	ClusterFormat func() uint32
 	// Marker is the sync marker of the store, or nil. If the previous process has left it set, the
 	// replica counts as having failed a flush. Volume closes it after the store.
 	Marker *file.SyncMarker
 
-	forget  func() error // of tests: why nothing can be remembered
-	extents int          // of tests: core.Options.Extents
+	forget  func() error // for tests: injects a metadata write error
+	extents int          // for tests: core.Options.Extents
 }
 
-// State is what there is to tell about a volume's member.
+// State is the status of this node's replica.
 type State struct {
-	Role  core.Role `json:"role"`
-	Why   string    `json:"why,omitempty"` // it does not serve, or not fully; for people, with what would help
-	Epoch uint64    `json:"epoch"`         // of the record that it acts on
-	// Incarnation is that of the lease: it rises whenever this member begins to serve,
-	// and every session belongs to one. 0: it never served.
-	Incarnation uint64   `json:"incarnation"`
-	LeaseEnd    env.Boot `json:"lease_end"` // of role Serving; without other in-sync members the end of time
-	// PowerLost: this incarnation began after a loss of power that may have taken
-	// writes which were never flushed: initiators get 29/00 instead of 2A/06.
+	Role core.Role `json:"role"`
+	// Why explains to operators why the replica is not serving or is degraded, and the remedy.
+	Why   string `json:"why,omitempty"`
+	Epoch uint64 `json:"epoch"` // of the record in use
+	// Incarnation is the lease incarnation. It increases whenever this replica starts serving, and
+	// every session belongs to one incarnation. It is 0 if the replica has never served.
+	Incarnation uint64 `json:"incarnation"`
+	// LeaseEnd is valid in role Serving. It is the maximum time if no other replica is in sync.
+	LeaseEnd env.Boot `json:"lease_end"`
+	// PowerLost means that this incarnation began after a power loss in which unflushed writes may
+	// have been lost. Initiators get unit attention 29/00 instead of 2A/06.
 	PowerLost bool `json:"power_lost,omitempty"`
-	Suspect   bool `json:"suspect,omitempty"` // this copy lost power or a flush, and may lack what was not flushed
-	Blank     bool `json:"blank,omitempty"`   // nobody knows what this copy holds
-	Partial   bool `json:"partial,omitempty"` // this copy was being brought up to date: some blocks are newer than others
-	Failed    bool `json:"failed,omitempty"`  // its store did: nothing but a new process or another copy helps
-	// Commit: this copy has everything until there. It is told while it is suspended.
+	// Suspect means that the replica lost power or failed a flush, and may be missing unflushed
+	// writes.
+	Suspect bool `json:"suspect,omitempty"`
+	// Blank means that the replica's contents are unknown.
+	Blank bool `json:"blank,omitempty"`
+	// Partial means that the replica was being resynced, so some blocks are newer than others.
+	Partial bool `json:"partial,omitempty"`
+	// Failed means that the backing store has failed. Recovery needs a new process or another
+	// replica.
+	Failed bool `json:"failed,omitempty"`
+	// Commit is the LSN up to which this replica has all writes. It is set only while suspended.
 	Commit core.LSN `json:"commit,omitzero"`
-	// LastFailover is how long the last promotion of this member took, from the moment
-	// in which it asked for the role to the first command it could serve.
+	// LastFailover is the duration of this replica's last promotion, from its request for the role
+	// until it could serve the first command.
 	LastFailover time.Duration `json:"last_failover,omitempty"`
-	// Repaired are blocks of 4 KiB that were damaged, or differed, and that this member has
-	// replaced from another one, on any copy; Mended are those of its own.
+	// Repaired counts the damaged or differing 4 KiB blocks that this node has replaced from
+	// another replica, on all replicas. Mended counts those on the local replica.
 	Repaired int64  `json:"repaired"`
 	Mended   int64  `json:"mended,omitempty"`
 	Peers    []Peer `json:"peers,omitempty"`
 	Verify   Verify `json:"verify,omitzero"`
 }
 
-// Peer is what the primary knows of another member.
+// Peer is the primary's view of another replica.
 type Peer struct {
 	Node      string        `json:"node"`
 	InSync    bool          `json:"in_sync"`
@@ -117,26 +126,28 @@ type Peer struct {
 	Syncing   bool          `json:"syncing,omitempty"`
 	Dirty     int64         `json:"dirty"`          // bytes still to compare and copy
 	Done      int64         `json:"done,omitempty"` // bytes compared in this resync
-	Sent      int64         `json:"sent,omitempty"` // of them, bytes that differed and were copied
-	Rate      int64         `json:"rate,omitempty"` // bytes compared a second
+	Sent      int64         `json:"sent,omitempty"` // bytes of Done that differed and were copied
+	Rate      int64         `json:"rate,omitempty"` // bytes compared per second
 	ETA       time.Duration `json:"eta,omitempty"`  // at that rate
-	// Unread bytes at UnreadAt, and perhaps more behind them, cannot be read here, and are needed there.
+	// Unread is the length of a range at UnreadAt that the peer needs but that cannot be read
+	// locally. More unreadable data may follow it.
 	Unread   int64 `json:"unread,omitempty"`
 	UnreadAt int64 `json:"unread_at,omitempty"`
-	// Mended are blocks there that this member has replaced while it compared the copies.
+	// Mended counts the blocks on the peer that this node replaced during verification.
 	Mended int64 `json:"mended,omitempty"`
 }
 
-// Verify is one comparison of all in-sync copies.
+// Verify is the status of one verification of all in-sync replicas.
 type Verify struct {
 	State  string    `json:"state"` // "" (never), running, done, stopped, failed
 	Began  time.Time `json:"began,omitzero"`
 	Ended  time.Time `json:"ended,omitzero"`
 	Done   int64     `json:"done"` // bytes
 	Size   int64     `json:"size"`
-	Differ int64     `json:"differ"`         // bytes that were damaged or differed on some copy
-	Open   int64     `json:"open,omitempty"` // of them, bytes that still differ: nothing tells which copy is right
-	From   string    `json:"from,omitempty"` // the copy that an operator called right
-	Rate   int64     `json:"rate"`           // bytes a second, 0 = no limit
-	Error  string    `json:"error,omitempty"`
+	Differ int64     `json:"differ"` // bytes that were damaged or differed on some replica
+	// Open counts the bytes of Differ that still differ because the correct replica is unknown.
+	Open  int64  `json:"open,omitempty"`
+	From  string `json:"from,omitempty"` // replica that an operator declared correct
+	Rate  int64  `json:"rate"`           // bytes per second, 0 = no limit
+	Error string `json:"error,omitempty"`
 }

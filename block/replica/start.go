@@ -10,18 +10,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// A volume starts commands for two reasons: writes wait for other copies, or the store does many at
-// once. Where there are other copies they are core's from the start on. Those of the only copy pass
-// by core, and by the gate when they are pushed, all at once: who starts them may wait between two
-// of them for a change of mode, which waits for what has passed the gate.
+// A volume runs commands asynchronously if writes have to wait for other replicas, or if the
+// backing store supports asynchronous I/O. With other replicas, a command goes to core as soon as
+// it is started. With a single replica, commands bypass core and take the gate together, only when
+// they are pushed. They must not take it earlier, because between two commands the caller may wait
+// for a mode change, which in turn waits for all holders of the gate.
 
-// local is what was started for the own store and not pushed.
+// local holds the commands that were started in direct mode and not yet pushed.
 type local struct {
 	sync.Mutex
 	cs []*passage
 }
 
-// passage is a command that goes straight to the store.
+// passage is a command that goes straight to the backing store.
 type passage struct {
 	d     *device
 	b     *block.Batch // holds the gate
@@ -29,11 +30,12 @@ type passage struct {
 	off   int64
 	fl    block.Flags
 	write bool
-	late  bool // it is done again
+	late  bool // it is being retried
 	end   block.Ender
 }
 
-// Ended implements block.Ender. There is no other copy that could vouch for what the store does not.
+// Ended implements block.Ender. After a checksum error it retries a read without block.Vouched,
+// because no other replica could supply a block that the backing store cannot verify.
 func (x *passage) Ended(err error, now env.Boot) {
 	if !x.write && errors.Is(err, block.ErrChecksum) {
 		x.late = true
@@ -56,22 +58,23 @@ func (x *passage) Told() {
 	}
 }
 
-// Starts tells whether there are other copies, or the store starts writes (block.Starter). It is
-// asked for each command and must not wait for a change of mode, which waits for the disk.
+// Starts reports whether there are other replicas or the backing store supports asynchronous writes
+// (block.Starter). It is called for each command and must not wait for a mode change, which waits
+// for the disk.
 func (d *device) Starts() bool { return !d.direct.Load() || d.StartsReads() }
 
-// StartsReads tells whether the store starts commands (block.ReadStarter).
+// StartsReads reports whether the backing store supports asynchronous I/O (block.ReadStarter).
 func (d *device) StartsReads() bool { return d.starter != nil && d.starter.StartsReads() }
 
-// Waits tells whether there are other copies (block.ReadStarter).
+// Waits reports whether there are other replicas (block.ReadStarter).
 func (d *device) Waits() bool { return !d.direct.Load() }
 
-// StartRead is ReadAt that does not wait.
+// StartRead is the asynchronous form of ReadAt.
 func (d *device) StartRead(p []byte, off int64, end block.Ender) {
 	d.begin(&passage{d: d, p: p, off: off, end: end})
 }
 
-// StartWrite is WriteAt that does not wait.
+// StartWrite is the asynchronous form of WriteAt.
 func (d *device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
 	d.begin(&passage{d: d, p: p, off: off, fl: fl, write: true, end: end})
 }
@@ -96,10 +99,10 @@ func (d *device) begin(x *passage) {
 		k = core.Write
 	}
 	d.v.start(k, x.p, x.off, x.fl, x.end)
-	d.handed.Store(true) // and not before: another Push would take it for its own
+	d.handed.Store(true) // only now, or a concurrent Push could consume the flag too early
 }
 
-// Push has begun what was started.
+// Push submits all started commands.
 func (d *device) Push() {
 	d.local.Lock()
 	cs := d.local.cs
@@ -113,7 +116,7 @@ func (d *device) Push() {
 	}
 }
 
-// pass sends commands to the store, or where they belong since the mode has changed.
+// pass submits commands to the backing store, or reroutes them if direct mode has ended.
 func (d *device) pass(cs []*passage) {
 	d.gate.RLock()
 	if !d.direct.Load() {
@@ -141,7 +144,7 @@ func (d *device) pass(cs []*passage) {
 	b.Leave()
 }
 
-// elsewhere does a command as if it had not been started.
+// elsewhere runs a command through the synchronous path.
 func (x *passage) elsewhere() {
 	var err error
 	if x.write {

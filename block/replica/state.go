@@ -11,13 +11,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// progress of a resync, from samples.
+// progress is the sampled progress of a resync.
 type progress struct {
 	done int64 // at the last sample
 	rate int64
 }
 
-// State tells about the member.
+// State returns the status of the replica.
 func (v *Volume) State() State {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -29,8 +29,8 @@ func (v *Volume) State() State {
 	return st
 }
 
-// look compares the member's state with what was told, with mu held. It asks for the time,
-// which is a system call, only when there is something new.
+// look updates the cached State from core and signals changes. The caller holds mu. It reads the
+// clock, which is a system call, only when something has changed.
 func (v *Volume) look() {
 	c := v.mu.m.State()
 	old := &v.mu.st
@@ -56,12 +56,12 @@ func (v *Volume) look() {
 	case !serves && (old.Role == core.Serving || old.Role == core.Standby || old.Role == "") && c.Role != old.Role:
 		v.mu.since = v.o.Clock.Now()
 	}
-	// What core knows against the store counts also when no other copy is left.
+	// A store failure known to core prevents direct mode, even when no other replica is left.
 	if direct := serves && c.Why == "" && len(c.Peers) == 0 && !v.mu.others && !v.mu.closing; direct != v.mu.direct {
 		v.mu.direct, v.mu.past = direct, v.mu.past || direct
 		v.dev.setDirect(direct)
 	}
-	if size := v.mu.m.Size(); size > 0 { // 0: it has not taken the record of Open yet
+	if size := v.mu.m.Size(); size > 0 { // 0 until core has received the record passed to Open
 		v.dev.size.Store(size)
 	}
 	tell := old.Role != st.Role || old.Why != st.Why || old.Epoch != st.Epoch || old.Incarnation != st.Incarnation || len(old.Peers) != len(st.Peers)
@@ -78,7 +78,7 @@ func (v *Volume) look() {
 	}
 }
 
-// blocks is how many of 4 KiB it takes for some bytes.
+// blocks returns the number of 4 KiB blocks needed for the given bytes.
 func blocks(bytes int64) int64 { return (bytes + core.SumSize - 1) / core.SumSize }
 
 // announcer calls OnState.
@@ -93,31 +93,32 @@ func (v *Volume) announcer() {
 	}
 }
 
-// leaveDirect has operations go through core from now on, because somebody else has a copy, or
-// will. What went past it is made durable first, as if its extents had just left the activity log.
+// leaveDirect routes all further operations through core, because another node has or will have a
+// replica. Writes that bypassed core are flushed first, as if their extents had just left the
+// activity log.
 func (v *Volume) leaveDirect() {
 	v.mu.Lock()
 	past := v.mu.past
-	v.mu.others, v.mu.direct, v.mu.past = true, false, false // at once: look sets the mode, too
+	v.mu.others, v.mu.direct, v.mu.past = true, false, false // under one lock, because look also sets the mode
 	v.mu.Unlock()
 	if !past {
 		return
 	}
-	v.dev.setDirect(false) // waits for what is under way
+	v.dev.setDirect(false) // waits for the calls in progress
 	if err := v.o.Store.Flush(v.run); err != nil && !errors.Is(err, block.ErrReadOnly) {
 		v.log.Error("the store cannot be flushed", zap.Error(err))
 		v.event(func(now env.Boot) { v.mu.m.Unflushed(err, now) })
 	}
 }
 
-// The resync's share. Comparing and copying take what the foreground leaves: much when
-// nobody asks for anything, one piece at a time, with pauses, under load.
+// Resync windows, in bytes. A resync uses the capacity that foreground I/O leaves. It has a large
+// window when the volume is idle, and copies one unit at a time under load.
 const (
 	windowIdle = 4 << 20
 	windowBusy = 256 << 10
 )
 
-// pace sets the resync's window and measures its rate, at every tick.
+// pace sets the resync window and measures the resync rate. It is called at every tick.
 func (v *Volume) pace(now env.Boot) {
 	dt := now.Sub(v.mu.sampled)
 	if dt < 200*time.Millisecond {

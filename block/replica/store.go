@@ -14,14 +14,14 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// core knows the flag without knowing the package.
+// core defines FUA without importing block. This line checks at compile time that the values match.
 var _ = [1]struct{}{}[uint8(block.FUA)-core.FUA]
 
-// fromCopies is for reads of a volume that has other copies: one that is in doubt here
-// may be sure there.
+// fromCopies is the context for reads on a volume with other replicas. Such a read rejects a block
+// that is in doubt locally, because another replica may have a verified version.
 var fromCopies = block.Vouched(context.Background())
 
-// unsure adds what the store is in doubt about to what the member remembers.
+// unsure adds the ranges that the backing store has in doubt to the metadata d.
 func (v *Volume) unsure(d core.Durable) core.Durable {
 	for s := v.o.Store; s != nil; {
 		if x, ok := s.(block.Doubter); ok {
@@ -39,8 +39,8 @@ func (v *Volume) unsure(d core.Durable) core.Durable {
 	return d
 }
 
-// do runs an action on the own store. It ends when the I/O has ended, whatever
-// became of who asked for it.
+// do runs an action on the local backing store. It returns only when the I/O has completed, even if
+// the requester has gone away.
 func (v *Volume) do(a *core.Action) (r core.Result) {
 	ctx := context.Background()
 	d := v.o.Store
@@ -51,7 +51,7 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	case core.Read:
 		p := a.Data
 		if p == nil {
-			p = block.Get(int(a.Len)).B // the collector frees it: nobody knows when it was sent
+			p = block.Get(int(a.Len)).B // left to the garbage collector, because it is unknown when it has been sent
 			r.Data = p
 		}
 		r.Err = d.ReadAt(ctx, p, a.Off)
@@ -60,7 +60,7 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	case core.Zero:
 		r.Err = d.WriteZeroes(ctx, a.Off, a.Len, block.Flags(a.Flags))
 	case core.Unmap:
-		// What is not there must be equal on all copies.
+		// Unmapped ranges must read the same on all replicas.
 		if d.Info().Caps.UnmapZeroes {
 			r.Err = d.Unmap(ctx, a.Off, a.Len)
 		} else {
@@ -81,10 +81,10 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	return r
 }
 
-// known adds what core knows an error of a store by.
+// known wraps a backing store error so that it also matches the corresponding core errors.
 func known(err error) error {
 	if errors.Is(err, block.ErrFlushFailed) {
-		err = alias{err, core.ErrUnflushed} // besides what made it fail
+		err = alias{err, core.ErrUnflushed} // in addition to the cause of the failure
 	}
 	if errors.Is(err, block.ErrPartialWrite) {
 		err = alias{err, core.ErrPartialWrite}
@@ -98,7 +98,7 @@ func known(err error) error {
 	return err
 }
 
-// alias is an error that core knows by another one. People read it once.
+// alias makes an error also match a core error, without changing its message.
 type alias struct {
 	error
 	as error
@@ -106,8 +106,8 @@ type alias struct {
 
 func (a alias) Unwrap() []error { return []error{a.error, a.as} }
 
-// sums are those of every 4 KiB of a range (core.Result.Sums). If some of it is damaged there
-// are none, and bad tells which part that is.
+// sums returns the checksums of every 4 KiB of a range (core.Result.Sums). If any part is damaged,
+// it returns no checksums and lists the damaged parts in bad.
 func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad []core.Range, err error) {
 	units := (n + core.SumSize - 1) / core.SumSize
 	out = make([]uint32, 0, 3*units)
@@ -136,7 +136,7 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 	return append(out, hashes...), nil, nil
 }
 
-// damage adds to bad which blocks of a range cannot be read; b has room for it.
+// damage appends the unreadable blocks of a range to bad. b is a buffer of the range's length.
 func damage(ctx context.Context, d block.Device, b []byte, off int64, bad []core.Range) []core.Range {
 	for len(b) > 0 {
 		k := min(len(b), core.SumSize)

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// maxQueue bounds what waits for a peer. Only one that nobody waits for can fall so
-	// far behind; its stream ends, and it is brought up to date anew.
+	// maxQueue limits the bytes queued for a peer. Only a peer whose acks are not required can fall
+	// that far behind. Its stream is then closed, and its resync starts again.
 	maxQueue = 64 << 20
-	// joined are data that are copied behind their header, so that both are one record
-	// and one system call. Longer ones are written from where they lie.
+	// joined is the largest payload that is copied after its header, so that both are sent together
+	// in one system call. Longer payloads are written from their own buffers.
 	joined = 32 << 10
 	outBuf = 64 << 10
 )
@@ -35,7 +35,7 @@ type stream struct {
 	conn *tls.Conn
 	tcp  *push // beneath conn
 	r    *bufio.Reader
-	done chan struct{} // nobody reads or writes any more
+	done chan struct{} // closed when all reading and writing has stopped
 	kick chan struct{}
 	end  chan struct{} // closed by kill
 	once sync.Once
@@ -45,16 +45,16 @@ type stream struct {
 		queue  []item
 		size   int
 		taken  []item // being written
-		spare  []item // the room of the last taken
+		spare  []item // backing array of the previous batch, for reuse
 		nobody *sync.Cond
-		busy   bool // somebody sends
+		busy   bool // a goroutine is sending
 	}
-	out []byte // of who is busy
+	out []byte // owned by the goroutine that set busy
 }
 
 type item struct {
 	msg core.Message
-	own *block.Buf // the copy that msg.Data is in
+	own *block.Buf // private copy that holds msg.Data, or nil
 }
 
 func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream {
@@ -63,7 +63,7 @@ func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream 
 	return s
 }
 
-// kill ends the stream at once: what the kernel has not sent yet is thrown away.
+// kill closes the stream immediately and discards any data that the kernel has not yet sent.
 func (s *stream) kill() {
 	s.once.Do(func() {
 		close(s.end)
@@ -72,7 +72,7 @@ func (s *stream) kill() {
 	})
 }
 
-// send queues a message. It never waits.
+// send queues a message. It never blocks.
 func (s *stream) send(m *core.Send) {
 	it := item{msg: m.Msg}
 	if m.Late && len(m.Msg.Data) > 0 {
@@ -91,12 +91,12 @@ func (s *stream) send(m *core.Send) {
 	}
 }
 
-// flush has sent what is queued: here and now if it is little, nobody else is at it and the peer
-// keeps up.
+// flush sends the queued messages. It does so directly if the queue is short, no other goroutine is
+// sending, and the peer is keeping up. Otherwise it leaves them to another goroutine.
 func (s *stream) flush() {
 	s.mu.Lock()
 	switch {
-	case s.mu.busy || len(s.mu.queue) == 0: // who is at it takes all, or kicks
+	case s.mu.busy || len(s.mu.queue) == 0: // a busy sender drains the queue or wakes the writer
 		s.mu.Unlock()
 	case s.mu.size > outBuf+joined || s.tcp.behind():
 		s.mu.Unlock()
@@ -106,8 +106,8 @@ func (s *stream) flush() {
 	}
 }
 
-// takeBack makes p free for its owner: what is queued of it is copied, and what is
-// being written is waited for.
+// takeBack returns the buffer p to its owner. It copies p for queued messages, and waits for any
+// message that is being written from p.
 func (s *stream) takeBack(p []byte) {
 	is := func(it *item) bool {
 		return len(it.msg.Data) > 0 && it.own == nil && unsafe.SliceData(it.msg.Data) == unsafe.SliceData(p)
@@ -123,7 +123,7 @@ func (s *stream) takeBack(p []byte) {
 	}
 	for i := 0; i < len(s.mu.taken); i++ {
 		if is(&s.mu.taken[i]) {
-			// A peer that takes nothing must not hold the caller.
+			// A peer that is not reading must not block the caller.
 			t := time.AfterFunc(200*time.Millisecond, s.kill)
 			s.mu.nobody.Wait()
 			t.Stop()
@@ -132,7 +132,7 @@ func (s *stream) takeBack(p []byte) {
 	}
 }
 
-// write is the goroutine that sends what nobody else could.
+// write is the goroutine that sends the messages that flush could not send directly.
 func (s *stream) write() {
 	for {
 		select {
@@ -149,8 +149,9 @@ func (s *stream) write() {
 	}
 }
 
-// drain sends what is queued, with mu held, and unlocks it. With patient it waits for the peer and
-// sends what comes meanwhile, too; else one batch goes as far as the kernel takes it.
+// drain sends the queued messages. The caller holds mu, and drain unlocks it. If patient is set,
+// drain blocks on the peer and also sends messages queued in the meantime. Otherwise it sends as
+// much of one batch as the kernel accepts.
 func (s *stream) drain(patient bool) {
 	s.mu.busy = true
 	s.tcp.begin(patient)
@@ -210,8 +211,8 @@ func (s *stream) put(out []byte, m *core.Message) ([]byte, error) {
 	return out, err
 }
 
-// read takes messages until the stream ends. Those that have arrived together are one
-// event for core.
+// read receives messages until the stream closes. Messages that arrive together are passed to core
+// as one event.
 func (s *stream) read() error {
 	v := s.v
 	r := wire.NewReader(s.r)
@@ -234,7 +235,7 @@ func (s *stream) read() error {
 		}
 		now := v.o.Clock.Now()
 		v.mu.Lock()
-		if v.mu.streams[s.peer] != s { // dropped meanwhile
+		if v.mu.streams[s.peer] != s { // dropped in the meantime
 			v.mu.Unlock()
 			return net.ErrClosed
 		}
@@ -252,7 +253,7 @@ func (s *stream) read() error {
 	}
 }
 
-// more tells whether another message can be read without waiting.
+// more reports whether another message can be read without blocking.
 func (s *stream) more(r *wire.Reader) bool {
 	for !r.Complete(s.r) {
 		if !s.tcp.whole() {
@@ -265,7 +266,7 @@ func (s *stream) more(r *wire.Reader) bool {
 	return true
 }
 
-// serve runs the stream until it ends.
+// serve runs the stream until it closes.
 func (s *stream) serve() {
 	defer close(s.done)
 	written := make(chan struct{})
@@ -280,13 +281,13 @@ func (s *stream) serve() {
 	for s.mu.busy {
 		s.mu.nobody.Wait()
 	}
-	s.mu.busy = true // for ever: nobody reads what is queued any more
+	s.mu.busy = true // permanently, so that the queue is never read again
 	s.mu.Unlock()
 	v := s.v
 	v.mu.Lock()
 	for p, b := range v.mu.bufs {
 		if b.from == s {
-			delete(v.mu.bufs, p) // an action may still use it: the collector knows when
+			delete(v.mu.bufs, p) // an action may still use it, so leave it to the garbage collector
 		}
 	}
 	live := v.mu.streams[s.peer] == s

@@ -12,18 +12,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// errVerifying: one at a time.
+// errVerifying is returned because only one verification may run at a time.
 var errVerifying = errors.New("the copies are being compared already")
 
-// Verify compares the in-sync copies in the background, rate bytes a second at most
-// (0 = no limit). A damaged copy is mended from another one, and where more than half of
-// the copies agree the others get what they have. What differs without such a majority
-// stays as it is: State().Verify tells how much that is, and how far the comparison. On
-// the primary only.
+// Verify compares the in-sync replicas in the background, at no more than rate bytes per second (0
+// = no limit). It works only on the primary. A damaged replica is repaired from another one, and
+// where more than half of the replicas agree, their data replaces that of the others. Differences
+// without such a majority are left unchanged. State().Verify reports their size and the progress.
 func (v *Volume) Verify(rate int64) error { return v.VerifyFrom(rate, "") }
 
-// VerifyFrom is Verify on an operator's word: wherever copies differ, those of node are
-// right, which has to be in sync. "" is nobody's word.
+// VerifyFrom is like Verify, but wherever the replicas differ, the replica on node is taken as
+// correct. That replica must be in sync. An empty node selects no replica.
 func (v *Volume) VerifyFrom(rate int64, node string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -66,7 +65,7 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 	return nil
 }
 
-// StopVerify ends it; false if none runs.
+// StopVerify stops the verification and reports whether one was running.
 func (v *Volume) StopVerify() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -77,12 +76,12 @@ func (v *Volume) StopVerify() bool {
 	return true
 }
 
-// level makes the copies of a range equal. Where damage is on several of them, in
-// different places, smaller ranges are still good on one.
+// level makes the replicas of a range equal. If several replicas are damaged in different places,
+// it splits the range, because each smaller range may still be intact on one of them.
 func (v *Volume) level(ctx context.Context, off, n int64) (differ int64, err error) {
 	differ, err = v.submit(core.Verify, nil, off, n, 0)
 	for try := 0; n <= core.SumSize && errors.Is(err, core.ErrMedium) && try < 3; try++ {
-		// Or a member was lost just now.
+		// The error may also mean that a replica has just been dropped, so retry.
 		if err := v.o.Clock.Sleep(ctx, time.Second); err != nil {
 			return 0, err
 		}
@@ -103,8 +102,8 @@ func (v *Volume) level(ctx context.Context, off, n int64) (differ int64, err err
 	return a + b, err
 }
 
-// compare looks at one piece after the other, under the range lock: writes to it wait,
-// so that a difference is one.
+// compare verifies the volume piece by piece. Each piece is compared under the range lock, so that
+// a concurrent write cannot appear as a difference.
 func (v *Volume) compare(ctx context.Context, rate int64) error {
 	const piece = 1 << 20
 	var unread error
@@ -115,7 +114,7 @@ func (v *Volume) compare(ctx context.Context, rate int64) error {
 		at := v.o.Clock.Now()
 		differ, err := v.level(ctx, off, n)
 		if errors.Is(err, core.ErrMedium) {
-			unread = err // the rest is looked at all the same
+			unread = err // continue with the rest
 		} else if err != nil {
 			return err
 		}
@@ -123,7 +122,7 @@ func (v *Volume) compare(ctx context.Context, rate int64) error {
 		v.mu.verify.Done, v.mu.verify.Differ, v.mu.verify.Open = off+n, v.mu.verify.Differ+differ, v.mu.m.Differing()
 		v.mu.Unlock()
 		now := v.o.Clock.Now()
-		wait := now.Sub(at) // half of the time is for others
+		wait := now.Sub(at) // leave half of the time for other I/O
 		if rate > 0 {
 			wait = time.Duration(float64(off+n)/float64(rate)*float64(time.Second)) - now.Sub(began)
 		}

@@ -21,34 +21,34 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// Volume is this node's member of a volume.
+// Volume is this node's replica of a volume.
 //
-// Everything that core is told and wants goes through mu; I/O happens outside of it,
-// in the goroutine of whoever caused it where that is possible. Lock order:
+// All calls into core are made with mu held. I/O is done without mu, where possible in the
+// goroutine that caused it. The lock order is:
 //
 //	joining → mu → device.gate → stream.mu
 type Volume struct {
 	o    Options
 	log  *zap.Logger
 	dev  *device
-	meta *meta.File // of the persister alone, until that has ended
+	meta *meta.File // used only by the persister goroutine until it exits
 
 	run  context.Context
 	stop context.CancelFunc
 	wg   sync.WaitGroup // persister, control, requests to control, dialers
 
-	todo    chan struct{} // persists wait
-	news    chan struct{} // the record, or who lives, is to be told to core
-	changed chan struct{} // somebody is to be told of a new State
+	todo    chan struct{} // signals pending metadata updates
+	news    chan struct{} // signals that inbox must be passed to core
+	changed chan struct{} // signals that OnState must be called
 
-	wait   latency.Wait // of writes to the own store
+	wait   latency.Wait // write latency of the local backing store
 	landed landed
 
-	// The lease as it was after the last event; what Valid looks at.
+	// lease and leaseEnd are the lease after the last event. Valid reads them without locking.
 	lease    atomic.Uint64
 	leaseEnd atomic.Int64
 
-	joining sync.Mutex // one new stream at a time
+	joining sync.Mutex // serializes the setup of new streams
 
 	mu struct {
 		sync.Mutex
@@ -56,39 +56,39 @@ type Volume struct {
 		ops      []*op // by ID-1
 		idle     []int
 		streams  map[string]*stream
-		leaving  map[*stream]bool // dropped, and their goroutines may still run
+		leaving  map[*stream]bool // dropped streams whose goroutines may still be running
 		persists []core.Action
-		unsent   []*stream        // have something to send, once mu is free
-		begun    []core.Action    // on the store, of writes that were started; Push runs them
-		told     []*op            // have ended, and whoever started them is told once mu is free
-		bufs     map[*byte]buffer // data that came from peers
-		running  int              // actions on the store, and who else Close waits for
-		quiet    *sync.Cond       // running fell to 0
+		unsent   []*stream        // streams to flush after mu is unlocked
+		begun    []core.Action    // store actions of started requests; Push runs them
+		told     []*op            // completed operations to report after mu is unlocked
+		bufs     map[*byte]buffer // payloads received from peers
+		running  int              // store actions and other work that Close waits for
+		quiet    *sync.Cond       // signaled when running reaches 0
 		closing  bool
 		timer    *time.Timer
-		wake     env.Boot // when it fires; 0: it does not
+		wake     env.Boot // when timer fires, or 0 if it is not set
 
-		direct bool // operations go past core: nobody else has a copy
-		past   bool // some did, and the store was not flushed since
-		others bool // somebody else has, or will have
+		direct bool // operations bypass core, because there is no other replica
+		past   bool // some operations bypassed core and have not been flushed
+		others bool // another node has or will have a replica
 
 		st       State
-		since    env.Boot // the way to the next term began
-		lost     bool     // the next term begins after a loss of power
+		since    env.Boot // when the current promotion began
+		lost     bool     // the next term follows a power loss
 		peers    map[string]*progress
 		sampled  env.Boot
 		verify   Verify
-		stopping context.CancelFunc // of the verify that runs
-		busy     uint64             // operations of the foreground so far
+		stopping context.CancelFunc // cancels the running verification
+		busy     uint64             // foreground operations since the last sample
 	}
 
-	inbox struct { // what control said last
+	inbox struct { // latest input from the control process
 		sync.Mutex
 		cfg     Config
 		alive   map[string]string
 		ages    map[string]uint64
 		dialers map[string]context.CancelFunc // by node
-		asked   uint64                        // linearizable reads that core wanted
+		asked   uint64                        // number of linearizable reads requested by core
 	}
 }
 
@@ -97,12 +97,12 @@ type buffer struct {
 	from *stream
 }
 
-// op is a call of the device that waits for its answer.
+// op is a device call that is waiting for its Answer.
 type op struct {
 	done   chan struct{}
-	over   bool        // guarded by Volume.mu, as waits
-	waits  bool        // somebody listens to done
-	end    block.Ender // who started it and does not wait; else nil
+	over   bool        // guarded by Volume.mu, like waits
+	waits  bool        // a goroutine is waiting on done
+	end    block.Ender // callback of an asynchronous call, or nil
 	data   []byte
 	loose  bool // its data may still be in a stream's queue
 	err    error
@@ -111,8 +111,8 @@ type op struct {
 
 var opPool = sync.Pool{New: func() any { return &op{done: make(chan struct{}, 1)} }}
 
-// Open opens this node's member. It serves when the record says that it may, and after
-// Attest has named this process: see State.
+// Open opens this node's replica. The replica serves once the record allows it and Attest has
+// listed this process. See State.
 func Open(ctx context.Context, o Options) (*Volume, error) {
 	if o.Clock == nil {
 		o.Clock = env.Real{}
@@ -143,9 +143,9 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.mu.m = core.New(core.Options{Node: o.Node, Incarnation: o.Incarnation, Boot: o.Boot, New: o.New || fresh,
 		Sync: !o.Store.Info().Caps.WriteCache, ConfirmReads: o.ConfirmReads, Extents: o.extents}, known, now)
 	v.mu.since = now
-	// The only replica has no activity log, so core does not know whether it has lost writes.
+	// A sole replica has no activity log, so core cannot detect whether it has lost writes.
 	v.mu.lost = len(o.Config.Members()) == 1 && known.MayHaveLostWrites(o.Boot) && o.Store.Info().Caps.WriteCache
-	v.mu.past = !known.Clean && len(known.Config.Members()) == 1 // by a process that did not end in order
+	v.mu.past = !known.Clean && len(known.Config.Members()) == 1 // the previous process did not shut down cleanly
 	v.wg.Go(v.persister)
 	v.wg.Go(v.control)
 	v.wg.Go(v.announcer)
@@ -158,13 +158,14 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	return v, nil
 }
 
-// remember opens the durable part. fresh: there was none and none is missed.
+// remember opens the metadata file, or creates it. fresh means that there was no file and that none
+// is needed, because this is the only replica.
 func (v *Volume) remember() (known core.Durable, fresh bool, err error) {
 	id := v.o.Config.UUID
 	v.meta, err = meta.Open(v.o.Path, id)
 	if errors.Is(err, meta.ErrDamaged) {
-		// The copy is as good as none: it is brought up to date from the others. A volume
-		// with one copy has nothing to remember.
+		// Treat the replica as empty, so that it is resynced from the others. A volume with a
+		// single replica does not depend on the metadata.
 		v.log.Error("what this copy has to remember cannot be read: it counts as empty", zap.Error(err))
 		if err := os.Rename(v.o.Path, v.o.Path+".damaged"); err != nil {
 			return known, false, err
@@ -193,8 +194,8 @@ func (v *Volume) remember() (known core.Durable, fresh bool, err error) {
 	return known, fresh, err
 }
 
-// Configure hands in the record: at any change, any number of times; one that is no newer
-// than was seen is ignored. It does not wait for anything.
+// Configure supplies the volume record. Call it after every change, any number of times. A record
+// that is not newer than the last one is ignored. Configure does not block.
 func (v *Volume) Configure(cfg Config) {
 	v.inbox.Lock()
 	newer := v.inbox.cfg.UUID == "" || cfg.Epoch > v.inbox.cfg.Epoch
@@ -207,9 +208,9 @@ func (v *Volume) Configure(cfg Config) {
 	}
 }
 
-// Attest tells which worker process lives on each node, from the same state of the
-// record as the last Configure or a newer one; every other process is dead (SAFETY §1.15).
-// A member serves nothing before it was named itself.
+// Attest supplies the live worker process of each node, from the same cluster state as the last
+// Configure or a newer one. All other processes are dead (SAFETY §1.15). A replica does not serve
+// until its own process has been listed.
 func (v *Volume) Attest(alive map[string]string) {
 	v.inbox.Lock()
 	news := v.inbox.alive == nil || !maps.Equal(alive, v.inbox.alive)
@@ -220,9 +221,9 @@ func (v *Volume) Attest(alive map[string]string) {
 	}
 }
 
-// Recall hands in how old the record remembers the in-sync copies to be, from the same state
-// as the next Attest, and before it: a member whose disk was put back must know it before it
-// may serve.
+// Recall supplies the data generations that the record stores for the in-sync replicas. Call it
+// before the next Attest and with the same cluster state, because a replica must detect that its
+// disk was rolled back before it may serve.
 func (v *Volume) Recall(ages map[string]uint64) {
 	v.inbox.Lock()
 	news := !maps.Equal(ages, v.inbox.ages)
@@ -240,7 +241,7 @@ func poke(c chan struct{}) {
 	}
 }
 
-// control tells core what the record says.
+// control passes changes of the record to core.
 func (v *Volume) control() {
 	for {
 		select {
@@ -269,7 +270,7 @@ func (v *Volume) control() {
 	}
 }
 
-// event tells core of something that is not in the path of an operation.
+// event runs f under mu to deliver an event that is not on the I/O path to core.
 func (v *Volume) event(f func(now env.Boot)) {
 	now := v.o.Clock.Now()
 	v.mu.Lock()
@@ -291,8 +292,9 @@ func (v *Volume) tick() {
 	})
 }
 
-// pump does what core wants, with mu held. As many of the actions on the store as own has
-// room for are the caller's: it runs them without mu, and comes back with their ends.
+// pump carries out the work that core has ready. The caller holds mu. Store actions are appended to
+// own up to its capacity, and the rest run in new goroutines. The caller must run the returned
+// actions without mu and report their results.
 func (v *Volume) pump(own []core.Action) []core.Action {
 	r := v.mu.m.Ready()
 	for _, p := range r.Drop {
@@ -357,7 +359,8 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 	return own
 }
 
-// tell wakes who waits for an operation, with mu held; who started it is told by release.
+// tell wakes the caller that waits for an operation, or queues an asynchronous operation for
+// release to report. The caller holds mu.
 func (v *Volume) tell(o *op) {
 	switch {
 	case o.end != nil:
@@ -370,8 +373,8 @@ func (v *Volume) tell(o *op) {
 	}
 }
 
-// release unlocks mu, and does what must not be done under it: it sends what was queued
-// and tells what has ended.
+// release unlocks mu and then does the work that must not run under it. It sends the queued
+// messages and reports the completed operations.
 func (v *Volume) release() {
 	var few [4]*stream
 	ss := append(few[:0], v.mu.unsent...)
@@ -402,7 +405,7 @@ func (v *Volume) release() {
 	}
 }
 
-// report tells who started an operation how it ended.
+// report passes the result of an asynchronous operation to its Ender.
 func (v *Volume) report(o *op, now env.Boot) block.Ender {
 	end := o.end
 	_, err := v.result(o)
@@ -410,7 +413,8 @@ func (v *Volume) report(o *op, now env.Boot) block.Ender {
 	return end
 }
 
-// reportLoose is report where it may take time to get the data back.
+// reportLoose is like report, for an operation whose buffer must first be reclaimed from the
+// streams, which may block.
 func (v *Volume) reportLoose(o *op) {
 	v.free(o)
 	v.report(o, v.o.Clock.Now()).Told()
@@ -419,14 +423,14 @@ func (v *Volume) reportLoose(o *op) {
 	v.mu.Unlock()
 }
 
-// rest notes that something ended that Close waits for, with mu held.
+// rest records the end of a piece of work that Close waits for. The caller holds mu.
 func (v *Volume) rest() {
 	if v.mu.running--; v.mu.running == 0 {
 		v.mu.quiet.Broadcast()
 	}
 }
 
-// begin hands an operation to core. mu is held at return, unless there is an error.
+// begin submits an operation to core. It returns with mu held, unless there is an error.
 func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end block.Ender) (*op, error) {
 	v.mu.Lock()
 	if v.mu.closing {
@@ -444,13 +448,13 @@ func (v *Volume) begin(k core.Kind, p []byte, off, n int64, fl block.Flags, end 
 	} else {
 		v.mu.ops = append(v.mu.ops, o)
 	}
-	// The time of the last event will do: no Answer rests on it, and to ask for the time is
-	// a system call.
+	// The time of the last event is sufficient, because no Answer depends on it. Reading the clock
+	// would cost a system call.
 	v.mu.m.Submit(core.Op{ID: uint64(id + 1), Kind: k, Off: off, Len: n, Flags: uint8(fl), Data: p}, 0)
 	return o, nil
 }
 
-// submit runs an operation and waits for its answer. The caller's memory is free then.
+// submit runs an operation and waits for its result. When it returns, p is no longer in use.
 func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (differ int64, err error) {
 	o, err := v.begin(k, p, off, n, fl, nil)
 	if err != nil {
@@ -464,7 +468,7 @@ func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (di
 		own = v.pump(own[:0])
 	}
 	if len(own) > 0 {
-		go v.act(own[0]) // somebody else's
+		go v.act(own[0]) // belongs to another operation
 	}
 	o.waits = !o.over
 	v.release()
@@ -474,7 +478,7 @@ func (v *Volume) submit(k core.Kind, p []byte, off, n int64, fl block.Flags) (di
 	return v.result(o)
 }
 
-// free gets an operation's data back.
+// free reclaims an operation's buffer from the streams.
 func (v *Volume) free(o *op) {
 	if o.loose && len(o.data) > 0 {
 		v.takeBack(o.data)
@@ -482,7 +486,7 @@ func (v *Volume) free(o *op) {
 	o.loose = false
 }
 
-// result is how an operation ended. Its data are their owner's again.
+// result returns the outcome of an operation and releases its buffer to the owner.
 func (v *Volume) result(o *op) (differ int64, err error) {
 	v.free(o)
 	differ, err = o.differ, o.err
@@ -494,7 +498,7 @@ func (v *Volume) result(o *op) (differ int64, err error) {
 	return differ, err
 }
 
-// start hands a read or a write to core; push has it sent and done.
+// start submits a read or write to core. A later push sends and executes it.
 func (v *Volume) start(k core.Kind, p []byte, off int64, fl block.Flags, end block.Ender) {
 	if _, err := v.begin(k, p, off, int64(len(p)), fl, end); err != nil {
 		end.Ended(err, v.o.Clock.Now())
@@ -509,7 +513,7 @@ func (v *Volume) start(k core.Kind, p []byte, off int64, fl block.Flags, end blo
 	v.mu.Unlock()
 }
 
-// push sends what was started and does it on the own store.
+// push sends the started requests to the peers and runs them on the local backing store.
 func (v *Volume) push() {
 	v.mu.Lock()
 	var some [16]core.Action
@@ -520,21 +524,21 @@ func (v *Volume) push() {
 	v.carry(own)
 }
 
-// allStreams are those in use and those dropped whose goroutines may still run.
+// allStreams returns the active streams and the dropped ones whose goroutines may still be running.
 func (v *Volume) allStreams() []*stream {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.AppendSeq(slices.Collect(maps.Values(v.mu.streams)), maps.Keys(v.mu.leaving))
 }
 
-// takeBack waits until no stream reads p any more.
+// takeBack waits until no stream references p.
 func (v *Volume) takeBack(p []byte) {
 	for _, s := range v.allStreams() {
 		s.takeBack(p)
 	}
 }
 
-// act runs an action on the store, and what follows from its end.
+// act runs an action on the backing store, and then any actions that its completion triggers.
 func (v *Volume) act(a core.Action) {
 	own := []core.Action{a}
 	for len(own) > 0 {
@@ -544,8 +548,8 @@ func (v *Volume) act(a core.Action) {
 	}
 }
 
-// carry runs actions on the store, and what follows from their ends: short writes here, if
-// that is the shortest way, and everything else elsewhere.
+// carry runs actions on the backing store, and any that their completion triggers. Short writes run
+// in this goroutine if that is fastest, and everything else runs asynchronously.
 func (v *Volume) carry(as []core.Action) {
 	wait := v.wait.Load()
 	if v.dev.starter != nil && v.dev.starter.StartsReads() {
@@ -568,7 +572,8 @@ func (v *Volume) carry(as []core.Action) {
 	}
 }
 
-// perform runs actions on the store and tells core of their ends. mu is held at return.
+// perform runs actions on the backing store and reports their results to core. It returns with mu
+// held.
 func (v *Volume) perform(as []core.Action) {
 	var few [16]core.Result
 	rs := few[:0]
@@ -579,7 +584,7 @@ func (v *Volume) perform(as []core.Action) {
 		if as[i].Kind == core.Write {
 			v.wait.Observe(int64(took), as[i].Len)
 		}
-		if took > latency.Short { // the others do not wait for a store that stalls
+		if took > latency.Short { // the store is slow, so run the rest in parallel
 			for _, a := range as[i+1:] {
 				go v.act(a)
 			}
@@ -593,7 +598,8 @@ func (v *Volume) perform(as []core.Action) {
 	}
 }
 
-// ended counts an action out and tells core, with mu held. The time of the last event will do here, too.
+// ended reports a completed action to core. The caller holds mu. As in begin, the time of the last
+// event is sufficient.
 func (v *Volume) ended(a *core.Action, r core.Result) {
 	if a.Kind == core.Write && len(v.mu.bufs) > 0 {
 		if b, ok := v.mu.bufs[&a.Data[0]]; ok {
@@ -605,7 +611,7 @@ func (v *Volume) ended(a *core.Action, r core.Result) {
 	v.mu.m.Done(a.ID, r, 0)
 }
 
-// persister writes what is to be remembered; what comes together shares one fsync.
+// persister writes metadata updates. Updates that are queued together share one fsync.
 func (v *Volume) persister() {
 	for {
 		select {
@@ -644,7 +650,7 @@ func (v *Volume) persister() {
 
 const retryRead = 200 * time.Millisecond
 
-// cas asks for a change of the record.
+// cas requests a change of the record and reports the outcome to core.
 func (v *Volume) cas(c core.CAS) {
 	err := v.o.CAS(v.run, c)
 	out := core.Unknown
@@ -663,7 +669,7 @@ func (v *Volume) cas(c core.CAS) {
 	v.event(func(now env.Boot) { v.mu.m.Answered(c.Request, out, now) })
 }
 
-// refresh has the record read, by a read that begins after now. With mu held.
+// refresh requests a read of the record that starts after this call. The caller holds mu.
 func (v *Volume) refresh() {
 	v.inbox.Lock()
 	defer v.inbox.Unlock()
@@ -689,19 +695,20 @@ func (v *Volume) reads() {
 			v.inbox.asked = 0
 		}
 		v.inbox.Unlock()
-		poke(v.news) // also when nothing changed: core waits for a look
+		poke(v.news) // even if nothing changed, because core is waiting for the read
 		if done {
 			return
 		}
 	}
 }
 
-// Device is the volume for its user, on the primary. Elsewhere, and while nobody may
-// serve, its calls return block.ErrFenced. It is closed by Close and not by its user.
+// Device returns the volume's block device for use on the primary. On other nodes, and while no
+// replica may serve, its calls return block.ErrFenced. Volume.Close closes the device, so its user
+// should not.
 func (v *Volume) Device() block.Device { return v.dev }
 
-// Valid tells whether a status of a session of this lease incarnation may be sent now
-// (SAFETY §1.2): nil or ErrReset.
+// Valid returns nil if a session of this lease incarnation may send a status now, and otherwise
+// ErrReset (SAFETY §1.2).
 func (v *Volume) Valid(incarnation uint64, now env.Boot) error {
 	if end := v.leaseEnd.Load(); incarnation == 0 || v.lease.Load() != incarnation || int64(now) >= end {
 		return ErrReset
@@ -709,8 +716,8 @@ func (v *Volume) Valid(incarnation uint64, now env.Boot) error {
 	return nil
 }
 
-// Close ends the member: what it was asked is answered or refused, the store is
-// flushed and closed, and the next Open is told that nothing is missing.
+// Close stops the replica. It completes or fails all outstanding requests, flushes and closes the
+// backing store, and records a clean shutdown for the next Open.
 func (v *Volume) Close() error {
 	v.mu.Lock()
 	if v.mu.closing {
@@ -726,9 +733,9 @@ func (v *Volume) Close() error {
 		v.o.Mesh.remove(v)
 	}
 	v.stop()
-	v.dev.Push() // what nobody has pushed
+	v.dev.Push() // requests that were started but never pushed
 	v.push()
-	v.joining.Lock()   // no new stream from here on
+	v.joining.Lock()   // no new streams from here on
 	v.joining.Unlock() //nolint:staticcheck // SA2001: it is the wait that counts
 	all := v.allStreams()
 	for _, s := range all {
@@ -750,8 +757,8 @@ func (v *Volume) Close() error {
 		}
 	}
 	v.release()
-	// What core wanted to remember and is not written belongs to changes that nobody was
-	// told of.
+	// Metadata updates that are still unwritten can be dropped, because they belong to changes that
+	// were never acknowledged.
 	err := v.o.Store.Flush(context.Background())
 	if errors.Is(err, block.ErrReadOnly) {
 		err = nil
@@ -759,7 +766,7 @@ func (v *Volume) Close() error {
 	if err != nil {
 		v.mu.m.Unflushed(err, v.o.Clock.Now())
 	}
-	_ = v.meta.Apply(v.mu.m.Last()) // Close tells its error
+	_ = v.meta.Apply(v.mu.m.Last()) // meta.Close returns any error
 	err = errors.Join(err, v.meta.Close(err == nil), v.o.Store.Close(), v.o.Marker.Close())
 	if err != nil {
 		return fmt.Errorf("close volume %s: %w", v.o.Config.UUID, err)

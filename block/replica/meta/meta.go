@@ -1,14 +1,11 @@
-// Package meta keeps what a member of a replicated volume has to remember
-// (core.Durable) in one file beside its store: what was promised, the activity log,
-// and a dirty map for each absent peer (docs/formats/replica.md).
+// Package meta stores the metadata of a replica (core.Durable) in one file next to its backing
+// store. The metadata includes the promised epoch, the activity log, and a dirty map for each
+// absent peer (docs/formats/replica.md).
 //
-// A state is written twice, one copy after the other, and never over the one that a
-// loss of power would leave: so a torn write leaves the state before it, and a damaged
-// sector the other copy.
-// Bits of maps are changed in place: a sector of a map that cannot be read counts as
-// all dirty, which costs copying and loses nothing.
-//
-// Storage row: it imports block/replica/core only.
+// Each state is written twice, one copy after the other, and never over the state that would
+// survive a power loss. A torn write therefore leaves the previous state, and a damaged sector
+// leaves the other copy. Dirty maps are updated in place. An unreadable sector of a map counts as
+// entirely dirty, which costs resync time but loses no data.
 package meta
 
 import (
@@ -31,29 +28,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// The file. Frozen: format 1. Numbers are big endian, the sums are crc32c.
+// File layout of format 1, which must not change. Numbers are big endian and checksums are crc32c.
 //
 //	0      four slots of 256 KiB: copy 1 of the states a and b, then copy 2 of them;
-//	       the valid one with the highest generation counts
-//	1 MiB  areas of dirty maps, where the state says
+//	       the valid slot with the highest generation is current
+//	1 MiB  dirty maps, at the offsets given in the state
 //
 // A slot:
 //
-//	byte 0  magic "BHREPD\x00\x01"     8  sum of all behind byte 12
+//	byte 0  magic "BHREPD\x00\x01"     8  checksum of everything from byte 12
 //	    12  length of the JSON(4)     16  generation(8)
 //	    24  extents in the activity log(4)
 //	    28  0(4)                      32  JSON, then the extents(4 each, ascending)
 //
-// An entry with the highest bit set stands for all extents from the one before it up to
-// its own number: see list.
+// An entry with the highest bit set represents all extents from the previous entry up to its own
+// number. See list.
 //
 // A sector of a map:
 //
-//	byte 0  sum of all behind byte 4   4  id of the map(4)
+//	byte 0  checksum from byte 4       4  id of the map(4)
 //	     8  number of the sector(4)   12  0(4)
 //	    16  62 words of 64 bits, a bit for each 64 KiB, lowest first
 //
-// A sector of zeroes, or of another map, has no bits.
+// A sector that is all zeroes or belongs to another map has no bits set.
 const (
 	slotSize = 256 << 10
 	states   = 2
@@ -64,7 +61,7 @@ const (
 	sectorHead = 16
 	perSector  = (sector - sectorHead) / 8 // words
 
-	upTo = uint32(1) << 31 // an entry of the activity log that ends a run
+	upTo = uint32(1) << 31 // marks an activity log entry that ends a run
 )
 
 var (
@@ -73,14 +70,14 @@ var (
 	be         = binary.BigEndian
 )
 
-// Errors of Open.
+// Errors returned by Open.
 var (
 	ErrDamaged = errors.New("what this copy has to remember is damaged")
 	ErrInUse   = errors.New("another process has this copy open")
 	ErrForeign = errors.New("it belongs to another volume")
 )
 
-// disk is what File needs of an *os.File; tests cut its power.
+// disk is the part of *os.File that File uses. Tests replace it to simulate a power loss.
 type disk interface {
 	io.ReaderAt
 	io.WriterAt
@@ -98,28 +95,28 @@ type state struct {
 	Commit   core.LSN          `json:"commit"`
 	Granted  []core.Holder     `json:"granted,omitempty"`
 	Age      uint64            `json:"age,omitempty"`
-	Ages     map[string]uint64 `json:"ages,omitempty"` // of the others
+	Ages     map[string]uint64 `json:"ages,omitempty"` // of the other replicas
 	Boot     string            `json:"boot,omitempty"`
 	Clean    bool              `json:"clean,omitempty"`
 	Maps     []*dirty          `json:"maps,omitempty"`
-	MapID    uint32            `json:"map_id,omitempty"` // the last one that was given
+	MapID    uint32            `json:"map_id,omitempty"` // last ID assigned
 	Length   int64             `json:"length"`           // of the file
 }
 
-// dirty is a map and the area in which it lies.
+// dirty is a dirty map and its location in the file.
 type dirty struct {
 	Peer    string `json:"peer"`
 	Since   uint64 `json:"since"`
 	ID      uint32 `json:"id"`
 	Off     int64  `json:"off"`
 	Sectors int64  `json:"sectors"`
-	All     bool   `json:"all,omitempty"` // there was no room for its bits: all of them count as set
+	All     bool   `json:"all,omitempty"` // no space to write its bits, so all count as set
 
 	bits    []uint64       // Sectors*perSector
 	touched map[int64]bool // sectors to write
 }
 
-// File is the durable part of one member. Not safe for concurrent use.
+// File is the metadata file of one replica. It is not safe for concurrent use.
 type File struct {
 	f      disk
 	path   string
@@ -127,27 +124,25 @@ type File struct {
 	active map[uint32]bool
 	gen    uint64
 	last   int // state slot of gen
-	synced int // slot of the newest state that a loss of power leaves
-	// loose: bits were written and not synced. A state that forgets extents must not
-	// reach the disk before them.
+	synced int // slot of the newest state that survives a power loss
+	// loose means that map bits were written but not synced. A state that drops extents must not
+	// reach the disk before those bits.
 	loose  bool
-	freed  []dirty // areas of maps that the synced state may still name
+	freed  []dirty // areas of deleted maps that the synced state may still reference
 	length int64   // of the file
-	slot   int     // bytes that a state may take: slotSize, less in tests
-	err    error   // sticky: after a failed write or fsync nothing is known of the file
+	slot   int     // maximum size of a state: slotSize, or less in tests
+	err    error   // sticky, because the file's contents are unknown after a failed write or fsync
 
-	// Unreadable tells how many sectors of dirty maps counted as dirty at Open because
-	// they could not be read.
+	// Unreadable is the number of dirty map sectors that Open could not read and counted as dirty.
 	Unreadable int
 }
 
-// Create makes the file of a member that remembers nothing. An existing one is
-// fs.ErrExist.
+// Create creates an empty metadata file. It returns fs.ErrExist if the file exists.
 func Create(path, uuid string) (*File, error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("create replica state %s: %w", path, errors.Join(fs.ErrExist, err))
 	}
-	// Under its name it is whole: a half-made one would look damaged.
+	// Build the file under a temporary name, because an incomplete file would look damaged.
 	tmp := path + ".new"
 	w, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -179,9 +174,9 @@ func create(w disk, path, uuid string) (*File, error) {
 	return f, f.write(true)
 }
 
-// reserve takes the room of all states. The store beside them may fill the filesystem, and
-// just then the activity log grows. Where there is no room, or no such call, there may be
-// some when it is needed.
+// reserve preallocates the space for all state slots. The backing store may fill the filesystem at
+// the very time that the activity log grows. Errors (no space, or no fallocate) are ignored,
+// because space may be available when it is needed.
 func reserve(f *os.File) { _ = unix.Fallocate(int(f.Fd()), 0, 0, mapsAt) }
 
 func lock(f *os.File) error {
@@ -192,8 +187,8 @@ func lock(f *os.File) error {
 	return err
 }
 
-// Open reads the file. fs.ErrNotExist: there is none. ErrDamaged: it must not be
-// believed.
+// Open locks and reads the file. It returns fs.ErrNotExist if the file is missing, and ErrDamaged
+// if its contents cannot be trusted.
 func Open(path, uuid string) (*File, error) {
 	w, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -214,14 +209,14 @@ func Open(path, uuid string) (*File, error) {
 
 func open(w disk, path, uuid string, size int64) (*File, error) {
 	if size < mapsAt {
-		// A newer state may have been in what is missing.
+		// The missing part may have contained a newer state.
 		return nil, fmt.Errorf("%w: it has %d bytes, at least %d are needed", ErrDamaged, size, mapsAt)
 	}
 	f := &File{f: w, path: path, slot: slotSize, active: map[uint32]bool{}, length: size}
 	for k := range 2 * states {
 		b, err := slot(w, int64(k)*slotSize)
 		if err != nil {
-			continue // the other copy
+			continue // use the other copy
 		}
 		st, active, gen, ok := parse(b)
 		if !ok || gen <= f.gen {
@@ -242,7 +237,7 @@ func open(w disk, path, uuid string, size int64) (*File, error) {
 	for _, m := range f.st.Maps {
 		f.load(m)
 	}
-	// What is there now may be in the page cache only; the older states are no better.
+	// The state just read may exist only in the page cache, and the older states are no safer.
 	f.synced = f.last
 	if err := w.Sync(); err != nil {
 		return nil, err
@@ -258,7 +253,7 @@ func readFull(r io.ReaderAt, p []byte, off int64) error {
 	return err
 }
 
-// slot reads as much of a slot as it says that it has.
+// slot reads a slot up to the length given in its header.
 func slot(r io.ReaderAt, at int64) ([]byte, error) {
 	b := make([]byte, 4096)
 	if err := readFull(r, b, at); err != nil {
@@ -297,7 +292,7 @@ func parse(b []byte) (st state, active []uint32, gen uint64, ok bool) {
 	return st, active, be.Uint64(b[16:]), true
 }
 
-// load reads a map; what cannot be read is dirty.
+// load reads a dirty map. Unreadable sectors count as dirty.
 func (f *File) load(m *dirty) {
 	m.bits, m.touched = make([]uint64, m.Sectors*perSector), map[int64]bool{}
 	b := make([]byte, sector)
@@ -328,7 +323,7 @@ func (f *File) load(m *dirty) {
 	}
 }
 
-// Durable is what the file says, as a copy.
+// Durable returns a copy of the file's contents.
 func (f *File) Durable() core.Durable {
 	s := &f.st
 	d := core.Durable{Lineage: s.Lineage, Promised: s.Promised, Config: s.Config.Clone(), Commit: s.Commit, Granted: slices.Clone(s.Granted),
@@ -345,9 +340,9 @@ func (f *File) Durable() core.Durable {
 	return d
 }
 
-// Apply carries out changes, one after the other. When it returns nil, a crash of this
-// process leaves all of them, and so does a loss of power if one of them has Sync. After
-// an error the file takes nothing more: a repeated fsync proves nothing.
+// Apply applies the updates in order. When it returns nil, all of them survive a crash of this
+// process, and also a power loss if any of them has Sync. After an error, the file rejects all
+// further updates, because a retried fsync cannot be trusted.
 func (f *File) Apply(ps ...*core.Persist) error {
 	if f.err != nil {
 		return f.err
@@ -365,7 +360,8 @@ func (f *File) Apply(ps ...*core.Persist) error {
 	}
 	var err error
 	if f.length < f.st.Length {
-		// What is not written of a map reads as zeroes; what is missing is dirty.
+		// Extend the file, because unwritten map sectors read as zeroes but missing ones count as
+		// dirty.
 		if err = f.f.Truncate(f.st.Length); err == nil {
 			f.length = f.st.Length
 		}
@@ -391,8 +387,8 @@ func (f *File) Apply(ps ...*core.Persist) error {
 	return f.err
 }
 
-// ages writes the ages of the others ahead of everything else where bits are cleared with
-// them: those change in place, and a loss of power may leave them without the state.
+// ages persists the peers' ages first if the same updates also clear map bits. Bits are changed in
+// place, so a power loss could otherwise keep the cleared bits but lose the new state.
 func (f *File) ages(ps []*core.Persist) error {
 	clears, known := false, f.st.Ages
 	for _, p := range ps {
@@ -408,7 +404,7 @@ func (f *File) ages(ps []*core.Persist) error {
 	return f.write(true)
 }
 
-// change applies p in memory and tells whether the state changed with it.
+// change applies p in memory and reports whether the state has changed.
 func (f *File) change(p *core.Persist) (changed bool) {
 	s := &f.st
 	if p.Promised != 0 {
@@ -501,7 +497,8 @@ func (f *File) mark(k core.Mark) (changed bool) {
 	return changed
 }
 
-// room finds n bytes that no map uses, nor one that a loss of power may bring back.
+// room returns the offset of n bytes that no map uses, including the deleted maps that a power loss
+// could bring back.
 func (f *File) room(n int64) int64 {
 	var used []dirty
 	for _, m := range f.st.Maps {
@@ -519,8 +516,8 @@ func (f *File) room(n int64) int64 {
 	return at
 }
 
-// set sets the bits of all chunks that the ranges touch, or clears those of the chunks
-// that lie whole in a range, as far as the volume of size bytes goes.
+// set sets the bits of all chunks that the ranges overlap or, if on is false, clears the bits of
+// the chunks that a range covers entirely. The last chunk ends at the volume's size.
 func (m *dirty) set(rs []core.Range, on bool, size int64) {
 	for _, r := range rs {
 		from, to := r.Off/core.ChunkSize, (r.Off+r.Len+core.ChunkSize-1)/core.ChunkSize
@@ -551,8 +548,9 @@ func (m *dirty) set(rs []core.Range, on bool, size int64) {
 	}
 }
 
-// flushMaps writes the sectors that changed. A map for which the filesystem has no room is
-// tried again each time; changed tells that the state has to say so, or no longer.
+// flushMaps writes the changed sectors. A map for which the filesystem has no space gets the flag
+// All and is retried on every call. changed reports that this flag has changed, so the state must
+// be written.
 func (f *File) flushMaps() (changed bool, err error) {
 	for _, m := range f.st.Maps {
 		if len(m.touched) == 0 {
@@ -573,7 +571,7 @@ func (f *File) flushMaps() (changed bool, err error) {
 	return changed, nil
 }
 
-// flushMap writes what changed of one map, neighbours at once.
+// flushMap writes the changed sectors of one map, combining adjacent sectors into one write.
 func (f *File) flushMap(m *dirty) error {
 	const most = 2048
 	ns := slices.Sorted(maps.Keys(m.touched))
@@ -609,10 +607,10 @@ func (f *File) sync() error {
 	return nil
 }
 
-// list is the activity log in at most room entries. It fits as it is, unless the store was
-// very slow in letting extents go. If it does not, neighbours are joined with all that
-// lies between them: that costs comparing, and a state that cannot be written would cost
-// the copy.
+// list encodes the activity log in at most room entries. The log fits unchanged unless the store
+// was very slow to evict extents. In that case, nearby extents are merged into runs that include
+// the gaps. This costs extra comparing, whereas a state that cannot be written would fail the
+// replica.
 func (f *File) list(room int) []uint32 {
 	ids := slices.Sorted(maps.Keys(f.active))
 	for gap := uint32(1); len(ids) > max(room, 2); gap *= 2 {
@@ -632,7 +630,7 @@ func (f *File) list(room int) []uint32 {
 	return ids
 }
 
-// write writes the state over one that a loss of power would not bring back.
+// write writes the state to the slot that is not needed to recover from a power loss.
 func (f *File) write(sync bool) error {
 	to := 1 - f.synced
 	j, err := json.Marshal(&f.st)
@@ -666,8 +664,8 @@ func (f *File) write(sync bool) error {
 	return nil
 }
 
-// Close releases the file. With clean it remembers that the store was closed with a
-// flush and nothing was written since.
+// Close releases the file. If clean is set, it records that the backing store was flushed and not
+// written to afterwards.
 func (f *File) Close(clean bool) error {
 	err := f.err
 	if err == nil && clean {

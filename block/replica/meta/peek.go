@@ -7,14 +7,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// Peek is the configuration that a member remembers, without opening it: nothing is
-// locked, and nothing written. Its errors are those of Open.
+// Peek returns the configuration stored in a replica's metadata file, without locking or writing
+// the file. It returns the same errors as Open.
 func Peek(path, uuid string) (core.Config, error) {
 	d, err := Look(path, uuid)
 	return d.Config, err
 }
 
-// Look is Peek for all that a member remembers, but for its dirty maps.
+// Look is like Peek, but returns all of the metadata except the dirty maps.
 func Look(path, uuid string) (core.Durable, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -28,7 +28,7 @@ func Look(path, uuid string) (core.Durable, error) {
 	for k := range 2 * states {
 		b, err := slot(f, int64(k)*slotSize)
 		if err != nil {
-			continue // the other copy
+			continue // use the other copy
 		}
 		if st, a, gen, ok := parse(b); ok && gen > newest {
 			best, active, newest = st, a, gen

@@ -1,8 +1,6 @@
-// Package wire is the form in which members of a replicated volume talk: one frame
-// for each core.Message, and the greeting that opens a stream
-// (docs/formats/replica.md).
-//
-// It is a codec: no sockets, no clock. Everyone may import it.
+// Package wire encodes the protocol between the replicas of a volume: one frame for each
+// core.Message, and the greeting that opens a stream (docs/formats/replica.md). It is only a codec
+// and uses neither sockets nor a clock.
 package wire
 
 import (
@@ -16,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A frame. Frozen: version 1. Numbers are big endian, the sums are crc32c.
+// Frame layout of version 1, which must not change. Numbers are big endian and checksums are
+// crc32c.
 //
 //	byte 0  sum of the header and the fields, from byte 4
 //	     4  type(1) kind(1) flags(1) fields(1)
@@ -29,15 +28,15 @@ import (
 //	        the data
 const headerLen = 88
 
-// Limits in bytes. A frame beyond them is refused before anything of it is read.
+// Limits in bytes. A frame that exceeds them is rejected before its body is read.
 const (
 	MaxData   = core.MaxLen
-	MaxFields = 64 << 20 // ranges of a dirty map are the longest: 16 bytes for each run
+	MaxFields = 64 << 20 // the largest field is a dirty map, at 16 bytes per range
 	maxHello  = 16 << 10
 )
 
-// ErrFrame tells that the peer sent no frame, or a damaged one. The stream is out of
-// step and ends.
+// ErrFrame means that the peer sent an invalid or damaged frame. The stream is out of sync and must
+// be closed.
 var ErrFrame = errors.New("damaged frame")
 
 func damaged(format string, a ...any) error {
@@ -48,7 +47,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var be = binary.BigEndian
 
-// types is the table of messages: what there is, and whether it may carry data.
+// types lists the message types and whether each may carry data.
 var types = [...]struct {
 	name string
 	data bool
@@ -67,7 +66,7 @@ var types = [...]struct {
 	core.MsgRelease:   {name: "release"},
 }
 
-// Name is that of a message's type, for people.
+// Name returns the human-readable name of a message type.
 func Name(t core.MessageType) string {
 	if int(t) < len(types) && types[t].name != "" {
 		return types[t].name
@@ -75,7 +74,7 @@ func Name(t core.MessageType) string {
 	return fmt.Sprintf("type %d", t)
 }
 
-// field is a part of a message that only some have. Its place in the table is its bit.
+// field is an optional part of a message. Its index in the fields table is its bit number.
 type field struct {
 	name string
 	has  func(*core.Message) bool
@@ -105,7 +104,8 @@ var fields = [...]field{
 			}
 			return nil
 		}},
-	// As core.Result has them; an older member sends no hashes, only the crc32c.
+	// The layout is that of core.Result.Sums. An older replica sends only the crc32c, without
+	// hashes.
 	{"sums", func(m *core.Message) bool { return len(m.Sums) > 0 },
 		func(b []byte, m *core.Message) ([]byte, error) {
 			for _, s := range m.Sums {
@@ -146,8 +146,8 @@ func text(name string, of func(*core.Message) *string) field {
 		func(b []byte, m *core.Message) error { *of(m) = string(b); return nil }}
 }
 
-// Append appends the frame of m without its data, which belong right behind it. An
-// error is a message that no peer would take.
+// Append appends the frame of m without m.Data, which the caller must send directly after it. It
+// returns an error for a message that a peer would reject.
 func Append(b []byte, m *core.Message) ([]byte, error) {
 	if int(m.Type) >= len(types) || types[m.Type].name == "" || len(m.Data) > 0 && !types[m.Type].data {
 		return b, fmt.Errorf("encode %s with %d bytes of data: there is no such message", Name(m.Type), len(m.Data))
@@ -188,9 +188,9 @@ func Append(b []byte, m *core.Message) ([]byte, error) {
 	return b, nil
 }
 
-// Reader takes frames from a stream. Not safe for concurrent use.
+// Reader reads frames from a stream. It is not safe for concurrent use.
 type Reader struct {
-	// Alloc gives the memory for the data of a frame; nil = make.
+	// Alloc returns the buffer for a frame's data. If it is nil, make is used.
 	Alloc func(n int) []byte
 
 	r   io.Reader
@@ -198,11 +198,11 @@ type Reader struct {
 	buf []byte
 }
 
-// NewReader reads from r, which should be buffered.
+// NewReader returns a Reader that reads from r, which should be buffered.
 func NewReader(r io.Reader) *Reader { return &Reader{r: r} }
 
-// Next reads a frame into m. io.EOF means that the stream ended between frames. After
-// any error it is of no more use. Nothing in m is used by a later call.
+// Next reads a frame into m. It returns io.EOF if the stream ended between frames. After any error
+// the Reader is unusable. Later calls do not reuse any memory in m.
 func (r *Reader) Next(m *core.Message) error {
 	if _, err := io.ReadFull(r.r, r.h[:]); err != nil {
 		if err == io.EOF {
@@ -216,7 +216,7 @@ func (r *Reader) Next(m *core.Message) error {
 		return damaged("fields of %d and data of %d bytes", nf, nd)
 	}
 	sum := crc32.Checksum(h[4:], castagnoli)
-	// The length is not verified yet, so memory comes with what arrives.
+	// The length has not been verified yet, so memory is allocated only as data arrives.
 	fs, err := r.fields(int(nf))
 	if err != nil {
 		return fmt.Errorf("read frame: %w", err)
@@ -276,7 +276,7 @@ func (r *Reader) fields(n int) ([]byte, error) {
 	}
 	b := r.buf
 	if cap(b) > step {
-		r.buf = nil // rare and long: not kept
+		r.buf = nil // do not keep a large buffer, which is rarely needed
 	}
 	return b, nil
 }
@@ -301,22 +301,23 @@ func parse(bits byte, b []byte, m *core.Message) error {
 	return nil
 }
 
-// Hello opens a stream, from both ends; the one that dialled speaks first.
+// Hello is the greeting that both ends send to open a stream. The end that dialed sends first.
 type Hello struct {
 	Version     int    `json:"version"` // 1
 	Cluster     string `json:"cluster"` // uuid
 	Volume      string `json:"volume"`  // uuid
 	Node        string `json:"node"`
 	Incarnation string `json:"incarnation"` // of the worker process
-	// Refused, in an answer, says why there is no stream; it is closed then.
+	// Refused, in a response, is the reason for rejecting the stream. The connection is then
+	// closed.
 	Refused string `json:"refused,omitempty"`
-	// Ask makes the greeting a question about the volume: the answer's greeting has Answer,
-	// and there is no stream.
+	// Ask turns the greeting into a query about the volume. The response carries Answer, and no
+	// stream is opened.
 	Ask    json.RawMessage `json:"ask,omitempty"`
 	Answer json.RawMessage `json:"answer,omitempty"`
 }
 
-// Version is the one that this package speaks.
+// Version is the protocol version that this package implements.
 const Version = 1
 
 var helloMagic = [8]byte{'B', 'H', 'R', 'E', 'P', 'L', 0, 1}
@@ -335,7 +336,7 @@ func WriteHello(w io.Writer, h *Hello) error {
 	return nil
 }
 
-// ReadHello reads what WriteHello wrote, and no byte more.
+// ReadHello reads a greeting written by WriteHello, without reading past its end.
 func ReadHello(r io.Reader) (*Hello, error) {
 	var b [16]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
@@ -359,8 +360,8 @@ func ReadHello(r io.Reader) (*Hello, error) {
 	return h, nil
 }
 
-// Complete tells whether the next frame lies whole in the buffer of what r reads from,
-// so that Next would not wait.
+// Complete reports whether src, from which r reads, has buffered the entire next frame, so that
+// Next would not block.
 func (r *Reader) Complete(src interface {
 	Buffered() int
 	Peek(n int) ([]byte, error)
