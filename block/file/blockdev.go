@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// openDevice completes info from what the kernel says of a block device.
+// openDevice fills in info with the properties that the kernel reports for a block device.
 func (s *File) openDevice(info *block.Info, st *syscall.Stat_t) error {
 	s.blockDev = true
 	var err error
@@ -35,13 +35,13 @@ func (s *File) openDevice(info *block.Info, st *syscall.Stat_t) error {
 	}
 	discards, zeroes := discardsOf("/sys", st.Rdev)
 	info.Caps.Thin = discards && !info.Caps.ReadOnly
-	// Without discard Unmap writes zeroes; with it, what is read afterwards is the
-	// device's affair unless it deallocates to have zeroes.
+	// Without discard support, Unmap writes zeroes. With it, the data read afterwards is up to the
+	// device, unless the device also deallocates when it writes zeroes.
 	info.Caps.UnmapZeroes = !discards || zeroes
 	return nil
 }
 
-// attr reads a file in the folder of a device in sysfs; a partition has its disk's.
+// attr reads a sysfs attribute of a device. For a partition it falls back to the parent disk.
 func attr(sys string, rdev uint64, name string) string {
 	dir, err := filepath.EvalSymlinks(filepath.Join(sys, "dev/block", fmt.Sprintf("%d:%d", unix.Major(rdev), unix.Minor(rdev))))
 	if err != nil {
@@ -58,9 +58,10 @@ func attr(sys string, rdev uint64, name string) string {
 	return ""
 }
 
-// discardsOf asks the kernel whether a device deallocates, and whether it also does so to have
-// zeroes. That there is a command for zeroes (write_zeroes_max_bytes) does not say it: most
-// disks write every block then. Newer kernels tell, and older ones of SCSI disks.
+// discardsOf reports whether a device supports discard, and whether it also deallocates when it
+// writes zeroes. Support for a write-zeroes command (write_zeroes_max_bytes) does not imply the
+// latter, because most disks then write every block. Newer kernels report it for all devices, and
+// older kernels for SCSI disks.
 func discardsOf(sys string, rdev uint64) (discards, zeroes bool) {
 	limit := func(name string) bool {
 		n, _ := strconv.ParseUint(attr(sys, rdev, "queue/"+name), 10, 64)
@@ -71,7 +72,7 @@ func discardsOf(sys string, rdev uint64) (discards, zeroes bool) {
 		limit("write_zeroes_unmap_max_hw_bytes") || strings.HasSuffix(mode, "_unmap")
 }
 
-// blkDiscard gives a range back; what it reads as afterwards is open.
+// blkDiscard discards a range. Its contents are undefined afterwards.
 func blkDiscard(fd int, off, n int64) error {
 	r := [2]uint64{uint64(off), uint64(n)}
 	if _, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.BLKDISCARD, uintptr(unsafe.Pointer(&r))); e != 0 {
@@ -80,8 +81,8 @@ func blkDiscard(fd int, off, n int64) error {
 	return nil
 }
 
-// inUse names who holds a block device that cannot be opened exclusively:
-// mounts, swap, devices on top of it, another store.
+// inUse returns an error that names the users of a block device that cannot be opened exclusively:
+// mounts, swap, stacked devices, or another backing store.
 func inUse(path string) error {
 	why := users("/", path)
 	if f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_CLOEXEC, 0); err == nil {
@@ -96,7 +97,7 @@ func inUse(path string) error {
 	return fmt.Errorf("%w: %s; free it first", ErrInUse, strings.Join(why, ", "))
 }
 
-// users reads /proc and /sys below root.
+// users lists the users of a block device, based on /proc and /sys under root.
 func users(root, path string) []string {
 	var st unix.Stat_t
 	if unix.Stat(path, &st) != nil {
@@ -146,7 +147,8 @@ func users(root, path string) []string {
 	return slices.Compact(out)
 }
 
-// discard gives a range of a block device back. What is no whole granule stays as it is.
+// discard discards a range of a block device. Parts smaller than the discard granularity are left
+// unchanged.
 func (s *File) discard(off, n int64) error {
 	for {
 		if err := blkDiscard(s.fd, off, n); !errors.Is(err, unix.EINTR) {

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Extents asks SEEK_HOLE and SEEK_DATA.
+// Extents finds the mapped ranges with SEEK_HOLE and SEEK_DATA.
 func (s *File) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	if err := s.enter(ctx); err != nil {
 		return nil, err
@@ -72,8 +72,8 @@ func (s *File) Extents(ctx context.Context, off, n int64) ([]block.Extent, error
 	return out, nil
 }
 
-// endOfData returns an offset after off, where the file has data, up to which the data continue.
-// SEEK_HOLE walks the extents to the end of the file, so FIEMAP is asked first, which stops at end.
+// endOfData returns an offset up to which the data at off continues. It tries FIEMAP first, which
+// stops at end, because SEEK_HOLE may walk the extents to the end of the file.
 func (s *File) endOfData(off, end int64) (int64, error) {
 	if to, err := s.allocatedUntil(off, end, func(flags uint32) bool { return flags&extentUnwritten == 0 }); err == nil && to > off {
 		return to, nil
@@ -110,8 +110,8 @@ type fiemap struct {
 	}
 }
 
-// allocatedUntil returns where the extents that begin at off and whose flags satisfy counts end, or
-// end if they reach it.
+// allocatedUntil returns the end of the contiguous extents that start at off and whose flags
+// satisfy counts. The result is at most end.
 func (s *File) allocatedUntil(off, end int64, counts func(flags uint32) bool) (int64, error) {
 	err := s.eachExtent(off, end, func(from, to int64, flags uint32) bool {
 		if from > off || !counts(flags) {

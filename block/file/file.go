@@ -1,9 +1,6 @@
-// Package file is the store on a regular file or a block device: direct I/O
-// where the file system allows it, fdatasync, hole punching, and an exclusive
-// lock so that two processes never serve one store.
-//
-// Storage row: it imports block and x/sys only. It knows neither SCSI nor the
-// cluster.
+// Package file implements a backing store on a regular file or a block device. It uses direct I/O
+// where the filesystem allows it, fdatasync, hole punching, and an exclusive lock so that two
+// processes never serve the same store.
 package file
 
 import (
@@ -24,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Cache is how the store uses the page cache.
+// Cache selects how the store uses the page cache.
 type Cache uint8
 
 // Cache modes.
@@ -32,7 +29,7 @@ const (
 	// Direct bypasses the page cache (O_DIRECT) where possible and falls back to
 	// Buffered with a logged reason. Writes are durable after Flush.
 	Direct Cache = iota
-	// Sync is Direct with every write durable when it returns (WCE=0).
+	// Sync is like Direct, but every write is durable when it returns (WCE=0).
 	Sync
 	// Buffered goes through the page cache.
 	Buffered
@@ -40,21 +37,20 @@ const (
 
 func (c Cache) String() string { return [...]string{"direct", "sync", "buffered"}[c%3] }
 
-// ErrInUse tells that another process, or another open of this one, holds the
-// store.
+// ErrInUse means that the store is already open, in another process or in this one.
 var ErrInUse = errors.New("store is in use")
 
-// Options of Create and Open. The zero value is direct I/O on 512-byte blocks.
+// Options configures Create and Open. The zero value selects direct I/O and 512-byte blocks.
 type Options struct {
 	BlockSize int // logical block, 512 or 4096; 0 = 512
 	ReadOnly  bool
 	Cache     Cache
 	Logger    *zap.Logger // nil = none
-	// Least is for a store whose size its owner decides: the bytes of the volume on it. Then a
-	// part of a block at the end does not count, and Resize never makes the store larger.
-	// 0: the store is ours.
+	// Least is the size of the volume in bytes if the store is managed externally, and 0 if
+	// Blockhouse owns the store. For an external store, a partial block at the end is ignored, and
+	// Resize never enlarges the file or device.
 	Least int64
-	// Room keeps a part of the file system free, if the store is a file there; nil = none.
+	// Room reserves free space in a filesystem, if the store is a file on it; nil = none.
 	Room *Room
 	// Marker records that a sync is in progress or has failed; nil = nothing records it.
 	Marker *SyncMarker
@@ -67,19 +63,19 @@ type File struct {
 	path      string
 	cache     Cache
 	direct    bool
-	whyCached error      // why direct I/O was wanted and is not possible
+	whyCached error      // why direct I/O is not possible although it was requested
 	fs        filesystem // zero for a block device
 	marker    *SyncMarker
 	memAlign  int
 	blockDev  bool
-	given     bool // Options.Least
+	given     bool // Options.Least is set
 	log       *zap.Logger
 	info      atomic.Pointer[block.Info]
 	flushErr  atomic.Pointer[error]
-	room      *Room // nil: all of the file system is the store's
+	room      *Room // nil if the store may fill the filesystem
 	started   *started
 	syncs     *syncs
-	writers   chan struct{} // through the page cache
+	writers   chan struct{} // limits concurrent writes through the page cache
 	engine    engine
 
 	// life is read-locked by every call and locked by Close and Resize.
@@ -100,9 +96,9 @@ func (o *Options) defaults() error {
 	return nil
 }
 
-// Create makes a sparse file of size bytes, a multiple of the block size, and
-// opens it. The file and its directory entry are durable when Create returns.
-// An existing path is fs.ErrExist.
+// Create creates and opens a sparse file of size bytes, which must be a multiple of the block size.
+// The file and its directory entry are durable when Create returns. It returns fs.ErrExist if the
+// path exists.
 func Create(path string, size int64, o Options) (*File, error) {
 	if err := o.defaults(); err != nil {
 		return nil, fmt.Errorf("create store %s: %w", path, err)
@@ -114,7 +110,7 @@ func Create(path string, size int64, o Options) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create store: %w", err)
 	}
-	// What was not made whole is removed, so that a later Create can succeed.
+	// Remove an incomplete file, so that a later Create can succeed.
 	undo := func(err error) (*File, error) {
 		_ = f.Close()
 		_ = os.Remove(path)
@@ -148,8 +144,8 @@ func SyncDir(dir string) error {
 	return nil
 }
 
-// Open opens an existing file or block device and locks it. A store that
-// another process serves is ErrInUse.
+// Open opens and locks an existing file or block device. It returns ErrInUse if another process is
+// serving the store.
 func Open(path string, o Options) (*File, error) {
 	if err := o.defaults(); err != nil {
 		return nil, fmt.Errorf("open store %s: %w", path, err)
@@ -158,8 +154,7 @@ func Open(path string, o Options) (*File, error) {
 	if o.ReadOnly {
 		mode = os.O_RDONLY
 	}
-	// A block device that is mounted, or a part of another device, is refused by
-	// the kernel itself.
+	// With O_EXCL, the kernel rejects a block device that is mounted or is part of another device.
 	if st, err := os.Stat(path); err == nil && isBlock(st.Mode()) {
 		mode |= os.O_EXCL
 	}
@@ -181,7 +176,7 @@ func Open(path string, o Options) (*File, error) {
 func open(f *os.File, path string, o Options) (*File, error) {
 	s := &File{f: f, path: path, cache: o.Cache, given: o.Least > 0, log: o.Logger.With(zap.String("store", path)), memAlign: 1,
 		writers: make(chan struct{}, cachedWriters), started: &started{}, syncs: &syncs{}}
-	fd := int(f.Fd()) // blocking mode; regular files never are in the poller
+	fd := int(f.Fd()) // blocking mode; regular files are never in the poller
 	s.fd = fd
 	how := unix.LOCK_EX
 	if o.ReadOnly {
@@ -229,11 +224,12 @@ func open(f *os.File, path string, o Options) (*File, error) {
 			s.log.Warn("direct I/O is not possible, the page cache is used", zap.Error(s.whyCached))
 		}
 	}
-	if o.Cache != Sync { // or a failed sync has nothing acknowledged to lose
+	if o.Cache != Sync { // with Sync, a failed sync cannot lose acknowledged writes
 		s.marker = o.Marker
 	}
 	if !s.direct {
-		// Else reads ahead give the cache large folios, too. It is advice: without it all goes on.
+		// Otherwise readahead also creates large folios (see cachedMost). This is only advice, so
+		// errors are ignored.
 		_ = unix.Fadvise(s.fd, 0, 0, unix.FADV_RANDOM)
 	}
 	return s, nil
@@ -249,7 +245,7 @@ func deviceSize(fd int) (int64, error) {
 	return n, nil
 }
 
-// holder names the process that has the lock, from /proc/locks.
+// holder describes the process that holds the lock on f, based on /proc/locks.
 func holder(f *os.File) string {
 	st, err := f.Stat()
 	if err != nil {
@@ -275,7 +271,8 @@ func holder(f *os.File) string {
 	return ""
 }
 
-// canPunch asks for a hole behind the end, which changes nothing.
+// canPunch tests for hole punching by punching a hole past the end of the file, which changes
+// nothing.
 func (s *File) canPunch(size int64, readOnly bool) bool {
 	if readOnly {
 		return false
@@ -287,7 +284,7 @@ func (s *File) canPunch(size int64, readOnly bool) bool {
 	return err == nil
 }
 
-// goDirect switches the open file to direct I/O, or returns the reason why not.
+// goDirect switches the open file to direct I/O, or returns the reason why it cannot.
 func (s *File) goDirect(bs int) error {
 	off, mem := 0, 0
 	var stx unix.Statx_t
@@ -311,8 +308,8 @@ func (s *File) goDirect(bs int) error {
 	if mem == 0 {
 		mem = max(bs, 512)
 	}
-	// Kernels before 6.1 do not tell the alignment: one block is read, at an
-	// offset of one block, into a buffer aligned to no more than mem.
+	// Kernels before 6.1 do not report the alignment. Probe it by reading one block, at an offset
+	// of one block, into a buffer that is aligned only to mem.
 	probe := block.Alloc(mem + bs)[mem:][:bs]
 	at := int64(0)
 	if s.Info().Size >= 2*int64(bs) {
@@ -328,19 +325,19 @@ func (s *File) goDirect(bs int) error {
 	return nil
 }
 
-// Direct tells whether the store bypasses the page cache.
+// Direct reports whether the store bypasses the page cache.
 func (s *File) Direct() bool { return s.direct }
 
 // WhyCached returns why the store uses the page cache although direct I/O was requested, or nil.
 func (s *File) WhyCached() error { return s.whyCached }
 
-// Path is the file's name as it was opened.
+// Path returns the path with which the store was opened.
 func (s *File) Path() string { return s.path }
 
-// Info tells what the store is.
+// Info describes the store.
 func (s *File) Info() block.Info { return *s.info.Load() }
 
-// wrap makes the errors that callers branch on.
+// wrap adds the matching error from package block to a system error.
 func wrap(err error) error {
 	switch {
 	case err == nil:
@@ -353,8 +350,8 @@ func wrap(err error) error {
 	return err
 }
 
-// fail describes a failed operation. Every error of a read is a medium error, because the block
-// layer has many codes for a block that the disk does not deliver.
+// fail returns the error for a failed operation. Every read error becomes a medium error, because
+// the kernel's block layer has many error codes for an unreadable block.
 func (s *File) fail(op string, off, n int64, err error) error {
 	if err = wrap(err); op == opRead && !errors.Is(err, block.ErrMedium) {
 		err = fmt.Errorf("%w: %w", block.ErrMedium, err)
@@ -362,7 +359,7 @@ func (s *File) fail(op string, off, n int64, err error) error {
 	return fmt.Errorf("%s %s [%d,+%d): %w", op, s.path, off, n, err)
 }
 
-// enter begins a call; after nil the caller runs s.life.RUnlock.
+// enter starts a call. If it returns nil, the caller must call s.life.RUnlock.
 func (s *File) enter(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -375,11 +372,11 @@ func (s *File) enter(ctx context.Context) error {
 	return nil
 }
 
-// bounceMax bounds the aligned copy of an unaligned caller's buffer.
+// bounceMax is the maximum size of the bounce buffer used for unaligned buffers.
 const bounceMax = 1 << 20
 
-// each runs f over p, directly where its address suits direct I/O, else in
-// aligned pieces. toDev says that f writes.
+// each calls f on p, either directly if p is aligned for direct I/O, or piece by piece through a
+// bounce buffer. toDev means that f writes.
 func (s *File) each(p []byte, off int64, toDev bool, f func(b []byte, off int64) error) error {
 	if !s.direct || block.Aligned(p, s.memAlign) {
 		return f(p, off)
@@ -402,7 +399,7 @@ func (s *File) each(p []byte, off int64, toDev bool, f func(b []byte, off int64)
 	return nil
 }
 
-// ReadAt fills p from off.
+// ReadAt fills p with the data at off.
 func (s *File) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := s.enter(ctx); err != nil {
 		return err
@@ -426,7 +423,7 @@ func (s *File) read(p []byte, off int64) error {
 				continue
 			case err != nil:
 				return err
-			case n == 0: // shortened behind our back
+			case n == 0: // truncated by another process
 				return fmt.Errorf("%w: the file ends at %d", block.ErrMedium, off)
 			}
 			b, off = b[n:], off+int64(n)
@@ -467,8 +464,9 @@ func (s *File) writable(off, n int64) error {
 	return s.failed()
 }
 
-// Unmap punches a hole, or writes zeroes where the file system cannot. What is read of a block
-// device afterwards is its affair, where zeroes would be written in full.
+// Unmap punches a hole, or writes zeroes if the filesystem cannot. A block device that would
+// allocate space for zeroes gets a discard instead, and the range's contents are then up to the
+// device.
 func (s *File) Unmap(ctx context.Context, off, n int64) error {
 	return s.zero(ctx, opUnmap, off, n, block.MayUnmap)
 }
@@ -496,7 +494,7 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 	var err error
 	switch may, i := fl&block.MayUnmap != 0, s.Info(); {
 	case op == opUnmap && i.Caps.Thin && !i.Caps.UnmapZeroes:
-		// Zeroes would fill what is to be given back.
+		// Writing zeroes would allocate the range that should be freed.
 		if err = s.discard(off, n); unsupported(err) {
 			err = nil
 		}
@@ -505,7 +503,7 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 		if !s.blockDev || !unsupported(err) {
 			break
 		}
-		fallthrough // a device without a command for zeroes
+		fallthrough // the device has no write-zeroes command
 	default:
 		if err := s.spare(off, n); err != nil {
 			return s.fail(op, off, n, err)
@@ -546,8 +544,8 @@ func (s *File) fallocate(mode uint32, off, n int64) error {
 	}
 }
 
-// Resize grows the store to size bytes durably. Shrinking is refused: what lies
-// behind the new end would be lost. A store that is another's has to have the bytes.
+// Resize durably grows the store to size bytes. It refuses to shrink the store, because the data
+// past the new end would be lost. An externally managed store must already be large enough.
 func (s *File) Resize(size int64) error {
 	s.life.Lock()
 	defer s.life.Unlock()
@@ -564,7 +562,7 @@ func (s *File) Resize(size int64) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("resize %s: %w", s.path, err)
-	case has >= size: // others have made it larger
+	case has >= size: // already enlarged externally
 	case s.blockDev:
 		return fmt.Errorf("resize %s: it has %d bytes: a block device is resized by its own tools", s.path, has)
 	case s.given:
@@ -582,7 +580,7 @@ func (s *File) Resize(size int64) error {
 	return nil
 }
 
-// Shrink cuts the file to size bytes. It undoes a Resize whose space was never used.
+// Shrink truncates the file to size bytes. It undoes a Resize whose space was never used.
 func (s *File) Shrink(size int64) error {
 	s.life.Lock()
 	defer s.life.Unlock()

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// filesystem is what the store relies on in the filesystem of its file.
+// filesystem holds the properties of the underlying filesystem that the store depends on.
 type filesystem struct {
 	// trulyDirect is set if O_DIRECT always bypasses the cache and io_submit does not wait for the
 	// I/O. btrfs and ZFS accept the flag, and may still cache a write or run it synchronously.
@@ -41,9 +41,9 @@ func filesystemOf(fd int) filesystem {
 // uncached reports whether no write of the store can be in the page cache.
 func (s *File) uncached() bool { return s.direct && (s.blockDev || s.fs.trulyDirect) }
 
-// Mount identifies the present mount of the file's filesystem within this boot. A filesystem that was
-// shut down and mounted again has lost what was not flushed, as after a power loss. Mount returns ""
-// for filesystems other than ext4 and XFS, which do not show this.
+// Mount identifies the current mount of the file's filesystem within this boot. A filesystem that
+// was shut down and mounted again has lost its unflushed writes, as after a power loss. Mount
+// returns "" for filesystems other than ext4 and XFS, because they do not expose this.
 func (s *File) Mount() string {
 	var st unix.Stat_t
 	if s.fs.sysfs == "" || s.blockDev || unix.Fstat(s.fd, &st) != nil {

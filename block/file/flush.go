@@ -13,11 +13,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Failed is the sticky error of a failed flush (block.Failer).
+// Failed returns the sticky error of a failed flush (block.Failer).
 func (s *File) Failed() error { return s.failed() }
 
-// failed returns the sticky error. A store whose flush failed takes no more
-// writes either: they could not be made durable.
+// failed returns the sticky error. A store whose flush has failed also rejects writes, because they
+// could not be made durable.
 func (s *File) failed() error {
 	if e := s.flushErr.Load(); e != nil {
 		return *e
@@ -28,20 +28,21 @@ func (s *File) failed() error {
 func (s *File) flushFailed(err error) error {
 	e := fmt.Errorf("%s: %w: %w", s.path, block.ErrFlushFailed, err)
 	if s.flushErr.CompareAndSwap(nil, &e) {
-		s.marker.begin() // and never ends
+		s.marker.begin() // never ended, so the marker stays set
 		s.log.Error("flush failed: the store accepts no more writes", zap.Error(err))
 	}
 	return *s.flushErr.Load()
 }
 
-// syncs are those of a store in the page cache that are under way. Each is closed at its end.
+// syncs tracks the syncs in progress on a store that uses the page cache. Each channel is closed
+// when its sync returns.
 type syncs struct {
 	sync.Mutex
 	under []chan struct{}
 }
 
-// together runs a sync. The kernel tells of a lost page once, and of several syncs at the same time any
-// may be the one: that it has said nothing to this one counts when the others are back.
+// together runs a sync. The kernel reports a lost page only once, to any one of several concurrent
+// syncs. A successful sync can therefore be trusted only after the concurrent ones have returned.
 func (s *File) together(do func() error) error {
 	s.marker.begin()
 	defer s.marker.end()
@@ -87,13 +88,13 @@ func (s *File) datasync() error {
 	}
 }
 
-// Tests replace them.
+// Tests replace these system calls.
 var (
 	fdatasync = unix.Fdatasync
 	pwritev2  = unix.Pwritev2
 )
 
-// Flush makes every write that returned before durable.
+// Flush makes all writes that returned before the call durable.
 func (s *File) Flush(ctx context.Context) error {
 	if err := s.enter(ctx); err != nil {
 		return err

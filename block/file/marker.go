@@ -65,7 +65,8 @@ func (m *SyncMarker) count(n int) {
 	was := min(m.syncs, 1)
 	m.syncs += n
 	if now := min(m.syncs, 1); now != was && m.f != nil {
-		_, _ = m.f.WriteAt([]byte{byte(now)}, 0) // the byte is allocated, and a sync cannot wait for a remedy
+		// the byte is already allocated, and the sync cannot wait if this fails
+		_, _ = m.f.WriteAt([]byte{byte(now)}, 0)
 	}
 }
 

@@ -11,20 +11,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Room keeps the last part of a file system free of the stores on it, for what must be
-// written there that no initiator can be refused: the cluster's own log. A store that shares
-// it takes no new blocks below that (block.ErrNoSpace); blocks that it has are written.
+// Room reserves the last free space of a filesystem for the Raft log, which must remain writable
+// whatever the initiators do. Once only the reserve is left, a store on that filesystem cannot
+// allocate new blocks (block.ErrNoSpace), but can still overwrite the blocks that it has.
 type Room struct {
 	dir  string
 	dev  uint64
-	left atomic.Int64 // bytes that may be written before the file system is asked again
-	ask  sync.Mutex   // one asks at a time, or what is left would be given out to each
+	left atomic.Int64 // bytes that may be written before the free space is checked again
+	ask  sync.Mutex   // serializes the checks, or each caller would be granted the same space
 }
 
-// Kept is how much of a file system of size bytes a Room keeps.
+// Kept returns the number of bytes that a Room reserves in a filesystem of size bytes.
 func Kept(size int64) int64 { return min(256<<20, size/16) }
 
-// NewRoom keeps room in the file system of dir.
+// NewRoom returns a Room for the filesystem that contains dir.
 func NewRoom(dir string) (*Room, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
@@ -33,33 +33,33 @@ func NewRoom(dir string) (*Room, error) {
 	return &Room{dir: dir, dev: st.Dev}, nil
 }
 
-// holds tells whether a file lies where the room is kept.
+// holds reports whether a file is on the Room's filesystem.
 func (r *Room) holds(fd int) bool {
 	var st unix.Stat_t
 	return r != nil && unix.Fstat(fd, &st) == nil && st.Dev == r.dev
 }
 
-// take tells whether n bytes may be given new blocks.
+// take reports whether n bytes of new blocks may be allocated.
 func (r *Room) take(n int64) bool {
 	if r.left.Add(-n) >= 0 {
 		return true
 	}
 	r.ask.Lock()
 	defer r.ask.Unlock()
-	if r.left.Add(-n) >= 0 { // somebody has asked meanwhile
+	if r.left.Add(-n) >= 0 { // another goroutine has refilled the budget
 		return true
 	}
 	free, size, err := Space(r.dir)
 	if err != nil {
-		return true // the write itself will tell
+		return true // the write itself will report any problem
 	}
 	free -= Kept(size)
-	// Others write too: the rest is given out in halves.
+	// Other processes write too, so grant only half of the remaining space at a time.
 	r.left.Store(max(free-n, 0) / 2)
 	return free >= n
 }
 
-// Space is how many bytes the file system of a folder has left, and its size.
+// Space returns the free space and the size, in bytes, of the filesystem that contains dir.
 func Space(dir string) (free, size int64, err error) {
 	var st unix.Statfs_t
 	for {
@@ -73,7 +73,7 @@ func Space(dir string) (free, size int64, err error) {
 	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize, nil
 }
 
-// spare refuses a write that would take from the room that is kept.
+// spare returns an error for a write that would use the reserved space.
 func (s *File) spare(off, n int64) error {
 	if s.room == nil || s.room.take(n) || s.hasSpace(off, n) {
 		return nil

@@ -14,21 +14,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// underWay is how much I/O the kernel does at once for all stores of a process. What is more is
-// done by threads. The machine has 65,536 for all processes (fs.aio-max-nr).
+// underWay is the maximum number of kernel AIO requests in flight for all stores of a process.
+// Further requests run on threads. The system-wide limit is 65,536 (fs.aio-max-nr).
 const underWay = 1024
 
-// kernel is the engine that does the I/O of all stores, as long as there is one that asked for it.
+// kernel is the AIO engine shared by all stores. It exists while at least one store uses it.
 var kernel struct {
 	sync.Mutex
 	e     *aio.Engine
 	users int
 }
 
-// engine is the kernel's for one store.
+// engine is one store's reference to the shared AIO engine.
 type engine struct {
-	e     atomic.Pointer[aio.Engine] // nil where the kernel or a container forbids it
-	asked atomic.Bool                // guarded by kernel, as over
+	e     atomic.Pointer[aio.Engine] // nil if the kernel or a container forbids AIO
+	asked atomic.Bool                // guarded by kernel, like over
 	over  bool
 }
 
@@ -55,7 +55,7 @@ func (g *engine) get(log *zap.Logger) *aio.Engine {
 	return kernel.e
 }
 
-// end is for a store that has nothing under way and is closed.
+// end releases the reference. The store must be closed and have no I/O in flight.
 func (g *engine) end() {
 	kernel.Lock()
 	defer kernel.Unlock()
@@ -69,39 +69,39 @@ func (g *engine) end() {
 	}
 }
 
-// started is what was started and not pushed. It holds no lock: between two of them the caller
-// may wait for one.
+// started holds the requests that were started but not yet pushed. They do not hold the store's
+// lock, because the caller may wait for a lock between two requests.
 type started struct {
 	sync.Mutex
 	fs []*flight
 }
 
-// flight is a read or a write that was started.
+// flight is an asynchronous read or write.
 type flight struct {
 	aio.Request
 	s      *File
 	b      *block.Batch
 	end    block.Ender
-	late   bool // it goes on elsewhere
+	late   bool // it continues in a goroutine
 	marked bool // the store's SyncMarker counts it
 }
 
-// StartsReads tells whether the kernel does the I/O of this store without a thread for each
-// (block.ReadStarter). Through the page cache it would wait all the same.
+// StartsReads reports whether the store uses kernel AIO, which needs no thread per request
+// (block.ReadStarter). AIO through the page cache would block anyway.
 func (s *File) StartsReads() bool { return s.uncached() && s.engine.get(s.log) != nil }
 
-// Starts is StartsReads.
+// Starts returns the same as StartsReads.
 func (s *File) Starts() bool { return s.StartsReads() }
 
 // Waits implements block.ReadStarter.
 func (s *File) Waits() bool { return false }
 
-// StartRead is ReadAt that does not wait.
+// StartRead is the asynchronous form of ReadAt.
 func (s *File) StartRead(p []byte, off int64, end block.Ender) {
 	s.start(&flight{s: s, end: end, Request: aio.Request{P: p, Off: off}})
 }
 
-// StartWrite is WriteAt that does not wait.
+// StartWrite is the asynchronous form of WriteAt.
 func (s *File) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
 	s.start(&flight{s: s, end: end,
 		Request: aio.Request{P: p, Off: off, Write: true, Sync: fl&block.FUA != 0 || s.cache == Sync}})
@@ -114,7 +114,7 @@ func (s *File) start(f *flight) {
 	s.started.Unlock()
 }
 
-// Push begins what was started.
+// Push submits all started requests.
 func (s *File) Push() {
 	s.started.Lock()
 	fs := s.started.fs
@@ -156,7 +156,7 @@ func (s *File) Push() {
 	b.Leave()
 }
 
-// check is what ReadAt and WriteAt ask before they begin.
+// check performs the same validation as ReadAt and WriteAt.
 func (f *flight) check() error {
 	n := int64(len(f.P))
 	if !f.Write {
@@ -168,7 +168,7 @@ func (f *flight) check() error {
 	return f.named(f.s.spare(f.Off, n))
 }
 
-// do is the I/O by this thread.
+// do performs the I/O synchronously.
 func (f *flight) do() error {
 	if f.Write {
 		return f.s.write(f.P, f.Off, f.Sync)
@@ -176,7 +176,8 @@ func (f *flight) do() error {
 	return f.s.read(f.P, f.Off)
 }
 
-// elsewhere has a thread do what the kernel did not take, or did not end.
+// elsewhere runs do in a goroutine, for a request that kernel AIO did not accept or did not
+// complete.
 func (f *flight) elsewhere(do func() error) {
 	f.late = true
 	go func() {
@@ -198,7 +199,7 @@ func (f *flight) tell(err error) {
 	f.end.Told()
 }
 
-// named is err with what was tried.
+// named adds the operation and its range to err.
 func (f *flight) named(err error) error {
 	if err == nil {
 		return nil
@@ -210,9 +211,9 @@ func (f *flight) named(err error) error {
 	return f.s.fail(op, f.Off, int64(len(f.P)), err)
 }
 
-// Done implements aio.Ender. What did not go well is done again by a thread, which also finds the
-// error, but for a write that was to be durable: its sync may have told of another write that was
-// lost, and it tells only once.
+// Done implements aio.Ender. A failed or short request is retried in a goroutine, which also
+// determines the error. The exception is a failed durable write. Its sync may have reported the
+// loss of another write, and the kernel reports that only once.
 func (f *flight) Done(n int, err error, now env.Boot) {
 	switch {
 	case err == nil && n == len(f.P):

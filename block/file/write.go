@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// write writes p, with dsync durably.
+// write writes p at off, and makes it durable if dsync is set.
 func (s *File) write(p []byte, off int64, dsync bool) error {
 	if !dsync {
 		return s.put(p, off, 0)
@@ -18,8 +18,9 @@ func (s *File) write(p []byte, off int64, dsync bool) error {
 	if s.uncached() {
 		return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
 	}
-	// The sync of a page also tells, once, whoever asks first, that the kernel lost other
-	// pages, and that may be ENOSPC. So the write finds out about its own room before.
+	// A sync may also report that the kernel has lost other pages. It does so only once, to the
+	// first caller, and the error may be ENOSPC. Write without a sync first, to find out whether
+	// this write itself has space.
 	if err := s.put(p, off, 0); err != nil {
 		return err
 	}
@@ -29,7 +30,7 @@ func (s *File) write(p []byte, off int64, dsync bool) error {
 	return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
 }
 
-// synced is what a write with RWF_DSYNC means that ended with err.
+// synced handles the result err of a write with RWF_DSYNC and returns the final error.
 func (s *File) synced(err error, p []byte, off int64) error {
 	switch {
 	case err == nil:
@@ -42,15 +43,16 @@ func (s *File) synced(err error, p []byte, off int64) error {
 	case s.uncached() && (s.cache == Sync || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)):
 		return err // nothing else was unflushed, or the write has not reached its sync
 	}
-	// The write may have reached the cache and the sync failed: the same doubt as a failed
+	// The write may have reached the cache before the sync failed, which is equivalent to a failed
 	// flush.
 	return s.flushFailed(err)
 }
 
-// Through the page cache only a few write at once, for one inode has one lock, and no more than
-// cachedMost at a time: the kernel gives long writes large folios, and a short write into one of
-// them takes up to ten times as long for ever. With 64 KiB it takes twice as long, with 8 KiB the
-// same (BenchmarkHistory); long writes cost half as much again.
+// Writes through the page cache are limited to cachedWriters at a time, because they contend for
+// the inode lock, and are split into pieces of cachedMost bytes. The kernel allocates large folios
+// for long writes, and every later short write into such a folio takes up to ten times as long.
+// With 64 KiB pieces it takes twice as long, and with 8 KiB pieces no longer (BenchmarkHistory).
+// Splitting makes long writes about 50% more expensive.
 const (
 	cachedWriters = 2
 	cachedMost    = 8 << 10
@@ -58,7 +60,8 @@ const (
 
 func (s *File) put(p []byte, off int64, flags int) error {
 	most := len(p)
-	// A write with RWF_DSYNC finds its pages in the cache already, and each piece would cost a flush.
+	// Do not split a write with RWF_DSYNC. Its pages are already cached, and each piece would cost
+	// a flush.
 	if !s.direct && flags == 0 {
 		most = cachedMost
 		s.writers <- struct{}{}
@@ -92,8 +95,8 @@ const (
 	spaceMargin  = 16 << 20             // the filesystem needs space for its own blocks too
 )
 
-// retries reports whether an operation that needs n bytes and failed with err is to be repeated,
-// and pauses before it is. try counts the retries.
+// retries reports whether to retry an operation that needs n bytes and failed with err. If so, it
+// pauses before returning. try counts the retries.
 func (s *File) retries(err error, n int64, try *int) bool {
 	if !errors.Is(err, unix.ENOSPC) || s.blockDev || *try == spaceRetries {
 		return false
