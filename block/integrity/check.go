@@ -15,8 +15,9 @@ func unitOf(p []byte, k int64) []byte { return p[k*unit : min((k+1)*unit, int64(
 // entryOf returns entry k of e.
 func entryOf(e []byte, k int64) uint32 { return binary.LittleEndian.Uint32(e[4*k:]) }
 
-// check compares the whole units in p, which begins at unit u, with their entries. It returns how
-// many are damaged, and errDoubt or else the first damage as the error. The caller holds the units.
+// check compares the whole units in p, which begins at unit u, with their entries. It returns the
+// number of damaged units. The error is errDoubt if any unit is in doubt, and otherwise that of the
+// first damaged unit. The caller holds the unit locks.
 func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err error) {
 	n := (int64(len(p)) + unit - 1) / unit
 	var mismatches []int64
@@ -55,11 +56,11 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 	return bad, err
 }
 
-// judge decides about unit u, whose data p did not match its entry, and returns nil if p may be
-// served. A unit that was given back becomes zeroes in p. The caller holds d.judging.
+// judge handles unit u, whose data p did not match its entry, and returns nil if p may be served.
+// If the unit was deallocated, p is zeroed. The caller holds d.judging.
 func (d *Device) judge(ctx context.Context, u int64, p []byte) error {
-	// The state is read before the entry, because another reader may have corrected the entry and
-	// ended the doubt since the caller compared.
+	// Read the state before the entry, because another reader may have corrected the entry and
+	// resolved the doubt since the caller's comparison.
 	d.st.Lock()
 	_, doubt := d.st.doubt[u*unit/region]
 	known, left := d.st.damaged.contains(u), d.st.failed[u*unit/region][u]

@@ -35,7 +35,8 @@ type run struct {
 	merged     bool // the run also covers intact units, because the list was full
 }
 
-// damagedList has the units in which a mismatch is always damage. Its runs are sorted and disjoint.
+// damagedList lists the units in which a mismatch always means damage. Its runs are sorted and
+// disjoint.
 type damagedList []run
 
 // after returns the index of the first run that ends after unit u.
@@ -58,7 +59,7 @@ func (l damagedList) units() (n int64) {
 	return n
 }
 
-// with returns the list with unit u, which it does not contain.
+// with returns the list with unit u added. The list must not already contain u.
 func (l damagedList) with(u int64) damagedList {
 	return slices.Insert(l, l.after(u), run{first: u, end: u + 1}).compact()
 }
@@ -122,7 +123,7 @@ func decodeDamaged(b []byte) (l damagedList, ok bool) {
 	return l, true
 }
 
-// loadDamaged takes the first valid copy of the list from b.
+// loadDamaged loads the first valid copy of the list from b.
 func (d *Device) loadDamaged(b []byte) {
 	l, ok := decodeDamaged(b)
 	if !ok {
@@ -185,7 +186,7 @@ func (d *Device) found(u int64) {
 	}
 }
 
-// healed records that the units [u, u+n), which the caller holds, were written completely.
+// healed records that the units [u, u+n) were completely rewritten. The caller holds their locks.
 func (d *Device) healed(u, n int64) error {
 	d.st.Lock()
 	d.forgetFailedLocked(u, n)
@@ -204,9 +205,9 @@ func (d *Device) healed(u, n int64) error {
 	return err
 }
 
-// unlist takes intact units, which the caller holds, off the list, as far as that makes it cover less.
-// It flushes first, or a power loss could bring their damaged data back unnoticed. repaired is set if
-// one of them had been reported as damaged.
+// unlist removes intact units from the list, provided that the list then covers fewer units. It
+// flushes first, because otherwise a power loss could bring their damaged data back unnoticed.
+// repaired is set if one of them had been reported as damaged. The caller holds the unit locks.
 func (d *Device) unlist(intact []run) (repaired bool, err error) {
 	shorter := func() (damagedList, bool) {
 		l := d.st.damaged

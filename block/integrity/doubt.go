@@ -12,15 +12,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// errDoubt is a mismatch that a crash explains, told to who wants only what is vouched for.
+// errDoubt is returned to a block.Vouched read for a mismatch that a crash could explain.
 var errDoubt = fmt.Errorf("%w, perhaps because it was being written at a crash", block.ErrChecksum)
 
-// Doubts lists what was in doubt when the store was opened (block.Doubter). Nothing is
-// listed where that is more than a crash can explain: checksums that were made anew, or
+// Doubts returns the ranges that were in doubt when the store was opened (block.Doubter). It
+// returns none if more is in doubt than a crash can explain, as with newly created checksums or
 // damaged intents.
 func (d *Device) Doubts() []block.Extent { return slices.Clone(d.doubts) }
 
-// settle reads the regions in doubt, so that they have right checksums again.
+// settle reads the regions in doubt to make their checksums valid again.
 func (d *Device) settle(ctx context.Context) {
 	if d.o.Elsewhere != nil && d.o.Elsewhere() {
 		ctx = block.Vouched(ctx)
@@ -67,21 +67,21 @@ func (d *Device) settleOne(ctx context.Context, r int64) error {
 		if _, err := d.scan(ctx, off, min(piece, d.g.Load().size-off)); err != nil {
 			return err
 		}
-		// Half of the time is for others.
+		// Leave half of the time for other I/O.
 		if !pause(ctx, time.Since(began)) {
 			return ctx.Err()
 		}
 	}
 	d.st.Lock()
 	defer d.st.Unlock()
-	if d.st.doubt[r] == number { // else the store has grown meanwhile
+	if d.st.doubt[r] == number { // otherwise the store has grown in the meantime
 		delete(d.st.doubt, r)
 		h := d.st.hot[r]
 		if h == nil {
 			h = &hot{}
 			d.st.hot[r] = h
 		}
-		// The entries that were made anew go with the next flush.
+		// The recomputed entries become durable with the next flush.
 		h.gen, h.tick = d.st.gen, d.st.tick
 	}
 	return nil

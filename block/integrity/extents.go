@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Extents returns the extents of the data. A hole whose entry is not that of zeroes counts as mapped:
-// the filesystem has lost that block, and only a read reports the damage.
+// Extents returns the extents of the data. A hole whose checksum entry is not zero is reported as
+// mapped, because the filesystem has lost that block and only a read reports the damage.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	if err := d.enter(ctx, off, n, false); err != nil {
 		return nil, err
@@ -39,7 +39,8 @@ func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 // holeStep is how much of a hole is verified at a time. Its entries take 1 MiB.
 const holeStep = 1 << 30
 
-// verifyHole calls add for adjacent parts of the hole [off, end), as mapped where the entries are not zero.
+// verifyHole calls add for consecutive parts of the hole [off, end). Parts whose entries are not
+// zero are passed as mapped.
 func (d *Device) verifyHole(ctx context.Context, off, end int64, add func(from, to int64, mapped bool)) error {
 	for off < end {
 		to := min(end, off+holeStep)

@@ -8,15 +8,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// A failed write leaves old or new data in its own units, and the entries may be either. The device
-// remembers what else than its entry each of those units may hold, until it has read the unit again.
-// The region keeps its intent for that long, so a crash turns the uncertainty into ordinary doubt.
+// After a failed write, each affected unit may hold old or new data, and an old or new entry. Until
+// it has read such a unit again, the device remembers which contents are acceptable besides those
+// that match the entry. The region keeps its intent bit for that long, so after a crash it is
+// simply in doubt.
 
-// outcome is what failed writes may have left in a unit.
+// outcome describes what failed writes may have left in a unit.
 type outcome struct {
-	sums []uint32 // of the data that they tried to write
-	// anything is set if no checksum can be foreseen: a write verified the unit and then changed
-	// some of its sectors, or the store was asked to deallocate the unit.
+	sums []uint32 // checksums of the data that they tried to write
+	// anything is set if the checksum is unpredictable, either because a write verified the unit
+	// and then changed only some of its sectors, or because the store was asked to deallocate the
+	// unit.
 	anything bool
 	// unreadable is set if a scan could not read the unit.
 	unreadable bool
@@ -32,8 +34,8 @@ func (o *outcome) allows(sum uint32, damaged bool) bool {
 // beyond the limit counts as damaged unless it still matches its entry.
 const maxFailedRegions = 1024
 
-// writeFailed records a failed write of [off, off+n). tried returns the checksum of what the write
-// would have left in a unit, and is nil if that is not known. The caller holds the units.
+// writeFailed records a failed write of [off, off+n). tried returns the checksum that a unit would
+// have had after the write, and is nil if that is unknown. The caller holds the unit locks.
 func (d *Device) writeFailed(off, n int64, tried func(u int64) uint32) {
 	size := d.g.Load().size
 	d.st.Lock()
@@ -61,7 +63,8 @@ func (d *Device) writeFailed(off, n int64, tried func(u int64) uint32) {
 }
 
 // getsAnotherRead reports whether a unit that a scan could not read stays uncertain until the next
-// scan. It does so once if it may rightly differ from its entry, because as damage it would be lost.
+// scan. A unit gets one such retry if it may legitimately differ from its entry, because its data
+// would be lost once it is listed as damaged.
 func (d *Device) getsAnotherRead(u int64) bool {
 	d.st.Lock()
 	defer d.st.Unlock()
@@ -84,8 +87,8 @@ func (d *Device) getsAnotherRead(u int64) bool {
 	return true
 }
 
-// adoptFailed gives unit u the entry for p, which a failed write has left. If the entry cannot be
-// written, the unit stays uncertain. The caller holds the unit.
+// adoptFailed sets the entry of unit u to the checksum of p, the data left by a failed write. If
+// the entry cannot be written, the unit stays uncertain. The caller holds the unit lock.
 func (d *Device) adoptFailed(u int64, p []byte) {
 	err := d.put(u, p)
 	if err == nil {
@@ -102,7 +105,7 @@ func (d *Device) adoptFailed(u int64, p []byte) {
 	}
 }
 
-// forgetFailed ends the uncertainty of the units [u, u+n). The caller holds the units.
+// forgetFailed clears the uncertain state of the units [u, u+n). The caller holds the unit locks.
 func (d *Device) forgetFailed(u, n int64) {
 	d.st.Lock()
 	defer d.st.Unlock()
@@ -133,8 +136,9 @@ func (d *Device) settleFailed(ctx context.Context) {
 	}
 }
 
-// forgetMatching ends the uncertainty of the units in p, which begins at unit u, that check has
-// settled: all but those whose new entry could not be written. The caller holds the units.
+// forgetMatching clears the uncertain state of the units in p that check has resolved, which is all
+// except those whose new entry could not be written. p begins at unit u. The caller holds the unit
+// locks.
 func (d *Device) forgetMatching(ctx context.Context, u int64, p []byte) error {
 	d.st.Lock()
 	uncertain := d.st.failed[u*unit/region] != nil

@@ -28,14 +28,14 @@ const (
 	perPage    = page / sector // sectors of intents
 	pageUnits  = perPage * perSector * (region / unit)
 	segmentLen = page + 4*pageUnits
-	unit       = 4096    // bytes under one checksum
-	region     = 4 << 20 // bytes under one intent bit
+	unit       = 4096    // bytes covered by one checksum
+	region     = 4 << 20 // bytes covered by one intent bit
 	sector     = 512
 	bitsAt     = 16
 	bitsLen    = 484
 	perSector  = bitsLen * 8 // regions
 	intentsAt  = 4096
-	perEntries = sector / 4 // units under one sector of entries
+	perEntries = sector / 4 // units covered by one sector of entries
 )
 
 var magic = [8]byte{'B', 'H', 'C', 'R', 'C', '3', '2', 'C'}
@@ -43,7 +43,7 @@ var magicIntent = [4]byte{'B', 'H', 'I', 'N'}
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// geometry of a volume of size bytes.
+// geometry is the layout of the checksum file for a volume of size bytes.
 type geometry struct {
 	size    int64
 	regions int64
@@ -101,7 +101,7 @@ func (g *geometry) eachEntryRun(p []byte, u int64, do func(p []byte, off int64) 
 	return nil
 }
 
-// SideSize is how large the file of checksums of a volume of size bytes is.
+// SideSize returns the size of the checksum file for a volume of size bytes.
 func SideSize(size int64) int64 { return geometryOf(size).total }
 
 // AddsSegment reports whether growing a volume between two sizes gives its checksum file version 2,
@@ -124,8 +124,8 @@ func header(g *geometry, id uuid.UUID) []byte {
 	return b
 }
 
-// parseHeader returns the geometry in b, if b is the header of this volume's checksums. The store
-// has size bytes, which is more than the header says if its growth was interrupted.
+// parseHeader returns the geometry in b if b is a valid header of this volume's checksum file. size
+// is the size of the store, which exceeds the size in the header if a resize was interrupted.
 func parseHeader(b []byte, size int64, id uuid.UUID) (g geometry, err error) {
 	le := binary.LittleEndian
 	v, had := le.Uint32(b[8:]), le.Uint64(b[20:])
@@ -148,7 +148,7 @@ func parseHeader(b []byte, size int64, id uuid.UUID) (g geometry, err error) {
 	return geometryOf(int64(had)), nil
 }
 
-// intents is one sector of bits.
+// intents is one sector of write-intent bits.
 type intents [sector]byte
 
 func newIntents(n int64) *intents {
@@ -168,7 +168,7 @@ func (s *intents) set(k int64, on bool) {
 	}
 }
 
-// seal makes the sector ready to be written.
+// seal increments the sector's sequence number and updates its checksum before it is written.
 func (s *intents) seal() {
 	binary.LittleEndian.PutUint64(s[8:], binary.LittleEndian.Uint64(s[8:])+1)
 	binary.LittleEndian.PutUint32(s[508:], crc32.Checksum(s[:508], castagnoli))
@@ -179,8 +179,8 @@ func (s *intents) valid(n int64) bool {
 		binary.LittleEndian.Uint32(s[508:]) == crc32.Checksum(s[:508], castagnoli)
 }
 
-// givenBack is the entry of a unit that the store deallocated without promising zeroes. Data
-// with this sum match it, and are data.
+// givenBack is the entry of a unit that the store deallocated without guaranteeing zeroes. Data
+// that happens to have this checksum matches the entry and is treated as ordinary data.
 const givenBack = 1<<32 - 1
 
 var zeroUnit [unit]byte
@@ -194,7 +194,7 @@ var zeroSums = func() (z [unit/sector + 1]uint32) {
 	return z
 }()
 
-// sum is the entry of a unit: its crc32c, xored so that zeroes have entry 0. A
-// hole in the data is then a hole in the entries, and what was never written has
-// its checksum from the beginning.
+// sum returns the entry for a unit. This is its crc32c, XORed with a constant so that a unit of
+// zeroes has entry 0. A hole in the data is then also a hole in the entries, and unwritten units
+// have valid checksums from the start.
 func sum(p []byte) uint32 { return crc32.Checksum(p, castagnoli) ^ zeroSums[len(p)/sector] }

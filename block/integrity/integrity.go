@@ -1,22 +1,24 @@
-// Package integrity keeps a crc32c of every 4 KiB of a store beside it and
-// verifies what is read. What does not match is block.ErrChecksum, never data.
+// Package integrity keeps a crc32c of every 4 KiB unit of a backing store in a separate file, and
+// verifies all reads. A mismatch returns block.ErrChecksum instead of the data.
 //
-// Data and checksums lie in two places and a power cut may keep either, so a
-// checksum alone cannot tell rot from a cut. Hence intents: before the first
-// write into a region of 4 MiB its bit is made durable; the bit goes when data
-// and checksums were flushed after the last write, some seconds later. After a
-// crash the regions with a bit are *in doubt*: there a mismatch is what a store
-// without checksums would have given (the write was never flushed), so the data
-// are taken as they are, their checksum is made anew, and that is counted and
-// said; who has the data elsewhere asks for an error instead (block.Vouched).
-// Everywhere else a mismatch is damage. So a cut never makes good data
-// unreadable, and never hides damage outside of what was being written. A unit
-// that is known to be damaged is never taken as it is (damaged.go), and a failed
-// write makes only its own units uncertain (failed.go). See docs/formats/integrity.md.
+// Data and checksums are stored separately and a power loss may preserve only one of them, so a
+// checksum alone cannot distinguish corruption from an interrupted write. The package therefore
+// keeps a write-intent bit for each 4 MiB region. The bit is made durable before the first write to
+// the region, and is cleared a few seconds after the last write, once data and checksums have been
+// flushed.
 //
-// Lock order: units (ascending) → judging → io → st; side sectors are leaves.
+// After a crash, the regions whose bit is set are "in doubt". A mismatch there is attributed to an
+// unflushed write, whose data a store without checksums would also have returned. The data is
+// accepted, its checksum is recomputed, and the event is counted and logged. A caller that has the
+// data elsewhere can request an error instead (block.Vouched). In all other regions, a mismatch is
+// damage. A power loss therefore never makes good data unreadable, and never hides damage outside
+// the regions that were being written.
 //
-// Storage row: it imports block only.
+// A unit that is known to be damaged is never accepted in this way (damaged.go), and a failed write
+// makes only its own units uncertain (failed.go). See docs/formats/integrity.md.
+//
+// Lock order: units (ascending) → judging → io → st. The sector locks of the checksum file are
+// leaves.
 package integrity
 
 import (
@@ -36,26 +38,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Options of Open.
+// Options configures Open.
 type Options struct {
-	UUID   uuid.UUID // of the volume; the file of checksums carries it
+	UUID   uuid.UUID // of the volume; stored in the checksum file
 	Logger *zap.Logger
-	// Tick is how often idle regions lose their bit; 0 = 5 s, < 0 = never, for
-	// tests.
+	// Tick is how often the intent bits of idle regions are cleared. 0 means 5 s, and a negative
+	// value means never, for tests.
 	Tick time.Duration
-	// OnBad is told the offset of each unit that is found damaged for the first
-	// time. It must not block. nil = none.
+	// OnBad, if not nil, is called with the offset of each unit when it is first found to be
+	// damaged. It must not block.
 	OnBad func(off int64)
-	// Holds tells that what the store grows by may hold data: it is in doubt until it was
-	// read once, as with Format's adopt. Else it reads as zeroes.
+	// Holds means that space added by a resize may already contain data. That space is in doubt
+	// until it has been read once, as with the adopt argument of Format. Otherwise it must read as
+	// zeroes.
 	Holds bool
-	// Elsewhere tells whether another good copy of the volume exists now. As long as it does,
-	// what does not match in a region in doubt is left for whoever compares the copies. nil =
-	// none ever does.
+	// Elsewhere reports whether another good replica of the volume currently exists. While one
+	// does, mismatches in regions in doubt are left for the comparison of the replicas to resolve.
+	// nil means that there never is one.
 	Elsewhere func() bool
 }
 
-// piece is what is locked and moved at a time.
+// piece and zeroPiece are the number of bytes that are locked and processed at a time.
 const (
 	piece     = 1 << 20
 	zeroPiece = 64 << 20
@@ -64,38 +67,38 @@ const (
 // Device is a store with checksums. It implements block.Device.
 type Device struct {
 	data, side block.Device
-	starter    block.ReadStarter // data, if it is one
-	started    flights           // and not pushed
-	done       flights           // by the store, and without their checksums
+	starter    block.ReadStarter // data, if it implements ReadStarter
+	started    flights           // started but not yet pushed
+	done       flights           // completed by the store, with checksum handling pending
 	o          Options
-	g          atomic.Pointer[geometry] // changed with life held, as info
+	g          atomic.Pointer[geometry] // changed with life held, like info
 	info       atomic.Pointer[block.Info]
 
-	units [1024]sync.RWMutex // by unit number modulo; a unit's data and entry change together
-	secs  [64]sync.Mutex     // by sector of entries modulo; its read-modify-write
+	units [1024]sync.RWMutex // striped by unit number; keeps a unit's data and entry consistent
+	secs  [64]sync.Mutex     // striped by sector of entries; guards read-modify-write
 
-	judging sync.Mutex // held while a mismatch is judged
+	judging sync.Mutex // held while a mismatch is handled
 	io      sync.Mutex // held while intents or the list of damaged units are written
 	st      struct {
 		sync.Mutex
 		bits    []*intents
 		hot     map[int64]*hot
-		pending map[int64]bool   // hot, and its bit is not durable
-		doubt   map[int64]uint64 // region → number of the doubt
+		pending map[int64]bool   // hot regions whose bit is not yet durable
+		doubt   map[int64]uint64 // regions in doubt, with the value of doubts at that time
 		doubts  uint64
-		gen     uint64 // rises with each flush
+		gen     uint64 // incremented by each flush
 		flushed uint64 // writes up to this generation are durable, with their entries
 		tick    uint64
-		flushes uint64         // how many, to see that somebody flushes
+		flushes uint64         // number of flushes, to detect whether the caller flushes
 		bad     map[int64]bool // offsets of damaged units, for Stats
 		damaged damagedList
 		unsaved bool                         // damaged differs from the list in the file
 		failed  map[int64]map[int64]*outcome // by region and unit: what failed writes may have left
 	}
 	failed  atomic.Pointer[error]
-	damaged bool           // intents that could not be read at open
-	doubts  []block.Extent // at open
-	vague   bool           // too much is in doubt to be fetched from elsewhere
+	damaged bool           // some intents could not be read at open
+	doubts  []block.Extent // ranges in doubt at open
+	vague   bool           // too much is in doubt to fetch from another replica
 
 	verified, mismatches, adopted atomic.Uint64
 
@@ -109,9 +112,9 @@ type Device struct {
 	wg       sync.WaitGroup
 }
 
-// Format makes an empty file of checksums on side, which must read as zeroes and
-// have SideSize bytes. With adopt the store has data already: everything is in
-// doubt until it was read once.
+// Format creates an empty checksum file on side, which must read as zeroes and have SideSize bytes.
+// Set adopt if the store already contains data. Every region is then in doubt until it has been
+// read once.
 func Format(ctx context.Context, side block.Device, size int64, id uuid.UUID, adopt bool) error {
 	g := geometryOf(size)
 	if got := side.Info().Size; got != g.total {
@@ -130,7 +133,7 @@ func Format(ctx context.Context, side block.Device, size int64, id uuid.UUID, ad
 	if err := side.Flush(ctx); err != nil {
 		return fmt.Errorf("format checksums: %w", err)
 	}
-	// The marker comes last.
+	// Write the header last, because it marks the file as valid.
 	h := header(&g, id)
 	if err := errors.Join(side.WriteAt(ctx, h, 0, block.FUA), side.WriteAt(ctx, h, sector, block.FUA)); err != nil {
 		return fmt.Errorf("format checksums: %w", err)
@@ -138,8 +141,8 @@ func Format(ctx context.Context, side block.Device, size int64, id uuid.UUID, ad
 	return nil
 }
 
-// Open puts the checksums on side over data. Close closes both; if Open fails
-// they are the caller's.
+// Open returns a Device that protects data with the checksums stored on side. Close closes both
+// devices. If Open fails, the caller must close them.
 func Open(ctx context.Context, data, side block.Device, o Options) (*Device, error) {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -179,7 +182,7 @@ func (d *Device) load(ctx context.Context) error {
 			return err
 		}
 	}
-	if got := d.side.Info().Size; got < g.total { // a growth that failed leaves it longer
+	if got := d.side.Info().Size; got < g.total { // a failed resize may leave it longer
 		return fmt.Errorf("%d bytes, want %d", got, g.total)
 	}
 	d.g.Store(&g)
@@ -191,7 +194,7 @@ func (d *Device) load(ctx context.Context) error {
 			err = fmt.Errorf("%w: intents", block.ErrChecksum)
 		}
 		if err != nil {
-			// What was being written is not known: all of it may have been.
+			// It is unknown which regions were being written, so assume that all were.
 			d.damaged = true
 			d.o.Logger.Error("intents are damaged: their part of the store is in doubt", zap.Int64("sector", n), zap.Error(err))
 			s = newIntents(n)
@@ -230,13 +233,13 @@ func (d *Device) load(ctx context.Context) error {
 	return nil
 }
 
-// Inner is the store under the checksums (block.Wrapper).
+// Inner returns the underlying store (block.Wrapper).
 func (d *Device) Inner() block.Device { return d.data }
 
-// Info tells what the store is.
+// Info describes the store.
 func (d *Device) Info() block.Info { return *d.info.Load() }
 
-// Failed is why the store is lost (block.Failer).
+// Failed returns the error if the store has failed permanently (block.Failer).
 func (d *Device) Failed() error {
 	if e := d.failed.Load(); e != nil {
 		return *e
@@ -247,7 +250,7 @@ func (d *Device) Failed() error {
 	return block.Failed(d.side)
 }
 
-// fail: the checksums can no longer be made durable.
+// fail marks the device as failed because the checksums can no longer be made durable.
 func (d *Device) fail(err error) error {
 	if !errors.Is(err, block.ErrFlushFailed) {
 		err = fmt.Errorf("%w: %w", block.ErrFlushFailed, err)
@@ -259,7 +262,7 @@ func (d *Device) fail(err error) error {
 	return *d.failed.Load()
 }
 
-// enter begins a call; after nil the caller runs d.life.RUnlock.
+// enter starts a call. If it returns nil, the caller must call d.life.RUnlock.
 func (d *Device) enter(ctx context.Context, off, n int64, write bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -272,7 +275,7 @@ func (d *Device) enter(ctx context.Context, off, n int64, write bool) error {
 	return err
 }
 
-// allowed tells why a call is refused; life is held.
+// allowed returns an error if a call must be rejected. The caller holds d.life.
 func (d *Device) allowed(off, n int64, write bool) error {
 	info := d.info.Load()
 	err := info.Check(off, n)
@@ -290,10 +293,10 @@ func (d *Device) allowed(off, n int64, write bool) error {
 	return nil
 }
 
-// some are locks of units: two ranges of them, ascending.
+// some is a set of unit locks, given as two ascending index ranges.
 type some [2][2]int64
 
-// locks are those of the units [u, u+n).
+// locks returns the locks that cover the units [u, u+n).
 func (d *Device) locks(u, n int64) some {
 	const m = int64(len(d.units))
 	switch {
@@ -306,7 +309,7 @@ func (d *Device) locks(u, n int64) some {
 	}
 }
 
-// lock takes the units [u, u+n), in one order for all.
+// lock locks the units [u, u+n), always in ascending lock order.
 func (d *Device) lock(u, n int64, write bool) (unlock func()) {
 	s := d.locks(u, n)
 	for _, r := range s {
@@ -333,22 +336,22 @@ func (d *Device) unlock(s some, write bool) {
 	}
 }
 
-// span is the units of a range and their bytes.
+// span returns the k units from unit u that overlap a range, and their byte range [from, to).
 func (d *Device) span(off, n int64) (u, k, from, to int64) {
 	u = off / unit
 	k = (off+n+unit-1)/unit - u
 	return u, k, u * unit, min((u+k)*unit, d.g.Load().size)
 }
 
-// entries calls f with the entries of the units [u, u+n). With store it writes
-// them back if f says that it changed them: holes stay holes.
+// entries calls f with the entries of the units [u, u+n). If store is set, it writes them back, but
+// only if f reports a change, so that holes in the checksum file stay holes.
 func (d *Device) entries(ctx context.Context, u, n int64, store bool, f func(e []byte) (changed bool)) error {
 	s0, s1 := u/perEntries, (u+n-1)/perEntries
 	buf := block.Get(int(s1-s0+1) * sector)
 	defer buf.Free()
 	if store {
-		// At most zeroPiece of data, so 128 sectors; more than there are locks means
-		// all of them.
+		// A call covers at most zeroPiece of data, which is 128 sectors. If there are more sectors
+		// than locks, all locks are taken.
 		for _, k := range sectorLocks(s0, s1, int64(len(d.secs))) {
 			d.secs[k].Lock()
 			defer d.secs[k].Unlock()
@@ -388,11 +391,10 @@ func (d *Device) put(u int64, p []byte) error {
 	})
 }
 
-// background: what has begun is not left half done because a caller lost
-// interest.
+// background is the context for steps that must not be left half done when the caller cancels.
 var background = context.Background()
 
-// ReadAt fills p from off with what matches its checksums.
+// ReadAt fills p with the data at off and verifies its checksums.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := d.enter(ctx, off, int64(len(p)), false); err != nil {
 		return err
@@ -461,8 +463,8 @@ func (d *Device) write(ctx context.Context, p []byte, off int64, fl block.Flags)
 	defer unlock()
 	whole := p
 	if from != off || to != off+int64(len(p)) {
-		// Part of a unit: what is around it must be right, or its damage would get a
-		// good checksum.
+		// The write covers only part of a unit. Verify the rest first, or any damage there would
+		// get a valid checksum.
 		buf := block.Get(int(to - from))
 		defer buf.Free()
 		if err := d.around(ctx, buf.B, u, from, off, int64(len(p))); err != nil {
@@ -471,7 +473,7 @@ func (d *Device) write(ctx context.Context, p []byte, off int64, fl block.Flags)
 		copy(buf.B[off-from:], p)
 		whole = buf.B
 		if !d.data.Info().Caps.UnmapZeroes {
-			p, off = whole, from // what is around it may have been given back
+			p, off = whole, from // the rest of the unit may have been deallocated
 		}
 	}
 	if err := d.begin(off, int64(len(p))); err != nil {
@@ -480,8 +482,8 @@ func (d *Device) write(ctx context.Context, p []byte, off int64, fl block.Flags)
 	return d.wrote(d.data.WriteAt(background, p, off, fl), u, whole, off, int64(len(p)))
 }
 
-// wrote ends a write of [off, off+n) that the store ended with err, and that left the units in
-// whole, of which the first is u.
+// wrote finishes a write of [off, off+n) for which the store returned err. whole is the new
+// contents of the affected units, starting at unit u.
 func (d *Device) wrote(err error, u int64, whole []byte, off, n int64) error {
 	defer d.end(off, n)
 	if err == nil {
@@ -494,8 +496,8 @@ func (d *Device) wrote(err error, u int64, whole []byte, off, n int64) error {
 	return d.healed(u, (int64(len(whole))+unit-1)/unit)
 }
 
-// around reads and verifies the first and the last unit of b, which begins at
-// from, as far as [off, off+n) does not cover them whole.
+// around reads and verifies the first and last unit of b, which starts at offset from, unless [off,
+// off+n) covers them completely.
 func (d *Device) around(ctx context.Context, b []byte, u, from, off, n int64) error {
 	one := func(at int64) error { return d.readRest(ctx, unitOf(b, at/unit), u+at/unit) }
 	last := (int64(len(b)) - 1) / unit * unit
@@ -522,7 +524,8 @@ func (d *Device) readRest(ctx context.Context, p []byte, u int64) error {
 	return err
 }
 
-// Unmap deallocates. Where the store does not promise zeroes then, whole units are given back.
+// Unmap deallocates the range. If the store does not guarantee zeroes afterwards, only whole units
+// are deallocated.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	if d.data.Info().Caps.UnmapZeroes {
 		return d.zero(ctx, off, n, 0, func(off, n int64) error { return d.data.Unmap(background, off, n) })
@@ -546,7 +549,7 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	return nil
 }
 
-// giveBack deallocates whole units of a store that may then hold anything there.
+// giveBack deallocates whole units on a store that may return arbitrary data for them afterwards.
 func (d *Device) giveBack(off, n int64) error {
 	u, k, _, _ := d.span(off, n)
 	unlock := d.lock(u, k, true)
@@ -596,7 +599,7 @@ func (d *Device) zeroOne(ctx context.Context, off, n int64, fl block.Flags, do f
 	u, k, from, to := d.span(off, n)
 	unlock := d.lock(u, k, true)
 	defer unlock()
-	// The units that are zeroed in part, with what is left of them.
+	// part is a partially zeroed unit with its resulting contents.
 	type part struct {
 		u int64
 		p []byte
@@ -628,7 +631,8 @@ func (d *Device) zeroOne(ctx context.Context, off, n int64, fl block.Flags, do f
 	defer d.end(off, n)
 	err := do(off, n)
 	for k := 0; err == nil && k < len(parts) && !d.data.Info().Caps.UnmapZeroes; k++ {
-		err = d.data.WriteAt(background, parts[k].p, parts[k].u*unit, fl&block.FUA) // the rest may have been given back
+		// the rest may have been deallocated
+		err = d.data.WriteAt(background, parts[k].p, parts[k].u*unit, fl&block.FUA)
 	}
 	if err == nil {
 		err = d.entries(background, u, k, true, func(e []byte) bool {
@@ -681,19 +685,19 @@ func (d *Device) flush() error {
 	return nil
 }
 
-// Stats of a device.
+// Stats holds the verification statistics of a device.
 type Stats struct {
-	Verified   uint64  `json:"verified"`          // units compared since the open
+	Verified   uint64  `json:"verified"`          // units verified since Open
 	Mismatches uint64  `json:"mismatches"`        // comparisons that failed
-	Adopted    uint64  `json:"adopted"`           // units in doubt that were taken as they are
+	Adopted    uint64  `json:"adopted"`           // units in doubt whose data was accepted
 	Doubt      int     `json:"doubt"`             // regions in doubt
 	Bad        []int64 `json:"bad,omitempty"`     // offsets of damaged units, at most 16
-	BadUnits   int     `json:"bad_units"`         // how many are known, at most 1024
+	BadUnits   int     `json:"bad_units"`         // number of known damaged units, at most 1024
 	Damaged    bool    `json:"damaged,omitempty"` // the intents themselves were damaged
 	Scrub      Scrub   `json:"scrub"`
 }
 
-// Stats tells what was found.
+// Stats returns the current statistics.
 func (d *Device) Stats() Stats {
 	s := Stats{Verified: d.verified.Load(), Mismatches: d.mismatches.Load(), Adopted: d.adopted.Load(), Damaged: d.damaged, Scrub: d.scrub.get()}
 	d.st.Lock()
@@ -714,13 +718,15 @@ func (d *Device) Stats() Stats {
 	return s
 }
 
-// Close waits for every call in flight, makes everything durable and takes the
-// intents back, so that nothing is in doubt at the next open.
+// Close waits for all calls in flight, makes everything durable, and clears the intent bits, so
+// that nothing is in doubt at the next Open.
 func (d *Device) Close() error {
 	d.stop()
 	d.scrub.end()
 	d.wg.Wait()
-	for range 2 { // or their regions would be in doubt at the next open; a bad sector takes two scans
+	// Resolve failed writes, or their regions would be in doubt at the next Open. A bad sector
+	// takes two scans.
+	for range 2 {
 		d.settleFailed(block.Vouched(background))
 	}
 	d.saveDamagedOrWarn()

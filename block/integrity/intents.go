@@ -10,18 +10,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// hot is a region that was written to.
+// hot is the state of a recently written region.
 type hot struct {
 	inflight int
 	gen      uint64 // generation of the last write
 	tick     uint64 // of the last write
 }
 
-// maxHot is how many regions may have a bit before those that can lose it do so
-// at once: 4 GiB that a crash may put in doubt.
+// maxHot is the number of regions with an intent bit above which bits are cleared as soon as
+// possible. It corresponds to 4 GiB that a crash may leave in doubt.
 const maxHot = 1024
 
-// beginAtOnce is begin where all intents are durable already; else nothing is done.
+// beginAtOnce is a nonblocking begin. It does nothing and returns false unless all the required
+// intents are already durable.
 func (d *Device) beginAtOnce(off, n int64) bool {
 	r0, r1 := off/region, (off+n-1)/region
 	d.st.Lock()
@@ -39,7 +40,7 @@ func (d *Device) beginAtOnce(off, n int64) bool {
 	return true
 }
 
-// begin makes the intents of the regions durable and counts a write in them.
+// begin registers a write in its regions and makes their intent bits durable.
 func (d *Device) begin(off, n int64) error {
 	r0, r1 := off/region, (off+n-1)/region
 	d.st.Lock()
@@ -75,8 +76,7 @@ func (d *Device) begin(off, n int64) error {
 	return nil
 }
 
-// end counts a write out. It is dirty from now on, until a flush that begins
-// later.
+// end unregisters a write. Its regions are dirty until a flush that starts after this call.
 func (d *Device) end(off, n int64) {
 	d.st.Lock()
 	defer d.st.Unlock()
@@ -87,8 +87,8 @@ func (d *Device) end(off, n int64) {
 	}
 }
 
-// persist writes the bits of all that wait for it; whoever comes meanwhile goes
-// with the next round.
+// persist writes the intent bits of all pending regions in one batch. Regions that become pending
+// in the meantime go into the next batch.
 func (d *Device) persist(r0, r1 int64) error {
 	d.io.Lock()
 	defer d.io.Unlock()
@@ -97,7 +97,7 @@ func (d *Device) persist(r0, r1 int64) error {
 	for r := r0; r <= r1; r++ {
 		mine = mine || d.st.pending[r]
 	}
-	if !mine { // somebody's round took them along
+	if !mine { // another caller's batch has written them
 		d.st.Unlock()
 		return nil
 	}
@@ -124,7 +124,7 @@ func (d *Device) persist(r0, r1 int64) error {
 	return nil
 }
 
-// sealed copies sectors for writing; st is held.
+// sealed seals sectors and returns copies for writing. The caller holds d.st.
 func sealed(secs map[int64]*intents) map[int64]intents {
 	out := map[int64]intents{}
 	for n, s := range secs {
@@ -134,8 +134,8 @@ func sealed(secs map[int64]*intents) map[int64]intents {
 	return out
 }
 
-// cool takes the bits of regions that idle says are idle, where all is durable.
-// A bit that goes needs not be durable: one too many costs a doubt only.
+// cool clears the intent bits of the regions for which idle returns true and whose writes are all
+// durable. The change need not be durable, because a stale bit only leaves a region in doubt.
 func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 	d.io.Lock()
 	defer d.io.Unlock()
@@ -160,7 +160,7 @@ func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 	return nil
 }
 
-// keep takes bits away from idle regions and settles doubts.
+// keep runs in the background to clear the intent bits of idle regions and to resolve doubts.
 func (d *Device) keep(ctx context.Context) {
 	t := time.NewTicker(d.o.Tick)
 	defer t.Stop()
@@ -199,7 +199,7 @@ func (d *Device) keep(ctx context.Context) {
 		d.st.Unlock()
 		if dirty && (quiet || full) {
 			if err := d.Flush(ctx); err != nil {
-				continue // sticky, and whoever flushes next hears it
+				continue // the error is sticky, so the next caller of Flush gets it
 			}
 			seen++
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Resize grows the store and its checksums to size bytes, durably; calls wait for it.
-// No entry moves, and a growth that finds no space leaves the volume as it was.
+// Resize durably grows the store and its checksum file to size bytes. Other calls wait until it is
+// done. No entry is moved, and a resize that runs out of space leaves the volume unchanged.
 func (d *Device) Resize(size int64) error {
 	data, ok := d.data.(block.Resizer)
 	d.life.Lock()
@@ -30,8 +30,9 @@ func (d *Device) Resize(size int64) error {
 	return d.grow(background, size, func() error { return data.Resize(size) })
 }
 
-// grow gives the checksums room for size bytes, calls growData, and then commits the new size in the
-// header. Open repeats it if the data have grown and the header has not. No other call is running.
+// grow extends the checksum file for size bytes, calls growData, and then commits the new size in
+// the header. Open repeats it if the data has grown but the header has not. No other call may be
+// running.
 func (d *Device) grow(ctx context.Context, size int64, growData func() error) error {
 	d.io.Lock()
 	defer d.io.Unlock()
@@ -49,7 +50,7 @@ func (d *Device) grow(ctx context.Context, size int64, growData func() error) er
 	if err := growData(); err != nil {
 		return errors.Join(err, d.trim())
 	}
-	// From here on only blocks that the file already has are written.
+	// From here on, only blocks that are already allocated in the file are written.
 	if err = d.lastUnit(ctx, *old, size); err == nil {
 		err = d.side.Flush(ctx)
 	}
@@ -76,7 +77,8 @@ func (d *Device) grow(ctx context.Context, size int64, growData func() error) er
 	return nil
 }
 
-// trim returns the file to the size of its geometry after a failed growth. Earlier releases refuse a longer one.
+// trim shrinks the checksum file to the size of its geometry after a failed resize, because earlier
+// releases reject a longer file.
 func (d *Device) trim() error {
 	side, ok := d.side.(interface{ Shrink(size int64) error })
 	if g := d.g.Load(); ok && d.side.Info().Size > g.total && d.data.Info().Size == g.size {
@@ -85,7 +87,7 @@ func (d *Device) trim() error {
 	return nil
 }
 
-// prepare makes the file fit g without changing what it means under the old header, and returns
+// prepare extends the checksum file for g while keeping it valid under the old header, and returns
 // the intents for g.
 func (d *Device) prepare(ctx context.Context, old, g *geometry) ([]*intents, error) {
 	have := d.side.Info().Size
@@ -125,8 +127,8 @@ func (d *Device) prepare(ctx context.Context, old, g *geometry) ([]*intents, err
 	return bits, d.side.Flush(ctx)
 }
 
-// lastUnit makes the entry of the old last unit that of a longer one, if it was short.
-// Damage stays damage.
+// lastUnit recomputes the entry of the previous last unit if that unit was short and has grown. A
+// damaged unit stays damaged.
 func (d *Device) lastUnit(ctx context.Context, old geometry, size int64) error {
 	short := old.size % unit
 	if short == 0 {
@@ -140,7 +142,7 @@ func (d *Device) lastUnit(ctx context.Context, old geometry, size int64) error {
 	return d.entries(ctx, u, 1, true, func(e []byte) bool {
 		was, now := binary.LittleEndian.Uint32(e), sum(p)
 		if was == now {
-			return false // it was cut off behind this, or holds zeroes
+			return false // an interrupted resize has already done this, or the unit is zero
 		}
 		if damaged := was != sum(p[:short]); damaged && was == givenBack {
 			return false

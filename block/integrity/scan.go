@@ -57,8 +57,8 @@ func (d *Device) isEmpty(ctx context.Context, off, n int64) (empty bool, err err
 }
 
 // scanUnits scans a piece unit by unit, after reading it into p has failed with cause. A bad sector
-// is listed as damage, so that it does not keep its region in doubt. If no unit is readable, the whole
-// disk may be away, and nothing is concluded.
+// is listed as damaged, so that it does not keep its region in doubt. If no unit is readable, the
+// whole disk may be offline, so no damage is recorded.
 func (d *Device) scanUnits(ctx context.Context, u int64, p []byte, cause error) (bad int, err error) {
 	var unreadable []int64
 	units := (int64(len(p)) + unit - 1) / unit
@@ -125,7 +125,7 @@ func (d *Device) verify(ctx context.Context, u int64, p []byte) (bad int, err er
 	return bad, err
 }
 
-// watchMerged runs scanMerged at first, and again after repairs, which make room in the list.
+// watchMerged runs scanMerged at startup, and again after repairs, which free space in the list.
 func (d *Device) watchMerged(ctx context.Context) {
 	for {
 		d.scanMerged(ctx)
@@ -137,16 +137,17 @@ func (d *Device) watchMerged(ctx context.Context) {
 	}
 }
 
-// scanMerged reads the merged runs, to report their damaged units and to take the intact ones off the list.
+// scanMerged reads the merged runs to report their damaged units and to remove the intact ones from
+// the list.
 func (d *Device) scanMerged(ctx context.Context) {
 	d.st.Lock()
 	runs := slices.DeleteFunc(slices.Clone(d.st.damaged), func(r run) bool { return !r.merged })
 	d.st.Unlock()
-	ctx = block.Vouched(ctx) // settle decides about regions in doubt
+	ctx = block.Vouched(ctx) // regions in doubt are left to settle
 	for _, r := range runs {
 		for off := r.first * unit / piece * piece; off < r.end*unit; off += piece {
 			began := time.Now()
-			_, _ = d.scan(ctx, off, min(piece, d.g.Load().size-off)) // what cannot be read stays listed
+			_, _ = d.scan(ctx, off, min(piece, d.g.Load().size-off)) // unreadable units stay listed
 			if !pause(ctx, time.Since(began)) {
 				return
 			}

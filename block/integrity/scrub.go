@@ -9,23 +9,23 @@ import (
 	"go.uber.org/zap"
 )
 
-// Scrub is one pass over the whole store.
+// Scrub is the status of one verification pass over the whole store.
 type Scrub struct {
 	State string    `json:"state"` // "" (never), running, done, stopped, failed
 	Began time.Time `json:"began,omitzero"`
 	Ended time.Time `json:"ended,omitzero"`
 	Done  int64     `json:"done"` // bytes
 	Size  int64     `json:"size"`
-	Bad   uint64    `json:"bad"`  // units that it found damaged
-	Rate  int64     `json:"rate"` // bytes a second, 0 = no limit
+	Bad   uint64    `json:"bad"`  // damaged units found
+	Rate  int64     `json:"rate"` // bytes per second, 0 = no limit
 	Error string    `json:"error,omitempty"`
 }
 
 type scrubber struct {
 	mu   sync.Mutex
 	now  Scrub
-	stop context.CancelFunc // of the one that runs
-	over bool               // the device closes
+	stop context.CancelFunc // cancels the running scrub
+	over bool               // the device is closing
 }
 
 func (s *scrubber) get() Scrub {
@@ -43,12 +43,12 @@ func (s *scrubber) end() {
 	}
 }
 
-// ErrScrubbing tells that a scrub runs already.
+// ErrScrubbing means that a scrub is already running.
 var ErrScrubbing = errors.New("a scrub is running")
 
-// StartScrub verifies every unit in the background, with rate bytes a second at
-// most (0 = no limit). Damage is counted and reported as by a read, and does not
-// end it. done, if not nil, is called once at its end.
+// StartScrub verifies every unit in the background, at no more than rate bytes per second (0 = no
+// limit). Damage is counted and reported as for a read, and does not stop the scrub. If done is not
+// nil, it is called once when the scrub ends.
 func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 	s := &d.scrub
 	s.mu.Lock()
@@ -86,7 +86,7 @@ func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 	return nil
 }
 
-// StopScrub ends a running scrub; it is false if none runs.
+// StopScrub stops the scrub and reports whether one was running.
 func (d *Device) StopScrub() bool {
 	d.scrub.mu.Lock()
 	defer d.scrub.mu.Unlock()
@@ -107,8 +107,7 @@ func (d *Device) pass(ctx context.Context, rate int64) error {
 			return ctx.Err()
 		}
 		if err != nil {
-			// What the disk cannot read is as bad as what does not match; the rest
-			// is looked at all the same.
+			// A read error is as serious as a mismatch. Record it and continue with the rest.
 			unread = errors.Join(first(unread), err)
 			if d.Failed() != nil || ctx.Err() != nil {
 				return err
@@ -127,7 +126,7 @@ func (d *Device) pass(ctx context.Context, rate int64) error {
 	return unread
 }
 
-// first keeps a list of errors short.
+// first truncates an error message to keep a list of joined errors short.
 func first(err error) error {
 	if err != nil && len(err.Error()) > 200 {
 		return errors.New(err.Error()[:200] + " …")

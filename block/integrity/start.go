@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// flights are commands that wait for the next step, which one takes for all of them.
+// flights is a queue of commands whose next step is performed as a batch.
 type flights struct {
 	sync.Mutex
 	fs []*flight
@@ -27,12 +27,12 @@ func (s *flights) take() []*flight {
 	return fs
 }
 
-// surely is for reads of what is vouched for.
+// surely is the context for reads that accept only verified data.
 var surely = block.Vouched(background)
 
-// flight is a read or a write that was started. The store does whole units without a thread, and
-// one goroutine does the checksums of those that end together. Everything else goes the way of
-// ReadAt and WriteAt.
+// flight is an asynchronous read or write. Requests for whole units use the store's asynchronous
+// I/O, and one goroutine handles the checksums of all those that complete together. Other requests
+// take the same path as ReadAt and WriteAt.
 type flight struct {
 	d     *Device
 	b     *block.Batch // holds life
@@ -43,30 +43,30 @@ type flight struct {
 	end   block.Ender
 
 	locks some
-	err   error // the store's
+	err   error // result from the underlying store
 	now   env.Boot
 }
 
-// StartsReads tells whether the store starts reads and writes (block.ReadStarter).
+// StartsReads reports whether the underlying store supports asynchronous I/O (block.ReadStarter).
 func (d *Device) StartsReads() bool { return d.starter != nil && d.starter.StartsReads() }
 
-// Starts is StartsReads.
+// Starts returns the same as StartsReads.
 func (d *Device) Starts() bool { return d.StartsReads() }
 
 // Waits implements block.ReadStarter.
 func (d *Device) Waits() bool { return false }
 
-// StartRead is ReadAt that does not wait, of what is vouched for.
+// StartRead is the asynchronous form of ReadAt with block.Vouched.
 func (d *Device) StartRead(p []byte, off int64, end block.Ender) {
 	d.started.add(&flight{d: d, p: p, off: off, end: end})
 }
 
-// StartWrite is WriteAt that does not wait.
+// StartWrite is the asynchronous form of WriteAt.
 func (d *Device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
 	d.started.add(&flight{d: d, p: p, off: off, fl: fl, write: true, end: end})
 }
 
-// Push begins what was started.
+// Push submits all started requests.
 func (d *Device) Push() {
 	fs := d.started.take()
 	if len(fs) == 0 {
@@ -93,7 +93,8 @@ func (d *Device) Push() {
 	b.Leave()
 }
 
-// begin takes the units, if that needs no waiting: others of this push may hold them.
+// begin tries to lock the units and reports whether it succeeded. It must not block, because other
+// requests of the same Push may hold the locks.
 func (f *flight) begin() bool {
 	d, n := f.d, int64(len(f.p))
 	u, k, from, to := d.span(f.off, n)
@@ -142,15 +143,16 @@ func (f *flight) tell(err error) {
 	f.end.Told()
 }
 
-// Ended implements block.Ender, for the store.
+// Ended implements block.Ender for the underlying store.
 func (f *flight) Ended(err error, now env.Boot) {
 	f.err, f.now = err, now
 	f.d.done.add(f)
 }
 
-// Told implements block.Ender. Checksums are read from a file, so the store does not wait for them.
+// Told implements block.Ender. It handles the checksums in a goroutine, because they are read from
+// a file and the underlying store must not wait for that.
 func (f *flight) Told() {
-	if fs := f.d.done.take(); len(fs) > 0 { // else another one was told for all
+	if fs := f.d.done.take(); len(fs) > 0 { // otherwise an earlier call has handled the whole batch
 		go finish(fs)
 	}
 }
@@ -167,7 +169,7 @@ func finish(fs []*flight) {
 	}
 }
 
-// sums compares the checksums of what was read, or writes those of what was written.
+// sums verifies the checksums after a read, or updates them after a write.
 func (f *flight) sums() error {
 	d, u := f.d, f.off/unit
 	if !f.write {
