@@ -1,13 +1,13 @@
-// Package atomic gives a store writes that a loss of power leaves whole or
-// undone (SBC-4 4.29, atomic writes), by an undo journal on a second store: what
-// a range held is made durable in the journal before the range is overwritten,
-// and put back when the write did not end.
+// Package atomic adds atomic writes (SBC-4 4.29) to a backing store. After a power loss, such a
+// write is either complete or undone. The package keeps an undo journal on a second store. The old
+// contents of a range are made durable in the journal before the range is overwritten, and are
+// restored if the write did not complete.
 //
-// A store alone promises that no more than for one of its blocks. The price is
-// three durable writes for one; only WRITE ATOMIC pays it.
+// A store by itself guarantees atomicity for at most one block. The journal turns one write into
+// three durable writes, but only WRITE ATOMIC pays this cost.
 //
-// It is not a general journal: ordinary writes pass by it, and the caller keeps
-// overlapping writes apart (block.Device). Storage row: it imports block only.
+// This is not a general journal. Ordinary writes bypass it, and the caller must serialize
+// overlapping writes (see block.Device).
 package atomic
 
 import (
@@ -24,33 +24,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// The journal holds one write. Frozen: format 1.
+// The journal holds one write. This is format 1, which must not change.
 //
-//	byte 0  magic "BHATOM\x00\x01"    8  crc32c of bytes 12 to 4096+length
-//	    12  0                        16  id(16), of the store that it belongs to
-//	    32  offset(8)                40  length(8)
-//	  4096  what [offset, +length) of the store held
+//	byte 0  magic "BHATOM\x00\x01"     8  crc32c of bytes 12 to 4096+length
+//	    12  0                         16  id(16) of the store that it belongs to
+//	    32  offset(8)                 40  length(8)
+//	  4096  previous contents of [offset, +length) in the store
 //
-// Anything else, a record of zeroes too, is no record. Numbers are big endian.
+// Any other contents, including zeroes, mean that the journal is empty. Numbers are big endian.
 const (
 	header = 4096
-	// Longest is the longest atomic write in bytes.
+	// Longest is the maximum length of an atomic write in bytes.
 	Longest = 1 << 20
 	// JournalSize is the size in bytes that a journal needs.
 	JournalSize = header + Longest
 )
 
 var (
-	none       = block.Alloc(header) // what is no record
+	none       = block.Alloc(header) // the header of an empty journal
 	magic      = [8]byte{'B', 'H', 'A', 'T', 'O', 'M', 0, 1}
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// ErrForeign tells that a journal holds a record of another store.
+// ErrForeign means that the journal holds a record for another store.
 var ErrForeign = errors.New("the journal belongs to another store")
 
-// records are buffers of a record: a volume whose initiators write nothing
-// atomically has none.
+// records pools the record buffers, so that a volume without atomic writes allocates none.
 var records = sync.Pool{New: func() any {
 	b := block.Alloc(JournalSize)
 	return &b
@@ -64,17 +63,17 @@ type Device struct {
 
 	mu sync.Mutex // one atomic write at a time
 
-	starter block.ReadStarter // the store, if it is one
+	starter block.ReadStarter // the store, if it implements ReadStarter
 
-	// broken: a record that must not be undone may lie in the journal, so nothing
-	// more may be written.
+	// broken is set if the journal may hold a stale record. All further writes are rejected,
+	// because recovery would overwrite them with that record.
 	broken syncatomic.Pointer[error]
 
-	undoneOff, undoneLen int64 // at Open
+	undoneOff, undoneLen int64 // range rolled back by Open
 }
 
-// Format makes a journal empty, durably. It gives the record's header its room on
-// a sparse file, so that a full disk does not keep a record from being forgotten.
+// Format durably initializes an empty journal. It also allocates the header in a sparse file, so
+// that a full disk cannot prevent a record from being cleared.
 func Format(ctx context.Context, journal block.Device) error {
 	if err := journal.WriteAt(ctx, none, 0, block.FUA); err != nil {
 		return fmt.Errorf("make a journal of atomic writes: %w", err)
@@ -82,8 +81,8 @@ func Format(ctx context.Context, journal block.Device) error {
 	return nil
 }
 
-// Open joins a store and its journal, which it undoes a write from that did not
-// end. Both are closed by Close; after an error by the caller.
+// Open combines a store with its journal, and rolls back any incomplete write. Close closes both
+// devices. If Open fails, the caller must close them.
 func Open(ctx context.Context, dev, journal block.Device, id [16]byte) (*Device, error) {
 	if n := journal.Info().Size; n < JournalSize {
 		return nil, fmt.Errorf("open journal of atomic writes: %d bytes, want %d", n, JournalSize)
@@ -117,7 +116,7 @@ func (d *Device) recover(ctx context.Context) error {
 		return err
 	}
 	if be.Uint32(h[8:]) != crc32.Checksum(buf[12:], castagnoli) {
-		return d.forget(ctx) // torn: the write had not begun
+		return d.forget(ctx) // torn record, so the write had not started
 	}
 	if !bytes.Equal(h[16:32], d.id[:]) {
 		return ErrForeign
@@ -129,16 +128,16 @@ func (d *Device) recover(ctx context.Context) error {
 	return d.forget(ctx)
 }
 
-// Undone tells the range in bytes of the write that Open undid; a length of 0 if
-// there was none.
+// Undone returns the byte range of the write that Open rolled back. The length is 0 if there was
+// none.
 func (d *Device) Undone() (off, n int64) { return d.undoneOff, d.undoneLen }
 
-// Inner is the store under the journal (block.Wrapper).
+// Inner returns the underlying store (block.Wrapper).
 func (d *Device) Inner() block.Device { return d.Device }
 
-// Failed is why the store is lost (block.Failer). A journal that cannot be
-// written is no reason as long as nothing has to be undone: ordinary writes do
-// without it.
+// Failed returns the error if the store has failed permanently (block.Failer). An unwritable
+// journal is not a failure as long as nothing has to be undone, because ordinary writes do not use
+// it.
 func (d *Device) Failed() error {
 	if err := d.failed(); err != nil {
 		return err
@@ -146,13 +145,13 @@ func (d *Device) Failed() error {
 	return block.Failed(d.Device)
 }
 
-// forget makes the record none.
+// forget clears the journal record.
 func (d *Device) forget(ctx context.Context) error {
 	return d.journal.WriteAt(ctx, none, 0, block.FUA)
 }
 
-// restore writes what a range held; zeroes become holes again where they can, so
-// that it needs no more room than there was.
+// restore writes the old contents of a range back. Zeroes become holes again where possible, so
+// that the range needs no more space than before.
 func (d *Device) restore(ctx context.Context, p []byte, off int64) error {
 	bs := d.Info().BlockSize
 	zero := func(b []byte) bool { return len(bytes.TrimLeft(b, "\x00")) == 0 }
@@ -176,8 +175,8 @@ func (d *Device) restore(ctx context.Context, p []byte, off int64) error {
 	return d.Device.Flush(ctx)
 }
 
-// AtomicLimits are a megabyte and the physical block. A store that is read-only,
-// or whose physical block is longer than the journal, has none.
+// AtomicLimits returns 1 MiB and the physical block size. It returns 0, 0 if the store is read-only
+// or its physical block is larger than the journal.
 func (d *Device) AtomicLimits() (longest, unit int64) {
 	i := d.Info()
 	unit = int64(i.PhysBlock)
@@ -187,7 +186,7 @@ func (d *Device) AtomicLimits() (longest, unit int64) {
 	return Longest / unit * unit, unit
 }
 
-// WriteAtomic writes p at off, whole or not at all.
+// WriteAtomic writes all of p at off, or none of it.
 func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	n := int64(len(p))
 	longest, unit := d.AtomicLimits()
@@ -196,7 +195,7 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 		return fmt.Errorf("atomic write: %w", err)
 	case n > longest:
 		return fmt.Errorf("atomic write: %w: %d bytes, at most %d", block.ErrOutOfRange, n, longest)
-	case unit == 0: // and nothing to write
+	case unit == 0: // n is 0 here
 		return nil
 	case off%unit != 0 || n%unit != 0:
 		return fmt.Errorf("atomic write: %w: [%d,+%d), unit %d", block.ErrMisaligned, off, n, unit)
@@ -223,10 +222,10 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	be.PutUint64(h[40:], uint64(n))
 	be.PutUint32(h[8:], crc32.Checksum(buf[12:header+n], castagnoli))
 	if err := d.journal.WriteAt(ctx, buf[:header+n], 0, block.FUA); err != nil {
-		// The store is as it was, also when it could take nothing.
+		// The store is unchanged, so there is no data to restore.
 		return d.undone(off, nil, fmt.Errorf("atomic write: journal: %w", err))
 	}
-	// From here on the end comes whatever ctx says: half of it would stay.
+	// Ignore cancellation from here on, because it would leave a partial write.
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Device.WriteAt(ctx, p, off, block.FUA); err != nil {
 		return d.undone(off, old, fmt.Errorf("atomic write: %w", err))
@@ -237,9 +236,8 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	return nil
 }
 
-// undone puts back what a range held, if that is given, and returns cause. When
-// that, or the record, cannot be settled, the store takes no more writes until it
-// is opened again.
+// undone restores the old contents of a range, if given, clears the record, and returns cause. If
+// either step fails, the device rejects writes until it is reopened.
 func (d *Device) undone(off int64, old []byte, cause error) error {
 	ctx := context.Background()
 	var err error
@@ -272,10 +270,10 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return d.Device.WriteAt(ctx, p, off, fl)
 }
 
-// Starts tells whether the store starts writes (block.Starter).
+// Starts reports whether the store supports asynchronous writes (block.Starter).
 func (d *Device) Starts() bool { return d.starter != nil && d.starter.Starts() }
 
-// StartsReads tells whether the store starts reads (block.ReadStarter).
+// StartsReads reports whether the store supports asynchronous reads (block.ReadStarter).
 func (d *Device) StartsReads() bool { return d.starter != nil && d.starter.StartsReads() }
 
 // Waits implements block.ReadStarter.
@@ -294,14 +292,14 @@ func (d *Device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender
 	d.starter.StartWrite(p, off, fl, end)
 }
 
-// Push has the store begin what was started.
+// Push submits all started requests to the store.
 func (d *Device) Push() {
 	if d.starter != nil {
 		d.starter.Push()
 	}
 }
 
-// Unmap unmaps in the store.
+// Unmap deallocates a range of the store.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	if err := d.failed(); err != nil {
 		return err
@@ -319,7 +317,7 @@ func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 
 // Close closes the store and its journal.
 func (d *Device) Close() error {
-	d.mu.Lock() // the end of an atomic write
+	d.mu.Lock() // waits for an atomic write in progress
 	defer d.mu.Unlock()
 	return errors.Join(d.Device.Close(), d.journal.Close())
 }
