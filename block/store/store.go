@@ -1,7 +1,5 @@
-// Package store opens stores by URL (block/storeurl): one table of schemes,
-// which every place that opens a store goes through.
-//
-// Storage row: it imports the stores of block only.
+// Package store opens backing stores by URL (block/storeurl). All code that opens a store goes
+// through its table of schemes.
 package store
 
 import (
@@ -24,19 +22,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 )
 
-// Options of Open. The URL's own options come before them.
+// Options configures Open. Options in the URL take precedence.
 type Options struct {
 	BlockSize int // logical block, 512 or 4096; 0 = 512
-	// Size is the volume's, in bytes. A store with a size of its own must have as many, and
-	// may have more; 0 takes what there is.
+	// Size is the size of the volume in bytes. A store that has its own size must be at least this
+	// large. 0 accepts any size.
 	Size  int64
-	Cache file.Cache // of file: and block: without cache=
-	// New tells that the volume is being made. Only then may a store without a
-	// lasting place (mem:) come into being: later its bytes are gone.
+	Cache file.Cache // for file: and block: URLs without cache=
+	// New means that the volume is being created. A volatile store (mem:) can be opened only then,
+	// because its data is gone by any later open.
 	New    bool
 	Logger *zap.Logger // nil = none
 	Room   *file.Room  // file.Options.Room
-	LVM    Volumes     // nil = there are none here
+	LVM    Volumes     // nil if logical volumes are not available
 }
 
 // Volumes opens logical volumes.
@@ -44,15 +42,15 @@ type Volumes interface {
 	OpenVolume(ctx context.Context, group, volume string, blockSize int) (block.Device, error)
 }
 
-// ErrGone tells that the bytes of a store without a lasting place are lost.
+// ErrGone means that the data of a volatile store is lost.
 var ErrGone = errors.New("its bytes were in the memory of a process that has ended")
 
-// reconnect is nbd's default.
+// reconnect is the default for the reconnect option of NBD stores.
 const reconnect = 30 * time.Second
 
 type opener func(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error)
 
-// schemes is the table.
+// schemes maps each scheme to the function that opens it.
 var schemes map[storeurl.Scheme]opener
 
 func init() {
@@ -63,8 +61,8 @@ func init() {
 	}
 }
 
-// Open opens the store of a URL. Its integrity option is not looked at: that
-// belongs to the volume (block/integrity).
+// Open opens the store for a URL. It ignores the integrity option, which applies to the volume
+// (block/integrity).
 func Open(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error) {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -157,7 +155,7 @@ func openFault(ctx context.Context, u *storeurl.URL, o Options) (block.Device, e
 	return fault.New(d, rules...), nil
 }
 
-// rule makes the fault of the options.
+// rule builds a fault injection rule from the URL's options.
 func rule(u *storeurl.URL) (r fault.Rule, err error) {
 	num := func(k string) int64 {
 		v := u.Opts[k]
