@@ -1,19 +1,17 @@
-// Package storeurl reads and writes the names of stores: where the bytes of a
-// volume lie and how they are treated. It is pure, because the cluster's log
-// judges these names on every node alike; package block/store opens them.
+// Package storeurl parses and formats backing store URLs, which specify where a volume's data is
+// stored and how it is accessed. The package is pure, because the Raft state machine must validate
+// these URLs identically on every node. Package block/store opens them.
 //
 //	file:/PATH[?cache=direct|sync|buffered][&integrity=on|off]
 //	block:/dev/NAME[?…as file]
-//	lvm:GROUP/VOLUME[?integrity=on|off] a logical volume of LVM2
-//	mem:                              in memory, for tests; gone with the process
+//	lvm:GROUP/VOLUME[?integrity=on|off]   an LVM2 logical volume
+//	mem:                                  in memory and lost with the process, for tests
 //	nbd://HOST[:PORT]/EXPORT[?integrity=on|off][&reconnect=30s]
 //	nbd+unix:///EXPORT?socket=/PATH[&…as nbd]
-//	fault:[OPTIONS@]URL               errors, delays, wrong data, for tests
-//	powercut:URL                      a write cache that is lost with the process, for tests
+//	fault:[OPTIONS@]URL                   injects errors, delays or wrong data, for tests
+//	powercut:URL                          a write cache that is lost with the process, for tests
 //
-// '%', '?', '#' and control characters in a path are written %XX.
-//
-// It belongs to the storage row, and imports only internal/redact of the project.
+// In a path, '%', '?', '#' and control characters are escaped as %XX.
 package storeurl
 
 import (
@@ -34,7 +32,7 @@ import (
 // Scheme is the kind of a store.
 type Scheme string
 
-// The schemes.
+// Supported schemes.
 const (
 	File     Scheme = "file"
 	Block    Scheme = "block"
@@ -46,28 +44,28 @@ const (
 	PowerCut Scheme = "powercut"
 )
 
-// DefaultNBDPort is IANA's.
+// DefaultNBDPort is the port that IANA has assigned to NBD.
 const DefaultNBDPort = "10809"
 
-// maxLen bounds a URL: a path may have 4095 bytes, and wrappers stand before it.
+// maxLen is the maximum length of a URL. It allows for a path of 4095 bytes plus wrapper prefixes.
 const maxLen = 8 << 10
 
-// URL is a parsed store URL. Parse makes it, and it is not changed afterwards.
+// URL is a parsed store URL. It must not be modified after Parse has returned it.
 type URL struct {
 	Scheme Scheme
-	Path   string // file, block: absolute; nbd+unix: of the socket
+	Path   string // file, block: absolute path; nbd+unix: socket path
 	Addr   string // nbd: HOST:PORT
-	Export string // nbd, nbd+unix; may be empty, the server's default
+	Export string // nbd, nbd+unix; empty selects the server's default
 	Group  string // lvm
 	Volume string // lvm
-	// Opts are the options that were given, without integrity and socket.
+	// Opts holds the options that were given, except integrity and socket.
 	Opts map[string]string
 	// Integrity is the option of that name: "", "on" or "off".
 	Integrity string
 	Inner     *URL // fault, powercut
 }
 
-// option checks a value.
+// option validates the value of an option.
 type option func(v string) error
 
 func oneOf(words ...string) option {
@@ -95,7 +93,7 @@ func duration(limit time.Duration) option {
 	}
 }
 
-// Ops are the calls that fault:on= knows; several are joined by '+'.
+// Ops lists the operations accepted by fault:on=. Several can be joined with '+'.
 var Ops = []string{"read", "write", "flush", "unmap", "zeroes", "extents", "any"}
 
 func ops(v string) error {
@@ -107,7 +105,7 @@ func ops(v string) error {
 	return nil
 }
 
-// options of each scheme.
+// options lists the valid options of each scheme.
 var options = map[Scheme]map[string]option{
 	File:    {"cache": oneOf("direct", "sync", "buffered"), "integrity": oneOf("on", "off")},
 	Block:   {"cache": oneOf("direct", "sync", "buffered"), "integrity": oneOf("on", "off")},
@@ -120,7 +118,7 @@ var options = map[Scheme]map[string]option{
 	PowerCut: {},
 }
 
-// Schemes are all schemes, sorted.
+// Schemes returns all schemes, sorted.
 func Schemes() []string {
 	var out []string
 	for s := range options {
@@ -130,7 +128,7 @@ func Schemes() []string {
 	return out
 }
 
-// Parse reads a store URL. What it does not know is an error that names it.
+// Parse parses a store URL. The error names any unknown scheme or option.
 func Parse(s string) (*URL, error) {
 	if len(s) > maxLen {
 		return nil, fmt.Errorf("store of %d bytes: at most %d", len(s), maxLen)
@@ -248,7 +246,7 @@ func absolute(s string) (string, error) {
 	return p, nil
 }
 
-// lvm reads GROUP/VOLUME. Which names there may be is for LVM2 to say.
+// lvm parses GROUP/VOLUME. The full validation of the names is left to LVM2.
 func (u *URL) lvm(rest string) error {
 	group, volume, _ := strings.Cut(rest, "/")
 	for _, s := range []string{group, volume} {
@@ -295,7 +293,7 @@ func (u *URL) nbdUnix(rest string) error {
 	return u.export(x)
 }
 
-// export names have at most 4096 bytes (NBD protocol, "Terminology").
+// export parses an export name, which has at most 4096 bytes (NBD protocol, "Terminology").
 func (u *URL) export(s string) error {
 	e, err := url.PathUnescape(s)
 	if err != nil || len(e) > 4096 || strings.ContainsRune(e, 0) {
@@ -305,7 +303,7 @@ func (u *URL) export(s string) error {
 	return nil
 }
 
-// escape writes a path or an export name so that Parse reads it back.
+// escape escapes a path or an export name for Parse.
 func escape(s string) string {
 	var b strings.Builder
 	for i := range len(s) {
@@ -318,10 +316,10 @@ func escape(s string) string {
 	return b.String()
 }
 
-// ForPath is the URL of a file or device, escaped where it must be.
+// ForPath returns the URL of a file or device, escaped as necessary.
 func ForPath(s Scheme, p string) string { return string(s) + ":" + escape(p) }
 
-// String is the URL in its one form, without integrity: that belongs to the
+// String returns the canonical form of the URL. It omits the integrity option, which belongs to the
 // volume.
 func (u *URL) String() string {
 	var b strings.Builder
@@ -354,7 +352,7 @@ func (u *URL) String() string {
 	return b.String()
 }
 
-// Base is the store under the wrappers.
+// Base returns the innermost URL, without wrappers.
 func (u *URL) Base() *URL {
 	for u.Inner != nil {
 		u = u.Inner
@@ -362,12 +360,12 @@ func (u *URL) Base() *URL {
 	return u
 }
 
-// WantsIntegrity is what the base says: "", "on" or "off".
+// WantsIntegrity returns the integrity option of the base URL: "", "on" or "off".
 func (u *URL) WantsIntegrity() string { return u.Base().Integrity }
 
-// Key names the bytes: two stores of one key are one store. It is empty for
-// mem:, whose bytes nobody shares. Shared tells that the name means the same on
-// every node; else it means what it does on one node only.
+// Key identifies the underlying storage, so URLs with the same key refer to the same store. The key
+// is empty for mem:, which is never shared. shared reports whether the key means the same on every
+// node. Otherwise it is local to one node.
 func (u *URL) Key() (key string, shared bool) {
 	b := u.Base()
 	switch b.Scheme {
@@ -383,6 +381,6 @@ func (u *URL) Key() (key string, shared bool) {
 	return "", false
 }
 
-// OwnSize tells that the store has a size of its own, which the volume takes;
-// else it is made with the volume's.
+// OwnSize reports whether the store has its own size, which the volume adopts. Otherwise the store
+// is created with the volume's size.
 func (u *URL) OwnSize() bool { return u.Base().Scheme != Mem }
