@@ -2,26 +2,25 @@ package block
 
 import "context"
 
-// What only some devices can do. A caller asks by a type assertion and, where
-// there is one, by the limits: a wrapper may have the method and nothing to
-// offer.
+// This file defines optional device interfaces. A caller detects them with a type assertion and
+// must also check the reported limits, if any, because a wrapper may have the method without
+// supporting the feature.
 
-// AtomicWriter is a Device that writes whole or not at all.
+// AtomicWriter is a Device that supports all-or-nothing writes.
 type AtomicWriter interface {
-	// AtomicLimits returns the longest atomic write and the unit, in bytes, of which
-	// offsets and lengths are multiples; 0, 0 if there are none.
+	// AtomicLimits returns the maximum length of an atomic write and the required alignment of
+	// offsets and lengths, both in bytes. It returns 0, 0 if atomic writes are not supported.
 	AtomicLimits() (longest, unit int64)
-	// WriteAtomic writes p at off. nil: all of it is durable. An error, or a loss
-	// of power before it returned: later reads return what was there before.
+	// WriteAtomic writes p at off. If it returns nil, all of p is durable. After an error, or a
+	// power loss before it returned, reads return the previous data.
 	WriteAtomic(ctx context.Context, p []byte, off int64) error
 }
 
-// CryptoEraser is a Device whose bytes lie encrypted under a key that it can
-// destroy.
+// CryptoEraser is a Device whose data is encrypted with a key that it can destroy.
 type CryptoEraser interface {
-	// CanCryptoErase tells whether there is a key.
+	// CanCryptoErase reports whether the device has such a key.
 	CanCryptoErase() bool
-	// CryptoErase destroys the key and takes a new one, durably. What was written
-	// before reads as noise afterwards, and nobody can bring it back.
+	// CryptoErase durably replaces the key with a new one. Data written earlier then reads as noise
+	// and cannot be recovered.
 	CryptoErase(ctx context.Context) error
 }

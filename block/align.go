@@ -5,19 +5,19 @@ import (
 	"unsafe"
 )
 
-// Align is the alignment of the buffers that Alloc and Pool give out: enough for
-// direct I/O on every device and file system in use.
+// Align is the alignment of the buffers returned by Alloc and Get. It is sufficient for direct I/O
+// on all devices and filesystems in use.
 const Align = 4096
 
-// Alloc returns n zero bytes whose first lies on a multiple of Align, so that a
-// store can do direct I/O into them without a copy.
+// Alloc returns n zero bytes aligned to Align, so that a backing store can use them for direct I/O
+// without copying.
 func Alloc(n int) []byte {
 	b := make([]byte, n+Align)
 	o := int(-uintptr(unsafe.Pointer(unsafe.SliceData(b))) & (Align - 1))
 	return b[o : o+n : o+n]
 }
 
-// Aligned tells whether p begins on a multiple of a, a power of two.
+// Aligned reports whether p starts at a multiple of a, which must be a power of two.
 func Aligned(p []byte, a int) bool {
 	return len(p) == 0 || uintptr(unsafe.Pointer(unsafe.SliceData(p)))&uintptr(a-1) == 0
 }
@@ -28,8 +28,7 @@ const (
 	maxClass = 20 // 1 MiB
 )
 
-// Buf is a pooled, aligned buffer. B may be shortened by its user; Free gives the
-// whole buffer back.
+// Buf is a pooled, aligned buffer. The user may shorten B, and Free still returns the whole buffer.
 type Buf struct {
 	B     []byte
 	class int8
@@ -37,8 +36,7 @@ type Buf struct {
 
 var pools [maxClass - minClass + 1]sync.Pool
 
-// Get returns a buffer of n bytes with undefined content. Above 1 MiB it is
-// allocated anew and not pooled.
+// Get returns a buffer of n bytes with undefined contents. Buffers above 1 MiB are not pooled.
 func Get(n int) *Buf {
 	c := minClass
 	for n > 1<<c && c <= maxClass {

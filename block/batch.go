@@ -5,22 +5,22 @@ import (
 	"sync/atomic"
 )
 
-// Batch is what one Push began. It holds a lock for reading until all of it has ended, so that
-// whoever closes or changes a store waits for what is under way, and takes one lock for many.
+// Batch is the set of commands submitted by one Push. It holds a single read lock until all of them
+// have completed, so that closing or changing a store waits for the commands in flight.
 type Batch struct {
 	left atomic.Int64
 	lock *sync.RWMutex
 }
 
-// NewBatch is for n commands and for who begins them, each of which leaves once. The lock is held
-// for reading, and is the batch's from now on.
+// NewBatch returns a batch of n commands. Leave must be called once for each command and once by
+// the submitter. The caller holds lock for reading, and the batch takes over that lock.
 func NewBatch(lock *sync.RWMutex, n int) *Batch {
 	b := &Batch{lock: lock}
 	b.left.Store(int64(n) + 1)
 	return b
 }
 
-// Leave gives the lock back when it is the last.
+// Leave removes one reference to the batch. The last call releases the lock.
 func (b *Batch) Leave() {
 	if b.left.Add(-1) == 0 {
 		b.lock.RUnlock()

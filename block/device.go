@@ -1,10 +1,9 @@
-// Package block is what a logical unit stands on: a flat array of bytes with
-// explicit durability. It holds the Device interface, its capabilities and its
-// errors; the stores are sub-packages (file, mem, nbd, replica) and every one
-// of them passes the suite of block/blocktest.
+// Package block defines the storage beneath a logical unit: a flat array of bytes with explicit
+// durability. It contains the Device interface, its capabilities and its errors. The backing stores
+// are subpackages (file, mem, nbd, replica), and each of them passes the test suite in
+// block/blocktest.
 //
-// It knows neither SCSI nor the cluster. Storage row: it may import scsi,
-// iscsi, config and internal only.
+// The package is independent of SCSI and of the cluster.
 package block
 
 import (
@@ -15,81 +14,81 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Device is a block device. All offsets and lengths are bytes and multiples of
-// BlockSize; anything else is ErrMisaligned. A range outside [0, Size) is
-// ErrOutOfRange and nothing of it is done.
+// Device is a block device. All offsets and lengths are in bytes and must be multiples of
+// BlockSize, or the call returns ErrMisaligned. A range outside [0, Size) returns ErrOutOfRange and
+// has no effect.
 //
-// Calls may overlap. Overlapping ranges are ordered by the caller (the target's
-// range lock); a device may tear overlapping concurrent writes at BlockSize.
-// Byte slices belong to the caller again when the call returns.
+// Calls may be concurrent. The caller must order overlapping ranges (the target has a range lock),
+// because a device may interleave concurrent overlapping writes at BlockSize boundaries. A device
+// does not retain byte slices after a call returns.
 //
-// A nil error of WriteAt, Unmap and WriteZeroes means: visible to every later
-// read. It means durable only with FUA, or after a later Flush that returned
-// nil. A flush that failed once fails for ever (ErrFlushFailed): Linux may have
-// marked the lost pages clean, so a retry that returns 0 proves nothing.
+// A nil error from WriteAt, Unmap or WriteZeroes means that the change is visible to every later
+// read. The change is durable only with FUA, or after a later Flush has returned nil. Once a flush
+// has failed, all later flushes fail (ErrFlushFailed), because Linux may have marked the lost pages
+// clean and a successful retry would prove nothing.
 //
-// After ctx ends a call may still be running in the kernel: Device does not
-// return before the I/O that it issued has ended, so that a drain is a drain.
+// I/O may still be running in the kernel when ctx is canceled. A call does not return until the I/O
+// that it issued has completed, so waiting for all calls really drains the device.
 type Device interface {
 	Info() Info
-	// ReadAt fills p from off.
+	// ReadAt fills p with the data at off.
 	ReadAt(ctx context.Context, p []byte, off int64) error
 	// WriteAt writes p at off; with FUA it is durable when the call returns nil.
 	WriteAt(ctx context.Context, p []byte, off int64, fl Flags) error
 	// Flush makes every write that returned before the call durable.
 	Flush(ctx context.Context) error
-	// Unmap deallocates the range; later reads return zeroes where
-	// Caps.UnmapZeroes, and anything stable otherwise.
+	// Unmap deallocates the range. Later reads return zeroes if Caps.UnmapZeroes is set, and
+	// otherwise arbitrary but stable data.
 	Unmap(ctx context.Context, off, n int64) error
-	// WriteZeroes makes the range read as zeroes. With MayUnmap it may
-	// deallocate, without it the range stays allocated.
+	// WriteZeroes makes the range read as zeroes. With MayUnmap it may deallocate the range.
+	// Otherwise the range stays allocated.
 	WriteZeroes(ctx context.Context, off, n int64, fl Flags) error
 	// Extents describes [off, off+n) as adjacent runs, in order, without gaps.
 	// The first starts at off and the last ends at off+n.
 	Extents(ctx context.Context, off, n int64) ([]Extent, error)
-	// Close releases the device after every call in flight has returned. It
-	// flushes; the error is the flush's.
+	// Close waits for all calls in flight, flushes, and releases the device. It returns the error
+	// of the flush.
 	Close() error
 }
 
-// Flags of a write.
+// Flags modify a write.
 type Flags uint8
 
-// The numbers travel in the replica protocol; they are only ever appended.
+// The values are part of the replication protocol, so new flags must only be appended.
 const (
 	FUA      Flags = 1 << iota // durable before return
 	MayUnmap                   // WriteZeroes may deallocate
 )
 
-// Info is what a device is. All fields are constant until a resize.
+// Info describes a device. All fields are constant until a resize.
 type Info struct {
 	Size      int64 // bytes, a multiple of BlockSize
 	BlockSize int   // logical block in bytes: 512 or 4096
-	PhysBlock int   // physical block in bytes, >= BlockSize: writes of this size and alignment are cheap
+	PhysBlock int   // physical block in bytes, >= BlockSize; the efficient write size and alignment
 	MaxUnmap  int64 // bytes in one Unmap, 0 = no limit
 	Caps      Caps
 }
 
-// Caps are properties of a store.
+// Caps lists the capabilities of a backing store.
 type Caps struct {
 	Thin        bool // Unmap deallocates
 	UnmapZeroes bool // unmapped blocks read as zeroes (LBPRZ)
-	WriteCache  bool // writes without FUA may be lost at power loss before Flush (WCE)
+	WriteCache  bool // a power loss before Flush may lose writes without FUA (WCE)
 	ReadOnly    bool
-	// Fences tells that the store itself refuses writes of an older epoch
-	// (replica). Without it a volume moves only on evidence that the former
-	// writer is dead (SAFETY §1.3).
+	// Fences means that the store itself rejects writes from an older epoch (see package replica).
+	// Without it, a volume moves only after confirmation that the previous writer is dead (SAFETY
+	// §1.3).
 	Fences bool
 }
 
-// Extent is a run of blocks in one state.
+// Extent is a run of blocks that are either all mapped or all unmapped.
 type Extent struct {
 	Off, Len int64
 	Mapped   bool
 }
 
-// Errors of devices. Callers branch on them with errors.Is; the SCSI layer maps
-// them to sense data (target/sense.go).
+// Device errors. Callers test for them with errors.Is, and the SCSI layer maps them to sense data
+// (target/sense.go).
 var (
 	ErrOutOfRange  = errors.New("range outside the device")
 	ErrMisaligned  = errors.New("offset or length is not a multiple of the block size")
@@ -100,66 +99,67 @@ var (
 	ErrFlushFailed = fmt.Errorf("%w: an earlier flush failed", ErrMedium)     // 03/0C/00, sticky
 	ErrClosed      = errors.New("device is closed")                           // 02/04/0C
 	ErrFenced      = errors.New("epoch of the writer is older than promised") // session reset
-	// ErrPartialWrite means that a write was refused because the store cannot read the rest of a
-	// 4 KiB unit that the write changes only in part. The store has not failed, and a write of the
+	// ErrPartialWrite means that a write was refused because the store cannot read the rest of a 4
+	// KiB unit that the write only partly covers. The store has not failed, and a write of the
 	// whole unit repairs it. The cause is in the same error chain.
 	ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
-	// ErrUnreachable: the backend does not answer now and may later. Nothing that
-	// was acknowledged is in doubt.
+	// ErrUnreachable means that the backend is not responding but may recover. No acknowledged
+	// write is in doubt.
 	ErrUnreachable = errors.New("the backing store does not answer") // 02/04/0C
 )
 
-// Failer is a device that can be lost for good while it is open: after a failed
-// flush, or when the connection to its backend broke with acknowledged writes
-// unflushed. Failed is nil until then; it never becomes nil again.
+// Failer is a device that can fail permanently while it is open, either after a failed flush or
+// when the connection to its backend breaks with acknowledged writes unflushed. Failed returns nil
+// until then, and never again afterwards.
 type Failer interface{ Failed() error }
 
 // Wrapper is a device on top of another.
 type Wrapper interface{ Inner() Device }
 
-// Resizer is a device that can grow, to size bytes. It never shrinks.
+// Resizer is a device that can grow to size bytes. It never shrinks.
 type Resizer interface{ Resize(size int64) error }
 
-// Starter is a device whose writes may wait for other nodes. Many of them then need no
-// goroutine each to wait with them, and travel together.
+// Starter is a device with asynchronous writes, which is useful when writes wait for other nodes.
+// Such writes need no goroutine each, and are sent in batches.
 type Starter interface {
-	// Starts tells whether writes wait for others now. If not, WriteAt is the better way.
+	// Starts reports whether StartWrite is currently worthwhile. If not, callers should use
+	// WriteAt.
 	Starts() bool
-	// StartWrite is WriteAt that does not wait: end is told how the write ended, from any
-	// goroutine and perhaps before StartWrite returns. p is the device's until then. Nothing
-	// need happen before Push.
+	// StartWrite is the asynchronous form of WriteAt. It reports the result to end, from any
+	// goroutine and possibly before StartWrite returns. The device owns p until then. The write
+	// might not begin until Push is called.
 	StartWrite(p []byte, off int64, fl Flags, end Ender)
-	// Push has everything done that was started. It waits for local stores at most.
+	// Push submits all started requests. It may wait for local stores, but for nothing else.
 	Push()
 }
 
-// ReadStarter is a Starter whose reads can be started, too, because its I/O needs no thread to
-// wait for it.
+// ReadStarter is a Starter that also supports asynchronous reads, because its I/O does not occupy a
+// thread.
 type ReadStarter interface {
 	Starter
-	// StartsReads tells whether they can now.
+	// StartsReads reports whether asynchronous reads are currently available.
 	StartsReads() bool
-	// Waits tells whether writes need somebody else than the store now. For a command that
-	// needs nobody and comes alone ReadAt and WriteAt are the better way.
+	// Waits reports whether writes currently depend on anything other than the local store. If not,
+	// ReadAt and WriteAt are more efficient for a single command.
 	Waits() bool
-	// StartRead is ReadAt that does not wait, as StartWrite is WriteAt. A store under another
-	// device ends it well only with data that it vouches for (Vouched).
+	// StartRead is the asynchronous form of ReadAt, and works like StartWrite. A store beneath
+	// another device succeeds only with verified data (see Vouched).
 	StartRead(p []byte, off int64, end Ender)
 }
 
-// Boot is a time, counted from when the kernel booted.
+// Boot is a time measured from the kernel's boot.
 type Boot = env.Boot
 
-// Ender is told how a write ended that was started. Its methods do not block.
+// Ender receives the result of an asynchronous request. Its methods must not block.
 type Ender interface {
-	// Ended is called once. It is given the time, which those that end together share: to
-	// read the clock is a system call.
+	// Ended is called once per request. Requests that complete together share the same now, because
+	// reading the clock is a system call.
 	Ended(err error, now Boot)
-	// Told is called behind the Ended of all writes that ended together.
+	// Told is called after Ended has been called for all requests that completed together.
 	Told()
 }
 
-// Failed asks d, or the first device under it that can tell.
+// Failed returns the permanent error of d, or of the first device beneath it that is a Failer.
 func Failed(d Device) error {
 	for d != nil {
 		if f, ok := d.(Failer); ok {
@@ -174,7 +174,7 @@ func Failed(d Device) error {
 	return nil
 }
 
-// Check returns ErrMisaligned or ErrOutOfRange for a range that i does not hold.
+// Check returns ErrMisaligned or ErrOutOfRange if the range is not valid for the device.
 func (i Info) Check(off, n int64) error {
 	bs := int64(i.BlockSize)
 	switch {
