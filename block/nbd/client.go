@@ -1,27 +1,24 @@
-// Package nbd is a store on the export of an NBD server: newstyle handshake,
-// structured replies and base:allocation where the server has them, many
-// requests in flight on one connection. It is how RBD, qcow2 and SPDK come
-// behind a volume, through qemu-storage-daemon, nbdkit and others.
+// Package nbd implements a backing store on an NBD export. It uses the newstyle handshake,
+// structured replies and base:allocation if the server supports them, and keeps many requests in
+// flight on one connection. Through qemu-storage-daemon, nbdkit and similar servers, it lets RBD,
+// qcow2 and SPDK back a volume.
 //
-// A broken connection is made anew only where that hides nothing: when no
-// command that writes was in flight and everything acknowledged had been
-// flushed. Otherwise a write may be lost with the server, or still wait in it
-// and land after a newer one; the store is then failed for good, reads too
-// (SAFETY: a failed flush is never retried). The export has no epochs:
-// Caps.Fences is absent.
+// The client reconnects only if that cannot hide data loss, which means that no write was in flight
+// and all acknowledged writes had been flushed. Otherwise a write may have been lost with the
+// server, or may still be queued there and overwrite a newer one. The store then fails permanently,
+// even for reads (SAFETY: a failed flush is never retried). An export has no epochs, so Caps.Fences
+// is false.
 //
-// Server is the other end: it offers any block.Device to QEMU, nbd-client and whoever else
-// speaks NBD.
+// Server implements the other end. It exports any block.Device to QEMU, nbd-client and other NBD
+// clients.
 //
-//	client.go  zero.go                   the store
-//	handshake.go                         its options
+//	client.go  zero.go                   the backing store
+//	handshake.go                         the client's option negotiation
 //	serve.go                             the server and its connections
-//	serve_options.go  serve_requests.go  what clients say before and after the export is chosen
-//	wire.go                              numbers of the protocol; what servers reply
+//	serve_options.go  serve_requests.go  the server's negotiation and transmission phases
+//	wire.go                              protocol constants and reply decoding
 //
-// The protocol: the NBD project's doc/proto.md. TLS is not spoken.
-//
-// Storage row: it imports block only.
+// The protocol is specified in the NBD project's doc/proto.md. TLS is not supported.
 package nbd
 
 import (
@@ -42,26 +39,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Options of Open.
+// Options configures Open.
 type Options struct {
 	Network   string // "tcp" or "unix"
 	Addr      string // HOST:PORT, or the path of the socket
 	Export    string
 	BlockSize int // logical block, 512 or 4096; 0 = 512
 	ReadOnly  bool
-	// Reconnect is how long a call waits for a new connection; 0 = a lost
-	// connection fails the store.
+	// Reconnect is how long a call waits for a new connection. If it is 0, a lost connection fails
+	// the store.
 	Reconnect time.Duration
-	// Least is the bytes of the volume on the export, which may have more; a part of a block at
-	// its end does not count then. 0: the size must be right.
+	// Least is the size of the volume in bytes. The export may be larger, and a partial block at
+	// its end is then ignored. If Least is 0, the export's size must be a multiple of the block
+	// size.
 	Least  int64
 	Logger *zap.Logger // nil = none
 }
 
-// handshakeTime bounds dialing and handshake.
+// handshakeTime is the timeout for dialing and the handshake together.
 const handshakeTime = 10 * time.Second
 
-// silence is how long a peer may leave our TCP segments unacknowledged.
+// silence is how long the server may leave TCP segments unacknowledged.
 const silence = 30 * time.Second
 
 // Client is an open export. It implements block.Device.
@@ -69,9 +67,9 @@ type Client struct {
 	o    Options
 	log  *zap.Logger
 	info block.Info
-	size atomic.Int64           // info.Size, which can rise
-	x    atomic.Pointer[export] // as the server told it last
-	most atomic.Int64           // bytes of one command without data
+	size atomic.Int64           // current size, which may exceed info.Size
+	x    atomic.Pointer[export] // from the most recent handshake
+	most atomic.Int64           // maximum length in bytes of a command without data
 
 	life    sync.RWMutex // read-locked by every call, locked by Close
 	closed  bool         // guarded by life
@@ -81,12 +79,12 @@ type Client struct {
 
 	mu struct {
 		sync.Mutex
-		conn   *conn         // nil: none now
+		conn   *conn         // nil while disconnected
 		change chan struct{} // closed when conn or dead changes
 		dead   error         // sticky
 		shut   bool          // Close has taken the last connection
-		// acked counts acknowledged commands that wrote without FUA, flushed is how
-		// many of them a flush made durable.
+		// acked counts the acknowledged commands that wrote without FUA, and flushed counts how
+		// many of them a flush has made durable.
 		acked, flushed uint64
 	}
 }
@@ -99,7 +97,7 @@ type conn struct {
 	ids   atomic.Uint64
 
 	mu   sync.Mutex
-	pend map[uint64]*call // nil: lost
+	pend map[uint64]*call // nil once the connection is lost
 }
 
 var errLost = errors.New("the connection is lost")
@@ -137,7 +135,7 @@ func (c *Client) opening(err error) error {
 	return fmt.Errorf("open nbd export %q at %s: %w", c.o.Export, c.o.Addr, err)
 }
 
-// judge tells whether an export can be a store.
+// judge returns an error if the export is not usable as a backing store.
 func (c *Client) judge(x *export) error {
 	bs := uint32(c.o.BlockSize)
 	if c.o.Least > 0 {
@@ -158,8 +156,9 @@ func (c *Client) judge(x *export) error {
 	return nil
 }
 
-// infoOf is what the store is. Without TRIM nothing is ever given back: WRITE_ZEROES may write
-// every block. What a trimmed range reads as is open, unless the server tells of holes.
+// infoOf returns the store's properties for an export. Without TRIM the store is not thin, because
+// WRITE_ZEROES may write every block. The contents of a trimmed range are undefined unless the
+// server reports holes.
 func (c *Client) infoOf(x *export) block.Info {
 	phys := uint32(c.o.BlockSize)
 	if p := x.prefBlock; p&(p-1) == 0 && p > phys {
@@ -202,7 +201,7 @@ func (c *Client) dial(ctx context.Context) (net.Conn, export, error) {
 	return nc, x, nil
 }
 
-// install makes nc the connection.
+// install makes nc the current connection.
 func (c *Client) install(nc net.Conn, x export) {
 	k := &conn{c: nc, x: x, pend: map[uint64]*call{}}
 	c.mu.Lock()
@@ -217,13 +216,13 @@ func (c *Client) install(nc net.Conn, x export) {
 	c.wg.Go(func() { c.reader(k) })
 }
 
-// changed is called with mu held.
+// changed wakes the goroutines that wait for a change of conn or dead. The caller holds mu.
 func (c *Client) changed() {
 	close(c.mu.change)
 	c.mu.change = make(chan struct{})
 }
 
-// reader hands replies out until the connection ends.
+// reader dispatches replies until the connection closes.
 func (c *Client) reader(k *conn) {
 	d := &decoder{r: bufio.NewReaderSize(k.c, 64<<10), structured: k.x.structured, context: k.x.context, find: func(id uint64) *call {
 		k.mu.Lock()
@@ -239,8 +238,8 @@ func (c *Client) reader(k *conn) {
 		if ended == nil {
 			continue
 		}
-		// Counted before the call is taken from the pending ones: at no moment is
-		// an acknowledged write in neither.
+		// Count the write before removing it from the pending calls, so that an acknowledged write
+		// is always tracked by one or the other.
 		if ended.err == nil {
 			c.mu.Lock()
 			switch {
@@ -251,8 +250,8 @@ func (c *Client) reader(k *conn) {
 			}
 			c.mu.Unlock()
 		} else if ended.cmd == cmdFlush || ended.fl&cmdFlagFUA != 0 && ended.changes() && errors.Is(ended.err, block.ErrMedium) {
-			// A FUA write that failed is in the same doubt: the server may have taken
-			// it and failed to sync.
+			// A failed FUA write counts as a failed flush, because the server may have accepted it
+			// and then failed to sync.
 			ended.err = c.fail(fmt.Errorf("flush: %w", ended.err))
 		}
 		k.mu.Lock()
@@ -262,7 +261,7 @@ func (c *Client) reader(k *conn) {
 	}
 }
 
-// fail makes the store failed.
+// fail marks the store as permanently failed.
 func (c *Client) fail(why error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -278,14 +277,14 @@ func (c *Client) failLocked(why error) error {
 	return c.mu.dead
 }
 
-// Failed is why the store is lost (block.Failer).
+// Failed returns the error if the store has failed permanently (block.Failer).
 func (c *Client) Failed() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.dead
 }
 
-// lost ends a connection and decides whether there may be another.
+// lost closes a broken connection, and either reconnects or fails the store.
 func (c *Client) lost(k *conn, why error) {
 	_ = k.c.Close()
 	k.mu.Lock()
@@ -328,8 +327,7 @@ func (c *Client) lost(k *conn, why error) {
 	}
 }
 
-// reconnect dials until there is a connection. It runs on what was the reader of
-// the lost one.
+// reconnect dials until it has a connection. It runs in the reader goroutine of the lost one.
 func (c *Client) reconnect() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -366,8 +364,8 @@ func (c *Client) reconnect() {
 	}
 }
 
-// Resize takes more of an export that its owner has made larger. Servers tell the size at
-// the beginning of a connection, so there may be a new one, behind a flush.
+// Resize grows the store after the export has been enlarged externally. A server reports the size
+// only during the handshake, so Resize may have to flush and reconnect.
 func (c *Client) Resize(size int64) error {
 	c.life.Lock()
 	defer c.life.Unlock()
@@ -395,7 +393,7 @@ func (c *Client) Resize(size int64) error {
 				return failed(err)
 			}
 		}
-		_ = k.c.Close() // nothing is on it
+		_ = k.c.Close() // no requests are in flight
 		if err := c.after(ctx, k); err != nil {
 			return failed(err)
 		}
@@ -440,12 +438,11 @@ func (c *Client) current(ctx context.Context) (*conn, error) {
 	}
 }
 
-// do sends a call and waits for its end. What does not write is sent again on
-// the next connection.
-// A request at which the connection breaks again and again is given up after
-// Reconnect: it may be what breaks it.
+// do sends a call and waits for its result. A call that does not write is resent on the next
+// connection. If the connection keeps breaking during the same request, do gives up after
+// Options.Reconnect, because the request may be the cause.
 func (c *Client) do(ctx context.Context, x *call) error {
-	var first time.Time // of the losses
+	var first time.Time // time of the first lost connection
 	fua := x.fl & cmdFlagFUA
 	for {
 		if err := ctx.Err(); err != nil {
@@ -464,14 +461,14 @@ func (c *Client) do(ctx context.Context, x *call) error {
 			x.mark = c.mu.acked
 			c.mu.Unlock()
 		}
-		// The server may have come back without it since the request was made.
+		// The server may have reconnected without FUA support since the request was built.
 		late := fua != 0 && !k.x.has(xFUA)
 		if x.fl |= fua; late {
 			x.fl &^= fua
 		}
 		if !k.send(x) {
-			// The connection went before the request was on it; lost() is about to
-			// say what comes next.
+			// The connection was lost before the request was sent. Wait until lost has decided
+			// whether to reconnect.
 			if err := c.after(ctx, k); err != nil {
 				return err
 			}
@@ -496,7 +493,7 @@ func (c *Client) do(ctx context.Context, x *call) error {
 	}
 }
 
-// after waits until k is no longer the connection.
+// after waits until k is no longer the current connection.
 func (c *Client) after(ctx context.Context, k *conn) error {
 	for {
 		c.mu.Lock()
@@ -513,9 +510,9 @@ func (c *Client) after(ctx context.Context, k *conn) error {
 	}
 }
 
-// send registers x and writes it. It is false if the connection was lost before:
-// then not a byte of x was sent. If writing fails the reader ends the connection,
-// and x with it.
+// send registers x and writes it to the connection. It returns false if the connection was already
+// lost, in which case no byte of x was sent. If the write fails, the reader cleans up the
+// connection and fails x.
 func (k *conn) send(x *call) bool {
 	id := k.ids.Add(1)
 	k.mu.Lock()
@@ -545,14 +542,14 @@ func (k *conn) send(x *call) bool {
 	return true
 }
 
-// Info tells what the store is.
+// Info describes the store.
 func (c *Client) Info() block.Info {
 	i := c.info
 	i.Size = c.size.Load()
 	return i
 }
 
-// enter begins a call; after nil the caller runs c.life.RUnlock.
+// enter starts a call. If it returns nil, the caller must call c.life.RUnlock.
 func (c *Client) enter(ctx context.Context, off, n int64, write bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -578,12 +575,12 @@ func (c *Client) failed(op string, off, n int64, err error) error {
 	return fmt.Errorf("%s nbd export %q at %s [%d,+%d): %w", op, c.o.Export, c.o.Addr, off, n, err)
 }
 
-// payload is how much one read or write carries: whole blocks.
+// payload returns the maximum length of one read or write, rounded down to whole blocks.
 func (c *Client) payload() int64 {
 	return min(int64(c.x.Load().maxPayload), maxPayload) / int64(c.info.BlockSize) * int64(c.info.BlockSize)
 }
 
-// ReadAt fills p from off.
+// ReadAt fills p with the data at off.
 func (c *Client) ReadAt(ctx context.Context, p []byte, off int64) error {
 	n := int64(len(p))
 	if err := c.enter(ctx, off, n, false); err != nil {
@@ -621,7 +618,7 @@ func (c *Client) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return nil
 }
 
-// fua is the command flag for FUA, or that a flush must follow.
+// fua returns the command flag for a FUA write, or reports that a flush must follow instead.
 func (c *Client) fua(fl block.Flags) (flag uint16, flush bool) {
 	switch {
 	case fl&block.FUA == 0:
@@ -632,7 +629,7 @@ func (c *Client) fua(fl block.Flags) (flag uint16, flush bool) {
 	return 0, true
 }
 
-// Flush makes every write that returned before durable.
+// Flush makes all writes that returned before the call durable.
 func (c *Client) Flush(ctx context.Context) error {
 	if err := c.enter(ctx, 0, 0, false); err != nil {
 		return err
@@ -644,7 +641,7 @@ func (c *Client) Flush(ctx context.Context) error {
 	return c.failed("flush", 0, c.size.Load(), c.do(ctx, &call{cmd: cmdFlush}))
 }
 
-// Close waits for every call in flight, flushes and says goodbye.
+// Close waits for all calls in flight, flushes, and disconnects.
 func (c *Client) Close() error {
 	c.once.Do(func() { close(c.closing) })
 	c.life.Lock()
@@ -669,7 +666,7 @@ func (c *Client) Close() error {
 		var h [requestLen]byte
 		binary.BigEndian.PutUint32(h[:], magicRequest)
 		binary.BigEndian.PutUint16(h[6:], cmdDisc)
-		_, _ = k.c.Write(h[:]) // a courtesy: the flush above is what counts
+		_, _ = k.c.Write(h[:]) // best effort; the flush above ensures durability
 		k.write.Unlock()
 		_ = k.c.Close()
 	}

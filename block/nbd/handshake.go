@@ -7,16 +7,16 @@ import (
 	"io"
 )
 
-// export is what the server says in the handshake, for this connection: a server that was
-// started again or upgraded may say something else.
+// export holds the properties that the server reported in the handshake. They apply to one
+// connection, because a restarted or upgraded server may report different ones.
 type export struct {
 	size       int64
 	flags      uint16
-	minBlock   uint32 // 1 where the server says nothing
+	minBlock   uint32 // 1 if the server reports none
 	prefBlock  uint32
 	maxPayload uint32
 	structured bool
-	meta       bool // base:allocation is there
+	meta       bool // base:allocation is available
 	context    uint32
 }
 
@@ -33,7 +33,7 @@ func (s *shaker) read(n int) ([]byte, error) {
 	return s.buf[:n], err
 }
 
-// handshake goes through the newstyle negotiation up to transmission.
+// handshake performs the newstyle negotiation up to the transmission phase.
 func handshake(rw io.ReadWriter, name string) (export, error) {
 	s := &shaker{rw: rw, x: export{minBlock: 1, prefBlock: 4096, maxPayload: maxPayload}}
 	err := s.run(name)
@@ -85,8 +85,8 @@ func (s *shaker) option(opt uint32, data []byte) error {
 	return err
 }
 
-// ask sends an option and reads its replies up to the last one. It is false
-// where the server does not know or does not allow the option.
+// ask sends an option and reads all of its replies. It returns false if the server does not support
+// or does not allow the option.
 func (s *shaker) ask(opt uint32, data []byte, each func(typ uint32, data []byte) error) (bool, error) {
 	if err := s.option(opt, data); err != nil {
 		return false, fmt.Errorf("option %d: %w", opt, err)
@@ -187,7 +187,7 @@ func (s *shaker) export(b []byte) error {
 	return nil
 }
 
-// exportName is how servers without GO are asked; they refuse by hanging up.
+// exportName selects the export on servers without GO, which reject it by closing the connection.
 func (s *shaker) exportName(name string, noZeroes bool) error {
 	if err := s.option(optExportName, []byte(name)); err != nil {
 		return fmt.Errorf("export name: %w", err)

@@ -16,25 +16,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
 )
 
-// ServerOptions of NewServer.
+// ServerOptions configures NewServer.
 type ServerOptions struct {
 	Device *bytewise.Device
-	// Name is what clients may call the export. The empty name always leads to it, too.
+	// Name is the export name. The empty name also selects the export.
 	Name     string
-	ReadOnly bool        // clients may not write, though the device takes it
+	ReadOnly bool        // rejects writes even if the device is writable
 	Logger   *zap.Logger // nil = none
 }
 
-// Server offers one device as an export: fixed newstyle handshake, structured replies,
-// base:allocation, any number of connections that share their flushes. TLS is not spoken: what
-// listens decides who gets in.
+// Server exports one device. It supports the fixed newstyle handshake, structured replies,
+// base:allocation, and multiple connections, where a flush on one covers all. TLS is not supported,
+// so access control is up to the listener.
 //
-// The size is that of the device now. The protocol tells it at the beginning of a connection, so
-// clients that are there already may use what has been added, and learn of it when they connect anew.
+// The export always has the device's current size. The protocol reports the size only during the
+// handshake. After the device has grown, connected clients may use the added space, but learn of it
+// only when they reconnect.
 type Server struct {
 	o    ServerOptions
 	log  *zap.Logger
-	ctx  context.Context // of every call to the device
+	ctx  context.Context // passed to every device call
 	stop context.CancelFunc
 	wg   sync.WaitGroup // connections
 
@@ -48,22 +49,23 @@ type Server struct {
 
 const (
 	maxPeers = 128
-	// optionTime is how long a client may think about its next option. nbdsh lets people type them.
+	// optionTime is how long the server waits for a client's next option. It is long because nbdsh
+	// users type options interactively.
 	optionTime = 5 * time.Minute
-	// peerMemory is how many bytes of one client's requests are in memory at once.
+	// peerMemory limits the bytes of one client's requests that are in memory at a time.
 	peerMemory = 2 * maxPayload
-	// leastMemory is what a request without data counts.
+	// leastMemory is the amount charged for a request without data.
 	leastMemory = 16 << 10
 )
 
-// errClient: the client does not keep to the protocol, so the connection is no longer in step.
+// errClient means that the client violated the protocol, so the connection is out of sync.
 var errClient = errors.New("the client breaks the NBD protocol")
 
 func misuse(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", errClient, fmt.Sprintf(format, a...))
 }
 
-// NewServer makes a server, which waits for Serve.
+// NewServer returns a server that is ready for Serve.
 func NewServer(o ServerOptions) *Server {
 	s := &Server{o: o, log: o.Logger}
 	if s.log == nil {
@@ -74,7 +76,7 @@ func NewServer(o ServerOptions) *Server {
 	return s
 }
 
-// Serve takes connections from l until Shutdown, which closes l, and returns nil then.
+// Serve accepts connections from l until Shutdown closes l, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
 	shut := s.mu.shut
@@ -107,7 +109,7 @@ func (s *Server) isShut() bool {
 	return s.mu.shut
 }
 
-// take serves a connection on goroutines of its own.
+// take serves a connection in new goroutines.
 func (s *Server) take(c net.Conn) {
 	p := &peer{s: s, c: c, r: bufio.NewReaderSize(c, 64<<10), memory: semaphore.NewWeighted(peerMemory)}
 	s.mu.Lock()
@@ -135,8 +137,9 @@ func (s *Server) take(c net.Conn) {
 	})
 }
 
-// Shutdown takes no request any more, answers those that are under way and hangs up. What is not
-// answered when ctx ends is given up; its clients cannot take it for done. It does not flush the device.
+// Shutdown stops accepting requests, responds to those in progress, and closes the connections.
+// Requests that are still unanswered when ctx is done are abandoned, and their clients must not
+// assume that they completed. Shutdown does not flush the device.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.mu.shut = true
@@ -170,18 +173,18 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// peer is a connection.
+// peer is a client connection.
 type peer struct {
 	s *Server
 	c net.Conn
 	r *bufio.Reader
 
-	// From the handshake.
+	// Negotiated in the handshake.
 	noZeroes   bool
 	structured bool
-	context    string // the name for which base:allocation was chosen
-	chosen     bool   // it was
-	allocation bool   // and goes with the export
+	context    string // export name for which base:allocation was selected
+	chosen     bool   // base:allocation was selected
+	allocation bool   // the selection applies to the export in use
 
 	memory *semaphore.Weighted
 	work   sync.WaitGroup // requests
@@ -199,7 +202,8 @@ func (p *peer) run() error {
 	return err
 }
 
-// patience lets the next read wait for so long, 0 = for ever. It is false when the server ends.
+// patience sets the read timeout to d, with 0 meaning none. It returns false if the server is
+// shutting down.
 func (p *peer) patience(d time.Duration) bool {
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()

@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	maxName = 4096 // bytes of a string (NBD protocol, "Values")
-	// maxOption is what is read of an option's data: two names and a few queries.
+	maxName = 4096 // maximum string length in bytes (NBD protocol, "Values")
+	// maxOption is the maximum length of an option's data, enough for two names and a few queries.
 	maxOption = 4 * maxName
 
 	allocation   = "base:allocation"
 	allocationID = 1
 )
 
-// negotiate goes through the options. It is true when the transmission begins.
+// negotiate handles the option phase and reports whether the transmission phase begins.
 func (p *peer) negotiate() (bool, error) {
 	hello := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, magicServer), magicOption)
 	if _, err := p.c.Write(binary.BigEndian.AppendUint16(hello, flagFixedNewstyle|flagNoZeroes)); err != nil {
@@ -70,12 +70,12 @@ func (p *peer) negotiate() (bool, error) {
 	return false, nil
 }
 
-// replies are what an option is answered with.
+// replies collects the replies to one option.
 type replies struct {
 	opt   uint32
 	b     []byte
-	end   bool // of the handshake
-	begin bool // of the transmission
+	end   bool // the handshake ends
+	begin bool // the transmission phase begins
 }
 
 func (r *replies) add(typ uint32, data []byte) *replies {
@@ -120,7 +120,7 @@ func (p *peer) option(opt uint32, data []byte) *replies {
 	return r.fail(repErrUnsup, "option %d is not known here", opt)
 }
 
-// words takes the fields of an option's data apart.
+// words parses the fields of an option's data.
 type words struct {
 	b   []byte
 	bad bool
@@ -148,17 +148,17 @@ func (w *words) text() string {
 	return s
 }
 
-// ended tells whether the data were exactly what was taken.
+// ended reports whether the data was valid and has been consumed completely.
 func (w *words) ended() bool { return !w.bad && len(w.b) == 0 }
 
-// knows tells whether an export is called name.
+// knows reports whether name selects the export.
 func (p *peer) knows(name string) bool { return name == "" || name == p.s.o.Name }
 
 func (p *peer) noExport(r *replies, name string) *replies {
 	return r.fail(repErrUnknown, "there is no export %.100q; this one is %q", name, p.s.o.Name)
 }
 
-// info answers INFO and GO.
+// info handles the options INFO and GO.
 func (p *peer) info(r *replies, data []byte) *replies {
 	w := words{b: data}
 	name := w.text()
@@ -180,7 +180,7 @@ func (p *peer) info(r *replies, data []byte) *replies {
 	if asked[infoName] {
 		r.add(repInfo, append(binary.BigEndian.AppendUint16(nil, infoName), p.s.o.Name...))
 	}
-	// What clients should keep to. Others are served, too, only slower.
+	// Advertise the block size constraints. Unaligned requests also work, but are slower.
 	x = binary.BigEndian.AppendUint16(nil, infoBlockSize)
 	for _, n := range []int{i.BlockSize, max(i.PhysBlock, 4096), maxPayload} {
 		x = binary.BigEndian.AppendUint32(x, uint32(n))
@@ -192,8 +192,8 @@ func (p *peer) info(r *replies, data []byte) *replies {
 
 func (p *peer) readOnly() bool { return p.s.o.ReadOnly || p.s.o.Device.Info().Caps.ReadOnly }
 
-// flags are those of the transmission. A device's flush covers every write that returned, whoever
-// made it, so that several connections may share one.
+// flags returns the transmission flags. Multiple connections are allowed because a device flush
+// covers every completed write, from any connection.
 func (p *peer) flags() uint16 {
 	fl := uint16(xHasFlags | xFlush | xFUA | xMultiConn)
 	if p.structured {
@@ -205,7 +205,7 @@ func (p *peer) flags() uint16 {
 	return fl | xTrim | xWriteZeroes | xFastZero
 }
 
-// contexts answers LIST_META_CONTEXT and SET_META_CONTEXT.
+// contexts handles the options LIST_META_CONTEXT and SET_META_CONTEXT.
 func (p *peer) contexts(r *replies, data []byte) *replies {
 	w := words{b: data}
 	name := w.text()
@@ -236,7 +236,8 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 	return r.add(repAck, nil)
 }
 
-// exportName answers the option of old clients, which can be refused only by hanging up.
+// exportName handles the EXPORT_NAME option of old clients, which can be rejected only by closing
+// the connection.
 func (p *peer) exportName(name string) (bool, error) {
 	if !p.knows(name) {
 		return false, misuse("there is no export %.100q", name)

@@ -24,13 +24,13 @@ const (
 	errnoShutdown = 108
 )
 
-// errInvalid: the client asks for what there is not; nothing was done.
+// errInvalid means that the request is invalid or unsupported and had no effect.
 var errInvalid = errors.New("invalid request")
 
-// errSlow: zeroes would take as long as data.
+// errSlow means that writing zeroes would take as long as writing data.
 var errSlow = errors.New("zeroes are not quicker than data here")
 
-// errnoFor makes the protocol's errors of ours.
+// errnoFor maps an error to an NBD error value.
 func errnoFor(r *request, err error) uint32 {
 	switch {
 	case errors.Is(err, block.ErrReadOnly):
@@ -47,7 +47,7 @@ func errnoFor(r *request, err error) uint32 {
 	return errnoIO
 }
 
-// request of a client.
+// request is a request from a client.
 type request struct {
 	flags, cmd uint16
 	cookie     uint64
@@ -57,7 +57,7 @@ type request struct {
 	memory     int64
 }
 
-// transmission takes requests until the client leaves. Each is done on a goroutine of its own.
+// transmission reads requests until the client disconnects, and runs each in its own goroutine.
 func (p *peer) transmission() error {
 	var h [requestLen]byte
 	for {
@@ -87,7 +87,7 @@ func (p *peer) transmission() error {
 	}
 }
 
-// receive waits until there is room for a request's data, and reads them.
+// receive waits until memory is available for a request's data, and reads the data of a write.
 func (p *peer) receive(r *request) error {
 	r.memory = leastMemory
 	if (r.cmd == cmdRead || r.cmd == cmdWrite) && r.n <= maxPayload {
@@ -100,7 +100,7 @@ func (p *peer) receive(r *request) error {
 		return nil
 	}
 	var err error
-	if r.n > maxPayload { // do refuses it
+	if r.n > maxPayload { // do rejects it
 		_, err = io.CopyN(io.Discard, p.r, int64(r.n))
 	} else {
 		r.data = block.Get(int(r.n))
@@ -113,7 +113,7 @@ func (p *peer) receive(r *request) error {
 	return err
 }
 
-// do has a request done and answers it.
+// do executes a request and sends the reply.
 func (p *peer) do(r *request) {
 	var payload []byte
 	err := p.allowed(r)
@@ -145,13 +145,13 @@ func (p *peer) do(r *request) {
 	}
 }
 
-// commands are the flags that each takes. FUA may stand on any: it means nothing on those that do
-// not write.
+// commands maps each supported command to the flags that it accepts. FUA is accepted on all of
+// them, and ignored on those that do not write.
 var commands = map[uint16]uint16{
 	cmdRead: cmdFlagDF, cmdWrite: 0, cmdFlush: 0, cmdTrim: 0, cmdWriteZeroes: cmdFlagNoHole | cmdFlagFastZero, cmdBlockStatus: cmdFlagReqOne,
 }
 
-// allowed refuses what the export does not have.
+// allowed returns an error for a request that the export does not support.
 func (p *peer) allowed(r *request) error {
 	flags, known := commands[r.cmd]
 	switch {
@@ -169,7 +169,7 @@ func (p *peer) allowed(r *request) error {
 	return nil
 }
 
-// change does a command that returns no data.
+// change executes a command that returns no data.
 func (p *peer) change(r *request) error {
 	ctx, d := p.s.ctx, p.s.o.Device
 	var fl block.Flags
@@ -195,14 +195,15 @@ func (p *peer) change(r *request) error {
 	return d.Flush(ctx)
 }
 
-// statusMost is how many bytes one block status looks at, and statusRuns how many extents it tells:
-// clients ask on from where the answer ends.
+// statusMost limits the bytes that one block status request examines, and statusRuns the extents
+// that it returns. Clients continue with another request from where the reply ends.
 const (
 	statusMost = 1 << 30
 	statusRuns = 1 << 14
 )
 
-// status is the payload of block status: the context, then pairs of length and state.
+// status returns the payload of a block status reply: the context ID, then pairs of length and
+// state.
 func (p *peer) status(r *request) ([]byte, error) {
 	d := p.s.o.Device
 	i := d.Info()
@@ -231,7 +232,7 @@ func (p *peer) status(r *request) ([]byte, error) {
 	return b, nil
 }
 
-// fail answers a request that was not done, or not to its end.
+// fail sends the error reply for a request that was rejected or did not complete.
 func (p *peer) fail(r *request, err error) {
 	errno := errnoFor(r, err)
 	if errno == errnoIO {
@@ -273,6 +274,6 @@ func (p *peer) answer(bufs net.Buffers) {
 	p.write.Lock()
 	defer p.write.Unlock()
 	if _, err := bufs.WriteTo(p.c); err != nil {
-		_ = p.c.Close() // the reader ends
+		_ = p.c.Close() // stops the reader
 	}
 }

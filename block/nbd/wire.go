@@ -81,9 +81,9 @@ const (
 
 	cmdFlagFUA      = 1 << 0
 	cmdFlagNoHole   = 1 << 1
-	cmdFlagDF       = 1 << 2 // a read in one chunk
-	cmdFlagReqOne   = 1 << 3 // one extent of block status
-	cmdFlagFastZero = 1 << 4 // zeroes only if that is quicker than data
+	cmdFlagDF       = 1 << 2 // reply to a read in one chunk
+	cmdFlagReqOne   = 1 << 3 // return only one extent of block status
+	cmdFlagFastZero = 1 << 4 // write zeroes only if that is faster than writing data
 
 	chunkDone        = 1 << 0
 	chunkNone        = 0
@@ -98,19 +98,19 @@ const (
 	stateZero = 1 << 1
 
 	requestLen = 28
-	// maxText bounds what a server says beside data: error texts, extents.
+	// maxText limits the length of replies other than data, such as error texts and extents.
 	maxText = 1 << 20
-	// maxPayload is the largest read or write where the server says nothing (NBD
-	// protocol, "Block size constraints").
+	// maxPayload is the maximum length of a read or write if the server reports none (NBD protocol,
+	// "Block size constraints").
 	maxPayload = 32 << 20
 )
 
-// errProtocol: the server does not keep to the protocol. The connection is no
-// longer in step, so it ends.
+// errProtocol means that the server violated the protocol. The connection is out of sync and is
+// closed.
 var errProtocol = errors.New("the server breaks the NBD protocol")
 
-// errRefused: the server did nothing, and nothing is wrong with the export. It may take the same
-// in smaller pieces, or by another command.
+// errRefused means that the server rejected a request without effect, and that the export is
+// healthy. The server may accept the same operation in smaller pieces or as another command.
 var (
 	errRefused = errors.New("the server refuses the request")
 	errShape   = fmt.Errorf("%w, perhaps for its length", errRefused)
@@ -126,15 +126,15 @@ type run struct {
 	flags uint32
 }
 
-// call is a request in flight. Until it is answered only the reader touches what
-// the reply fills.
+// call is a request in flight. Until it completes, only the reader goroutine accesses the fields
+// that the reply fills.
 type call struct {
 	cmd  uint16
 	fl   uint16
 	off  uint64
 	n    uint32
 	p    []byte // of a read or a write
-	mark uint64 // flush: what it makes durable (Client.acked)
+	mark uint64 // for a flush: the value of Client.acked that it makes durable
 
 	err     error
 	covered [][2]uint64 // chunks of a read
@@ -144,12 +144,12 @@ type call struct {
 	done chan error
 }
 
-// changes tells whether the command may have changed the export.
+// changes reports whether the command may modify the export.
 func (c *call) changes() bool {
 	return c.cmd == cmdWrite || c.cmd == cmdTrim || c.cmd == cmdWriteZeroes
 }
 
-// errnoOf makes our errors of the protocol's (NBD protocol, "Error values").
+// errnoOf maps an NBD error value to an error (NBD protocol, "Error values").
 func errnoOf(e uint32) error {
 	switch e {
 	case 1:
@@ -177,7 +177,7 @@ type decoder struct {
 	r          io.Reader
 	structured bool
 	context    uint32 // id of base:allocation
-	// find returns the call of a cookie, nil if there is none.
+	// find returns the call for a cookie, or nil if there is none.
 	find func(cookie uint64) *call
 	head [20]byte
 }
@@ -187,8 +187,8 @@ func (d *decoder) full(p []byte) error {
 	return err
 }
 
-// next reads one message. If it ends a call, that is returned with its cookie
-// and its err set. An error ends the connection.
+// next reads one message. If the message completes a call, next returns the cookie and the call,
+// with its err field set. An error from next is fatal to the connection.
 func (d *decoder) next() (cookie uint64, ended *call, err error) {
 	if err := d.full(d.head[:4]); err != nil {
 		return 0, nil, err
@@ -266,8 +266,8 @@ func (d *decoder) chunk() (uint64, *call, error) {
 	return cookie, c, nil
 }
 
-// cover claims a part of the read's buffer. Each byte is given once, so that a
-// call that counts n bytes has no byte of what the buffer held before.
+// cover returns the part of a read's buffer for a chunk. It rejects overlapping chunks, so that
+// once n bytes have been received, none of the buffer's previous contents remain.
 func (c *call) cover(off, n uint64) ([]byte, error) {
 	if n == 0 || off < c.off || n > uint64(c.n) || off-c.off > uint64(c.n)-n {
 		return nil, protocol("a chunk [%d,+%d) of a read [%d,+%d)", off, n, c.off, c.n)

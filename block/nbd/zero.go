@@ -7,8 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Unmap gives the range back by TRIM, which a server may pass over. Only if zeroes are promised
-// they are written, and only where no hole is: a server may write every block of them.
+// Unmap deallocates the range with TRIM, which a server may ignore. If Caps.UnmapZeroes is set, it
+// then writes zeroes, but only to the parts that are not holes, because a server may allocate every
+// zeroed block.
 func (c *Client) Unmap(ctx context.Context, off, n int64) error {
 	if err := c.enter(ctx, off, n, true); err != nil {
 		return err
@@ -32,8 +33,9 @@ func (c *Client) Unmap(ctx context.Context, off, n int64) error {
 	return c.failed("unmap", off, n, err)
 }
 
-// each has a command without data done on the range, and tells on how much of it. Servers may
-// refuse pieces that are longer than what they take as data.
+// each runs a command without data over the range and returns the number of bytes completed. It
+// reduces the piece size if necessary, because servers may reject requests that are longer than
+// their maximum payload.
 func (c *Client) each(ctx context.Context, cmd, fl uint16, off, n int64) (done int64, err error) {
 	most := c.most.Load()
 	for done < n {
@@ -72,7 +74,8 @@ func (c *Client) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	return c.failed("write zeroes", off, n, err)
 }
 
-// writeZeroes writes them as data where the server has no command for them, or refuses it.
+// writeZeroes zeroes a range. It writes the zeroes as data if the server does not support
+// WRITE_ZEROES or rejects it.
 func (c *Client) writeZeroes(ctx context.Context, fl uint16, off, n int64) error {
 	if c.x.Load().has(xWriteZeroes) {
 		done, err := c.each(ctx, cmdWriteZeroes, fl, off, n)
@@ -91,8 +94,8 @@ func (c *Client) writeZeroes(ctx context.Context, fl uint16, off, n int64) error
 	return nil
 }
 
-// Extents asks BLOCK_STATUS in base:allocation. Unmapped is what is a hole and
-// reads as zeroes; a part of a block in another state counts as mapped.
+// Extents queries BLOCK_STATUS in the base:allocation context. A range is unmapped if it is a hole
+// and reads as zeroes. A block that is only partly in that state counts as mapped.
 func (c *Client) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	if err := c.enter(ctx, off, n, false); err != nil {
 		return nil, err
@@ -111,7 +114,7 @@ func (c *Client) extents(ctx context.Context, off, n int64) ([]block.Extent, err
 	}
 	bs := int64(c.info.BlockSize)
 	var out []block.Extent
-	end, at := off+n, off // up to at everything is in out
+	end, at := off+n, off // out covers everything up to at
 	add := func(to int64, mapped bool) {
 		if to <= at {
 			return
@@ -123,11 +126,11 @@ func (c *Client) extents(ctx context.Context, off, n int64) ([]block.Extent, err
 		}
 		at = to
 	}
-	pos := off // up to pos the server has told; each run moves it on
+	pos := off // the server has reported everything up to pos
 	for pos < end {
 		x := &call{cmd: cmdBlockStatus, off: uint64(pos), n: uint32(min(end-pos, 1<<30))}
 		if err := c.do(ctx, x); errors.Is(err, errRefused) {
-			break // by a server that came back without it
+			break // the server has reconnected without BLOCK_STATUS
 		} else if err != nil {
 			return nil, err
 		}
