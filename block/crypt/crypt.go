@@ -1,13 +1,11 @@
-// Package crypt encrypts a store (AES-256 in XTS mode, IEEE 1619, the tweak is
-// the block's number), so that destroying one key destroys everything that was
-// ever written: SANITIZE CRYPTOGRAPHIC ERASE (SBC-3 4.11.2.4).
+// Package crypt encrypts a backing store with AES-256 in XTS mode (IEEE 1619), using the block
+// number as the tweak. Destroying the key destroys all data ever written, which implements SANITIZE
+// CRYPTOGRAPHIC ERASE (SBC-3 4.11.2.4).
 //
-// It does not authenticate: who can write to the inner store can change blocks,
-// and the checksums of another layer are what finds that. A block of zeroes below
-// is unmapped here and reads as zeroes, so that holes stay holes; a ciphertext of
-// only zeroes does not come up in the life of a universe.
-//
-// Storage row: it imports block and x/crypto.
+// The data is not authenticated. Anyone who can write to the inner store can change blocks, and
+// only the checksums of another layer detect that. A block of zeroes in the inner store is treated
+// as unmapped and reads as zeroes, so that holes stay holes. The chance that a ciphertext is all
+// zeroes is negligible.
 package crypt
 
 import (
@@ -27,18 +25,18 @@ import (
 // KeySize is the size of a key in bytes: two AES-256 keys.
 const KeySize = 64
 
-// Keys keeps the key of one store. Files is the one on files; a cluster may keep
-// keys sealed elsewhere.
+// Keys stores the key of one backing store. Files implements it with a file, and a cluster may keep
+// sealed keys elsewhere.
 type Keys interface {
 	// Load returns the key.
 	Load() ([]byte, error)
-	// Replace makes key the key. When it returns nil the former one cannot be had
-	// any more, also after a loss of power.
+	// Replace sets a new key. When it returns nil, the previous key is unrecoverable, even after a
+	// power loss.
 	Replace(key []byte) error
 }
 
-// Device is an encrypted store. It implements block.CryptoEraser, and
-// block.AtomicWriter as far as the inner store does.
+// Device is an encrypted store. It implements block.CryptoEraser, and supports block.AtomicWriter
+// if the inner store does.
 type Device struct {
 	inner block.Device
 	keys  Keys
@@ -48,7 +46,7 @@ type Device struct {
 	xts *xts.Cipher
 }
 
-// Open encrypts inner under the key of keys.
+// Open returns a Device that encrypts inner with the key loaded from keys.
 func Open(inner block.Device, keys Keys) (*Device, error) {
 	key, err := keys.Load()
 	if err != nil {
@@ -68,7 +66,7 @@ func newCipher(key []byte) (*xts.Cipher, error) {
 	return xts.NewCipher(func(k []byte) (cipher.Block, error) { return aes.NewCipher(k) }, key)
 }
 
-// NewKey makes a random key.
+// NewKey generates a random key.
 func NewKey() ([]byte, error) {
 	k := make([]byte, KeySize)
 	if _, err := rand.Read(k); err != nil {
@@ -77,10 +75,10 @@ func NewKey() ([]byte, error) {
 	return k, nil
 }
 
-// Inner is the store of ciphertext (block.Wrapper).
+// Inner returns the store that holds the ciphertext (block.Wrapper).
 func (d *Device) Inner() block.Device { return d.inner }
 
-// Info is the inner store's.
+// Info returns the inner store's Info.
 func (d *Device) Info() block.Info { return d.inner.Info() }
 
 func zero(b []byte) bool {
@@ -139,7 +137,7 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return nil
 }
 
-// AtomicLimits are the inner store's.
+// AtomicLimits returns the inner store's limits.
 func (d *Device) AtomicLimits() (longest, unit int64) {
 	if a, ok := d.inner.(block.AtomicWriter); ok {
 		return a.AtomicLimits()
@@ -147,7 +145,7 @@ func (d *Device) AtomicLimits() (longest, unit int64) {
 	return 0, 0
 }
 
-// WriteAtomic encrypts and writes, whole or not at all.
+// WriteAtomic encrypts p and writes all of it or none of it.
 func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	a, ok := d.inner.(block.AtomicWriter)
 	if !ok {
@@ -167,7 +165,7 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 // Flush flushes the inner store.
 func (d *Device) Flush(ctx context.Context) error { return d.inner.Flush(ctx) }
 
-// Unmap unmaps in the inner store.
+// Unmap deallocates a range of the inner store.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error { return d.inner.Unmap(ctx, off, n) }
 
 // WriteZeroes writes zeroes, which are not encrypted.
@@ -175,16 +173,16 @@ func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	return d.inner.WriteZeroes(ctx, off, n, fl)
 }
 
-// Extents are the inner store's.
+// Extents returns the inner store's extents.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	return d.inner.Extents(ctx, off, n)
 }
 
-// CanCryptoErase is true.
+// CanCryptoErase returns true unless the store is read-only.
 func (d *Device) CanCryptoErase() bool { return !d.inner.Info().Caps.ReadOnly }
 
-// CryptoErase destroys the key and takes a new one, after every call in flight
-// has ended. An error leaves the former key in use.
+// CryptoErase waits for all calls in flight and replaces the key with a new one. After an error,
+// the previous key stays in use.
 func (d *Device) CryptoErase(context.Context) error {
 	key, err := NewKey()
 	if err != nil {

@@ -12,20 +12,19 @@ import (
 	"sync"
 )
 
-// Files keeps a key in a file of two slots, mode 0600. A new key goes to the slot
-// that is not in use, durably; then the other is overwritten with zeroes in
-// place, durably. At every moment there is one key or, for an instant, two, of
-// which Load takes the newer and destroys the other.
+// Files stores a key in a file with two slots and mode 0600. A new key is written durably to the
+// unused slot, and then the other slot is durably overwritten with zeroes in place. The file always
+// holds one key, or briefly two. In that case Load returns the newer key and destroys the other.
 //
-// Overwriting in place destroys a key as well as the file system and the disk
-// let it: on copy-on-write file systems, snapshots and flash a copy may stay.
-// Where that matters the key must live elsewhere.
+// Overwriting in place destroys a key only as far as the filesystem and the disk allow. A copy may
+// remain on copy-on-write filesystems, in snapshots and on flash. If that matters, the key must be
+// stored elsewhere.
 type Files struct {
 	path string
 	mu   sync.Mutex
 }
 
-// A slot, at 0 and at 4096. Frozen: format 1.
+// Layout of the slots at offsets 0 and 4096. This is format 1, which must not change.
 //
 //	byte 0  magic "BHKEY\x00\x00\x01"   8  sequence number(8)   16  key(64)   80  crc32c of bytes 0 to 80
 const (
@@ -38,13 +37,13 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// ErrNoKey tells that a key file holds no key.
+// ErrNoKey means that a key file contains no valid key.
 var ErrNoKey = errors.New("no key in the key file: what was written under it is lost")
 
-// KeyFile returns the keys at path.
+// KeyFile returns the key store for the file at path.
 func KeyFile(path string) *Files { return &Files{path: path} }
 
-// Create makes the file with a random key. An existing path is fs.ErrExist.
+// Create creates the file with a random key. It returns fs.ErrExist if the path exists.
 func (f *Files) Create() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +97,7 @@ func put(h *os.File, slot int, seq uint64, key []byte) error {
 type slot struct {
 	seq uint64 // 0 = none
 	key []byte
-	raw bool // has bytes that are no key: a torn write, or one
+	raw bool // the slot is not all zeroes; it holds a key or a torn write
 }
 
 func slots(h *os.File) (out [2]slot, err error) {
@@ -137,7 +136,7 @@ func (f *Files) open() (*os.File, error) {
 	return h, err
 }
 
-// Load implements Keys. It ends an erase that was cut short.
+// Load implements Keys. It completes an interrupted erase.
 func (f *Files) Load() (key []byte, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -180,7 +179,7 @@ func (f *Files) Replace(key []byte) (err error) {
 		return fmt.Errorf("%s: %w", f.path, err)
 	}
 	if err := put(h, 1-i, ss[i].seq+1, key); err != nil {
-		// Which key the next start finds must be the one in use.
+		// Wipe the slot, so that the next start loads the key that is still in use.
 		return errors.Join(fmt.Errorf("write the new key: %w", err), put(h, 1-i, 0, nil))
 	}
 	if err := put(h, i, 0, nil); err != nil {
