@@ -1,10 +1,8 @@
-// Package bytewise lets programs read and write a block.Device at any offset and length, as they do
-// with a file. A part of a block is written by reading the block, changing it and writing it back;
-// nobody else writes blocks meanwhile.
+// Package bytewise provides file-like access to a block.Device at any offset and length. A partial
+// block is written by read-modify-write, during which all other writes are blocked.
 //
-// Whoever offers one device in several ways gives all of them the same Device of this package.
-//
-// Storage row: it imports block only.
+// If a device is offered through several interfaces, all of them must share one Device from this
+// package.
 package bytewise
 
 import (
@@ -15,28 +13,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Device is a block.Device without ErrMisaligned. Its Info is that of the device below.
+// Device is a block.Device that never returns ErrMisaligned. Its Info is that of the underlying
+// device.
 type Device struct {
 	block.Device
 
-	// parts is held for reading by who writes whole blocks, and for writing by who writes a part of one:
-	// between its read and its write an acknowledged write of somebody else would be undone.
+	// parts is read-locked for writes of whole blocks and write-locked for partial writes.
+	// Otherwise a read-modify-write could undo another write that was acknowledged between its read
+	// and its write.
 	parts sync.RWMutex
 }
 
-// New gives a device for any offset and length on top of d.
+// New returns a device on top of d that accepts any offset and length.
 func New(d block.Device) *Device { return &Device{Device: d} }
 
 // Inner implements block.Wrapper.
 func (d *Device) Inner() block.Device { return d.Device }
 
-// around is the least range of whole blocks that holds [off, off+n).
+// around returns the smallest range of whole blocks that contains [off, off+n).
 func around(i block.Info, off, n int64) (from, to int64) {
 	bs := int64(i.BlockSize)
 	return off / bs * bs, (off + n + bs - 1) / bs * bs
 }
 
-// check refuses what lies outside of the device, and tells whether [off, off+n) is whole blocks.
+// check rejects a range outside the device, and reports whether [off, off+n) is block-aligned.
 func check(i block.Info, off, n int64) (whole bool, err error) {
 	if off < 0 || n < 0 || off > i.Size || n > i.Size-off {
 		return false, fmt.Errorf("%w: [%d,+%d) of %d", block.ErrOutOfRange, off, n, i.Size)
@@ -45,7 +45,7 @@ func check(i block.Info, off, n int64) (whole bool, err error) {
 	return off%bs == 0 && n%bs == 0, nil
 }
 
-// ReadAt fills p from off.
+// ReadAt fills p with the data at off.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	i, n := d.Info(), int64(len(p))
 	whole, err := check(i, off, n)
@@ -106,7 +106,7 @@ func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 		return err
 	}
 	if !whole {
-		// The parts of blocks at both ends are written as data, and what is left is whole.
+		// Write the partial blocks at both ends as data. The remainder is block-aligned.
 		bs := int64(i.BlockSize)
 		head := min((bs-off%bs)%bs, n)
 		tail := (off + n) % bs
@@ -146,7 +146,7 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	return d.Device.Unmap(ctx, from, to-from)
 }
 
-// Extents describes [off, off+n). A block that lies in it with a part only is told like the whole.
+// Extents describes [off, off+n). A partial block is reported with the state of the whole block.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	i := d.Info()
 	if _, err := check(i, off, n); err != nil || n == 0 {
