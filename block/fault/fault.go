@@ -1,8 +1,6 @@
-// Package fault wraps a store with faults for tests: errors, delays, stalls,
-// wrong data (Device), and the loss of unflushed writes at a power cut
-// (PowerCut). It is no store for data that anyone wants to keep.
-//
-// Storage row: it imports block only.
+// Package fault wraps a backing store to inject faults in tests. Device injects errors, delays,
+// stalls and wrong data, and PowerCut simulates the loss of unflushed writes in a power failure. Do
+// not use it for data that must be kept.
 package fault
 
 import (
@@ -14,10 +12,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Op is a set of calls of a device.
+// Op is a set of device operations.
 type Op uint8
 
-// Calls.
+// Device operations.
 const (
 	Read Op = 1 << iota
 	Write
@@ -28,18 +26,18 @@ const (
 	Any = Read | Write | Flush | Unmap | Zeroes | Extents
 )
 
-// Rule is one fault. It matches calls in Ops whose range touches [Off, Off+Len);
-// Len 0 matches everywhere.
+// Rule describes one fault. It matches calls in Ops whose range overlaps [Off, Off+Len). If Len is
+// 0, it matches any range.
 type Rule struct {
 	Ops      Op
 	Off, Len int64
-	Skip     int             // so many matches pass unharmed first
-	Times    int             // then so many are hit; 0 = all
-	Err      error           // returned instead of the call
-	Delay    time.Duration   // slept before the call
-	Hold     <-chan struct{} // waited for before the call: a stalled disk
-	// Corrupt flips a bit in the first byte of data read, or of data on its way
-	// to the store: a lying disk.
+	Skip     int             // number of matches to let through first
+	Times    int             // number of matches to affect after that; 0 = all
+	Err      error           // returned instead of making the call
+	Delay    time.Duration   // delay before the call
+	Hold     <-chan struct{} // the call waits for it, to simulate a stalled disk
+	// Corrupt flips a bit in the first byte of the data that is read or written, to simulate silent
+	// corruption.
 	Corrupt bool
 
 	hits int
@@ -53,14 +51,14 @@ type Device struct {
 	hits  int
 }
 
-// New wraps d, which New's result closes.
+// New wraps d. Closing the result closes d.
 func New(d block.Device, rules ...Rule) *Device {
 	f := &Device{Device: d}
 	f.Set(rules...)
 	return f
 }
 
-// Set replaces the rules and their counts.
+// Set replaces the rules and resets their match counts.
 func (d *Device) Set(rules ...Rule) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,14 +68,14 @@ func (d *Device) Set(rules ...Rule) {
 	}
 }
 
-// Hits is the number of calls that a rule has hit since New.
+// Hits returns the number of calls that a rule has affected since New.
 func (d *Device) Hits() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.hits
 }
 
-// Inner is the store under the faults (block.Wrapper).
+// Inner returns the underlying store (block.Wrapper).
 func (d *Device) Inner() block.Device { return d.Device }
 
 func (d *Device) hit(op Op, off, n int64) (r Rule) {
@@ -99,12 +97,12 @@ func (d *Device) hit(op Op, off, n int64) (r Rule) {
 		time.Sleep(r.Delay)
 	}
 	if r.Hold != nil {
-		<-r.Hold // as a kernel would: ctx does not help
+		<-r.Hold // ignores ctx, as the kernel would
 	}
 	return r
 }
 
-// ReadAt with faults.
+// ReadAt reads from the store, subject to the rules.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	r := d.hit(Read, off, int64(len(p)))
 	if r.Err != nil {
@@ -117,7 +115,7 @@ func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// WriteAt with faults.
+// WriteAt writes to the store, subject to the rules.
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	r := d.hit(Write, off, int64(len(p)))
 	if r.Err != nil {
@@ -131,7 +129,7 @@ func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flag
 	return d.Device.WriteAt(ctx, p, off, fl)
 }
 
-// Flush with faults.
+// Flush flushes the store, subject to the rules.
 func (d *Device) Flush(ctx context.Context) error {
 	if r := d.hit(Flush, 0, d.Info().Size); r.Err != nil {
 		return r.Err
@@ -139,7 +137,7 @@ func (d *Device) Flush(ctx context.Context) error {
 	return d.Device.Flush(ctx)
 }
 
-// Unmap with faults.
+// Unmap deallocates a range, subject to the rules.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	if r := d.hit(Unmap, off, n); r.Err != nil {
 		return r.Err
@@ -147,7 +145,7 @@ func (d *Device) Unmap(ctx context.Context, off, n int64) error {
 	return d.Device.Unmap(ctx, off, n)
 }
 
-// WriteZeroes with faults.
+// WriteZeroes zeroes a range, subject to the rules.
 func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	if r := d.hit(Zeroes, off, n); r.Err != nil {
 		return r.Err
@@ -155,7 +153,7 @@ func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) 
 	return d.Device.WriteZeroes(ctx, off, n, fl)
 }
 
-// Extents with faults.
+// Extents returns the store's extents, subject to the rules.
 func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	if r := d.hit(Extents, off, n); r.Err != nil {
 		return nil, r.Err

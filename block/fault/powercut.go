@@ -9,10 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// PowerCut is a store with a volatile write cache: writes without FUA reach the
-// inner store only with Flush, or at Cut as far as the test says. Each block
-// keeps every version written since the last flush, because a disk may have
-// written any of them.
+// PowerCut is a store with a volatile write cache. Writes without FUA reach the inner store only on
+// Flush, or on Cut if the test selects them. Each block keeps every version written since the last
+// flush, because a disk may have written any of them.
 type PowerCut struct {
 	mu    sync.RWMutex
 	inner block.Device
@@ -28,10 +27,10 @@ func NewPowerCut(inner block.Device) *PowerCut {
 	return &PowerCut{inner: inner, cache: map[int64][]version{}}
 }
 
-// Inner is the store under the cache (block.Wrapper).
+// Inner returns the underlying store (block.Wrapper).
 func (d *PowerCut) Inner() block.Device { return d.inner }
 
-// Info is the inner store's with a write cache.
+// Info returns the inner store's Info with WriteCache set.
 func (d *PowerCut) Info() block.Info {
 	i := d.inner.Info()
 	i.Caps.WriteCache = true
@@ -72,17 +71,17 @@ func (d *PowerCut) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return nil
 }
 
-// WriteAt caches, or with FUA writes through.
+// WriteAt writes to the cache, or through to the inner store with FUA.
 func (d *PowerCut) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	return d.put(ctx, off, int64(len(p)), fl, func(o, bs int64) version { return bytes.Clone(p[o : o+bs]) })
 }
 
-// Unmap caches.
+// Unmap records the deallocation in the cache.
 func (d *PowerCut) Unmap(ctx context.Context, off, n int64) error {
 	return d.put(ctx, off, n, 0, func(int64, int64) version { return nil })
 }
 
-// WriteZeroes caches, or with FUA writes through.
+// WriteZeroes writes to the cache, or through to the inner store with FUA.
 func (d *PowerCut) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	return d.put(ctx, off, n, fl, func(_, bs int64) version {
 		if fl&block.MayUnmap != 0 {
@@ -105,7 +104,7 @@ func (d *PowerCut) put(ctx context.Context, off, n int64, fl block.Flags, at fun
 	for o := int64(0); o < n; o += bs {
 		k := (off + o) / bs
 		if fl&block.FUA != 0 {
-			// A durable write supersedes what was cached of its blocks.
+			// A durable write supersedes the cached versions of its blocks.
 			delete(d.cache, k)
 			if err := d.apply(ctx, k, at(o, bs), block.FUA); err != nil {
 				return err
@@ -145,7 +144,7 @@ func (d *PowerCut) flush(ctx context.Context) error {
 	return d.inner.Flush(ctx)
 }
 
-// Extents are those after a flush.
+// Extents returns the extents as they would be after a flush.
 func (d *PowerCut) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -174,9 +173,9 @@ func (d *PowerCut) Extents(ctx context.Context, off, n int64) ([]block.Extent, e
 	return out, nil
 }
 
-// Cut takes the power away. For each block with unflushed versions keep says
-// which one the disk had written: 0 none of them, i the i-th oldest of n. Every
-// later call is block.ErrClosed; the inner store is what the next start finds.
+// Cut simulates a power loss. For each block with n unflushed versions, keep returns which one
+// reached the disk: 0 for none, or i for the i-th oldest. All later calls return block.ErrClosed,
+// and the inner store holds what a restart would find.
 func (d *PowerCut) Cut(keep func(blk int64, n int) int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -188,7 +187,7 @@ func (d *PowerCut) Cut(keep func(blk int64, n int) int) error {
 	for k := range d.cache {
 		ks = append(ks, k)
 	}
-	slices.Sort(ks) // the same seed decides the same way
+	slices.Sort(ks) // deterministic order for a given seed
 	for _, k := range ks {
 		vs := d.cache[k]
 		if i := keep(k, len(vs)); i > 0 {
@@ -201,7 +200,7 @@ func (d *PowerCut) Cut(keep func(blk int64, n int) int) error {
 	return nil
 }
 
-// Close flushes and closes the inner store, also after a cut.
+// Close flushes the cache, unless Cut was called, and closes the inner store.
 func (d *PowerCut) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

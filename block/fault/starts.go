@@ -7,18 +7,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Starter is a store that starts reads and writes (block.ReadStarter), each of which a goroutine
-// does when it is pushed.
+// Starter adds asynchronous reads and writes (block.ReadStarter) to a store. Push runs each request
+// in its own goroutine.
 type Starter struct {
 	block.Device
 	mu sync.Mutex
 	fs []func()
 }
 
-// Starts makes d one.
+// Starts wraps d in a Starter.
 func Starts(d block.Device) *Starter { return &Starter{Device: d} }
 
-// Inner is the store (block.Wrapper).
+// Inner returns the underlying store (block.Wrapper).
 func (s *Starter) Inner() block.Device { return s.Device }
 
 // Starts implements block.Starter.
