@@ -1,8 +1,5 @@
-// Package mem is a sparse store in memory: nothing survives the process. It is
-// for tests, for scratch volumes, and the model that other stores are compared
-// with.
-//
-// Storage row: it imports block only.
+// Package mem is a sparse in-memory backing store, whose data is lost with the process. It is used
+// for tests, for scratch volumes, and as the reference model for other stores.
 package mem
 
 import (
@@ -38,14 +35,14 @@ func New(size int64, bs int) (*Mem, error) {
 	}, nil
 }
 
-// Info tells what the store is.
+// Info describes the store.
 func (m *Mem) Info() block.Info {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.info
 }
 
-// check is called with mu held.
+// check validates a call. The caller holds mu.
 func (m *Mem) check(ctx context.Context, off, n int64, write bool) error {
 	switch {
 	case ctx.Err() != nil:
@@ -68,7 +65,7 @@ func pieces(off, n int64, f func(c, at, n int64)) {
 	}
 }
 
-// ReadAt fills p from off.
+// ReadAt fills p with the data at off.
 func (m *Mem) ReadAt(ctx context.Context, p []byte, off int64) error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -151,7 +148,7 @@ func (m *Mem) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) err
 	return nil
 }
 
-// Extents tells what is mapped.
+// Extents returns the mapped and unmapped ranges.
 func (m *Mem) Extents(ctx context.Context, off, n int64) ([]block.Extent, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -181,7 +178,7 @@ func (m *Mem) Extents(ctx context.Context, off, n int64) ([]block.Extent, error)
 	return out, nil
 }
 
-// Resize changes the size; what lies behind a smaller end is dropped.
+// Resize changes the size. When the store shrinks, the data past the new end is discarded.
 func (m *Mem) Resize(size int64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
