@@ -1,5 +1,5 @@
-// Package blocktest is the conformance suite of block.Device. Every store runs
-// it: the contract is written once, in block/device.go, and checked once, here.
+// Package blocktest is the conformance suite for block.Device. Every backing store runs it, so the
+// contract is defined once, in block/device.go, and checked once, here.
 package blocktest
 
 import (
@@ -14,12 +14,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Store is what a package gives to the suite.
+// Store describes the backing store under test.
 type Store struct {
-	// New opens a fresh store that reads as zeroes, at least 256 KiB large. The
-	// suite closes it.
+	// New opens a fresh store of at least 256 KiB that reads as zeroes. The suite closes it.
 	New func(tb rapid.TB) block.Device
-	// Reopen, if not nil, opens again what d was before it was closed.
+	// Reopen, if not nil, reopens the store of d after d was closed.
 	Reopen func(tb rapid.TB, d block.Device) block.Device
 }
 
@@ -55,7 +54,7 @@ func (s Store) info(t *testing.T) {
 	}
 }
 
-// model compares random operations with an array of bytes.
+// model runs random operations and compares the results with a byte array.
 func (s Store) model(t *testing.T) {
 	ctx := context.Background()
 	rapid.Check(t, func(r *rapid.T) {
@@ -67,12 +66,12 @@ func (s Store) model(t *testing.T) {
 		}()
 		i := d.Info()
 		bs := int64(i.BlockSize)
-		// A window of 96 blocks keeps the operations on top of each other.
+		// A window of 96 blocks makes the operations overlap.
 		const window = 96
 		base := rapid.SampledFrom([]int64{0, 64<<10 - 16*bs, i.Size - window*bs}).Draw(r, "base")
 		base = base / bs * bs
 		want := make([]byte, window*bs)
-		known := make([]bool, window) // false: unmapped on a store that does not promise zeroes
+		known := make([]bool, window) // false if unmapped on a store that does not guarantee zeroes
 		for k := range known {
 			known[k] = true
 		}
@@ -148,8 +147,8 @@ func (s Store) model(t *testing.T) {
 	})
 }
 
-// covered checks the extents of from to to: one follows the other, and a block of an unmapped one
-// is empty.
+// covered checks that the extents cover [from, to) contiguously, and that every unmapped block is
+// empty.
 func covered(r *rapid.T, es []block.Extent, from, to, bs int64, empty func(at int64) bool) {
 	at := from
 	for _, e := range es {
@@ -204,7 +203,7 @@ func (s Store) ranges(t *testing.T) {
 	if err := d.ReadAt(ctx, last, i.Size-bs); err != nil || !bytes.Equal(last, make([]byte, bs)) {
 		t.Errorf("a refused write changed the last block: %v", err)
 	}
-	for _, off := range []int64{0, i.Size} { // an empty range is no error, also at the end
+	for _, off := range []int64{0, i.Size} { // an empty range is valid, even at the end
 		if err := errors.Join(d.ReadAt(ctx, nil, off), d.WriteAt(ctx, nil, off, block.FUA), d.Unmap(ctx, off, 0), d.WriteZeroes(ctx, off, 0, 0)); err != nil {
 			t.Errorf("empty range at %d: %v", off, err)
 		}
@@ -232,7 +231,7 @@ func (s Store) closes(t *testing.T) {
 		}
 	}
 
-	// Close with calls in flight: each either worked or is ErrClosed.
+	// If Close runs with calls in flight, each call either succeeds or returns ErrClosed.
 	d = s.New(t)
 	var wg sync.WaitGroup
 	started := make(chan struct{}, 8)
@@ -278,8 +277,8 @@ func (s Store) context(t *testing.T) {
 	}
 }
 
-// concurrent: writers on disjoint ranges, readers everywhere; a block is never
-// seen half written by its own writer.
+// concurrent runs writers on disjoint ranges while all of them query the extents of the whole area.
+// Each writer must read back exactly what it wrote.
 func (s Store) concurrent(t *testing.T) {
 	ctx := context.Background()
 	d := s.New(t)
@@ -323,7 +322,7 @@ func (s Store) concurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// memory: a caller's buffer may begin at any address.
+// memory checks that a caller's buffer may start at any address.
 func (s Store) memory(t *testing.T) {
 	ctx := context.Background()
 	d := s.New(t)

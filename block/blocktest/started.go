@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Started is d as who starts I/O sees it: every other read and write is started and pushed, if it
-// can be. d is a block.Starter.
+// Started wraps d so that every second read or write uses the asynchronous interface, if available.
+// d must be a block.Starter.
 func Started(d block.Device) block.Device { return &starting{Device: d, s: d.(block.Starter)} }
 
 type starting struct {
@@ -41,14 +41,14 @@ func (d *starting) WriteAt(ctx context.Context, p []byte, off int64, fl block.Fl
 	return e.Wait()
 }
 
-// End hears how something ended that was started (block.Ender).
+// End receives the result of an asynchronous request (block.Ender).
 type End struct {
 	err   error
 	ended int
 	told  chan struct{}
 }
 
-// NewEnd makes an End for one read or write.
+// NewEnd returns an End for one read or write.
 func NewEnd() *End { return &End{told: make(chan struct{}, 2)} }
 
 // Ended implements block.Ender.
@@ -57,7 +57,7 @@ func (e *End) Ended(err error, _ block.Boot) { e.err, e.ended = err, e.ended+1 }
 // Told implements block.Ender.
 func (e *End) Told() { e.told <- struct{}{} }
 
-// Wait returns how it ended.
+// Wait waits for the request and returns its result.
 func (e *End) Wait() error {
 	<-e.told
 	if e.ended != 1 {
