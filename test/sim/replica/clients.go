@@ -19,7 +19,7 @@ type op struct {
 	kind   core.Kind
 	fua    bool
 	part   bool    // it writes one sector of its block, so the store has to read the rest
-	others []*node // of a read: the other replicas that were in sync when the primary took it
+	others []*node // for a read: the other in-sync replicas when the primary accepted it
 	off    int64   // in blocks
 	n      int64
 	val    uint64
@@ -29,22 +29,22 @@ type op struct {
 	call   time.Duration
 	era    int
 	done   bool
-	then   func(error) // of a Verify, which no client waits for
+	then   func(error) // callback of a Verify, for which no client waits
 }
 
-// history is what clients saw, for each block a register. A loss of power of every
-// in-sync member ends an era: what was not flushed may be older again, and the next
-// era begins with what is there.
+// history records what the clients observed, modeling each block as a register. A power loss on
+// every in-sync replica ends an era. Unflushed blocks may then revert to older contents, and the
+// next era starts from whatever remains.
 type history struct {
 	c       *cluster
 	era     int
 	ops     []porcupine.Operation
 	next    uint64
 	blocks  []int64
-	writes  []*op                 // of this era, that may have happened
-	ends    map[*op]time.Duration // of acknowledged writes
+	writes  []*op                 // writes of this era that may have been applied
+	ends    map[*op]time.Duration // completion times of acknowledged writes
 	flushed time.Duration         // when the latest acknowledged flush began
-	busy    map[int]int           // operations of each client that have no end yet
+	busy    map[int]int           // outstanding operations, by client
 	acked   int
 	reads   int
 	lost    int
@@ -93,7 +93,7 @@ var model = porcupine.Model{
 	},
 }
 
-// client issues operations for ever, a few at a time.
+// client keeps issuing operations, a few at a time, until c.stop.
 func (c *cluster) client(i int) {
 	c.after(c.between(time.Millisecond, c.o.Think), func() {
 		if c.now < c.stop {
@@ -103,15 +103,15 @@ func (c *cluster) client(i int) {
 	})
 }
 
-// wish is what an operation shall be; zero fields leave it to chance.
+// wish constrains an operation. Zero fields are chosen at random.
 type wish struct {
 	kind     core.Kind
-	off, end int64 // bytes in which it lies
+	off, end int64 // byte range that must contain it
 	fua      bool
 	part     bool
 }
 
-// issue sends an operation to p, or to any member that takes itself for the primary.
+// issue sends an operation to p or, if p is nil, to any replica that considers itself the primary.
 func (c *cluster) issue(i int, p *proc, w wish) {
 	h := &c.hist
 	var serving []*proc
@@ -145,7 +145,7 @@ func (c *cluster) issue(i int, p *proc, w wish) {
 		o.n = 2
 	}
 	if end := (o.off + o.n) * block; end > c.size() && end > p.n.part.durable.Config.Size {
-		return // the device is not that long yet
+		return // the device has not grown that far yet
 	}
 	x := c.r.IntN(20)
 	switch w.kind {
@@ -175,7 +175,7 @@ func (c *cluster) issue(i int, p *proc, w wish) {
 	c.submit(o, p)
 }
 
-// submit brings an operation to a process.
+// submit delivers an operation to a process.
 func (c *cluster) submit(o *op, p *proc) {
 	h, i := &c.hist, o.client
 	c.after(c.between(10*time.Microsecond, 300*time.Microsecond), func() {
@@ -190,7 +190,8 @@ func (c *cluster) submit(o *op, p *proc) {
 		}
 		h.busy[i]++
 		p.ops[o.id] = o
-		// Who waits for a held write would never find out what the next primary says.
+		// Time out, because a client that waits for a held write would never reach the next
+		// primary.
 		if o.then == nil {
 			c.after(time.Second, func() { h.unknown(o) })
 		}
@@ -216,7 +217,7 @@ func (c *cluster) submit(o *op, p *proc) {
 	})
 }
 
-// status is what the target would send for an answer.
+// status handles an Answer as the target would when it sends the command's status.
 func (p *proc) status(a core.Answer) {
 	o, c := p.ops[a.ID], p.n.c
 	if o == nil {
@@ -240,7 +241,8 @@ func (p *proc) status(a core.Answer) {
 	c.hist.ok(o, p)
 }
 
-// unknown: the client has no status. A write may have happened, or may yet.
+// unknown records that the client received no status. A write may have been applied, or may still
+// be.
 func (h *history) unknown(o *op) {
 	if o.done {
 		return
@@ -268,7 +270,7 @@ func (h *history) add(o *op, end time.Duration, read func(i int64) uint64) {
 	}
 }
 
-// ok: the client has its status.
+// ok records that the client received a good status, and checks the invariants.
 func (h *history) ok(o *op, p *proc) {
 	c := h.c
 	if o.done {
@@ -277,7 +279,7 @@ func (h *history) ok(o *op, p *proc) {
 	o.done = true
 	h.busy[o.client]--
 	if o.era != h.era {
-		return // nobody is left who could be told
+		return // the client's session belongs to an earlier era
 	}
 	var serving []string
 	for _, n := range c.nodes {
@@ -291,7 +293,7 @@ func (h *history) ok(o *op, p *proc) {
 		for i := range o.n {
 			if v := decode(o.data, i); c.rot(v) {
 				c.hold("damage is no data", !c.o.Sums, "%s answers a read of block %d with what came from damage", p.inc, o.off+i)
-				return // nobody could tell
+				return // undetectable without checksums
 			}
 		}
 		h.reads++
@@ -319,8 +321,8 @@ func (h *history) ok(o *op, p *proc) {
 	}
 }
 
-// begins looks at what a member has that begins to serve: of each block the latest
-// acknowledged write, or one that may have come after it.
+// begins checks a replica that starts serving. Each block must hold the latest acknowledged write,
+// or a write that may have come after it.
 func (h *history) begins(p *proc) {
 	latest, last := map[int64]time.Duration{}, map[int64]uint64{}
 	for w, end := range h.ends {
@@ -346,8 +348,8 @@ func (h *history) begins(p *proc) {
 	}
 }
 
-// powerLost begins an era: every in-sync member lost power, p has the best copy. What was
-// flushed must be there.
+// powerLost starts a new era after every in-sync replica has lost power. p has the best replica,
+// and all flushed writes must be present.
 func (h *history) powerLost(p *proc) {
 	c := h.c
 	c.say("a new era begins with the copy of %s", p.n.name)
@@ -372,7 +374,8 @@ func (h *history) powerLost(p *proc) {
 		c.hold("flushed outlives power", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
 	}
 	h.era++
-	// After a failed flush the process goes on, and the writes that it has begun may still land.
+	// After a failed flush the process continues, so the writes that it has started may still be
+	// applied.
 	h.writes, h.flushed = slices.DeleteFunc(h.writes, func(w *op) bool { return p.ops[w.id] == nil }), 0
 	for i, w := range h.writes {
 		late := *w
@@ -402,8 +405,8 @@ func valOf(o *op) uint64 {
 	return o.val
 }
 
-// relevant leaves out the writes without an answer that nobody read: they may as well
-// have happened after everything else. Each that stays doubles the checker's work.
+// relevant returns the history without the unanswered writes that no read observed. Those could
+// just as well have happened after everything else, and each one would double the checker's work.
 func (h *history) relevant() []porcupine.Operation {
 	read := map[uint64]bool{}
 	for _, o := range h.ops {
@@ -417,7 +420,7 @@ func (h *history) relevant() []porcupine.Operation {
 	})
 }
 
-// explain tells about the blocks whose history has no order.
+// explain logs the history of each block that is not linearizable.
 func (c *cluster) explain() {
 	for _, part := range model.Partition(c.hist.relevant()) {
 		if porcupine.CheckOperations(model, part) {

@@ -12,22 +12,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// cluster is the machines, the log and the clients.
+// cluster holds the simulated nodes, Raft log and clients.
 type cluster struct {
 	world
 	o     Options
 	nodes []*node
-	cut   map[[2]int]bool // links that carry nothing, by direction
-	slow  time.Duration   // added to each message at most
+	cut   map[[2]int]bool // links that are down, by direction
+	slow  time.Duration   // maximum extra delay per message
 	log   register
 	hist  history
-	stop  time.Duration // clients issue nothing after it
+	stop  time.Duration // clients issue no operations after this time
 
-	rotten uint64          // contents that came from damage so far
-	taken  map[uint64]bool // of them, those that nobody could tell from data any more
+	rotten uint64          // number of corrupt values created so far
+	taken  map[uint64]bool // corrupt values that can no longer be distinguished from data
 }
 
-// node is a machine.
+// node is a simulated machine.
 type node struct {
 	c      *cluster
 	i      int
@@ -35,31 +35,31 @@ type node struct {
 	clock  clock
 	boots  int
 	on     bool
-	raft   bool // its control reaches the log
+	raft   bool // its control process can reach the Raft log
 	disk   *disk
 	part   part
 	flight []*io
-	slow   time.Duration // of its disk
+	slow   time.Duration // maximum extra disk latency
 	proc   *proc
 	procs  int
-	seen   uint64 // index of the log that its worker was told
-	erased bool   // its copy was removed, and it has not got a new one
+	seen   uint64 // last Raft index delivered to its worker
+	erased bool   // its replica was removed and has not been replaced yet
 
 	lostPower time.Duration
 	unread    time.Duration           // when its disk last failed a read
 	marked    bool                    // its process died during a sync, or after one had failed
-	forgot    map[int64]time.Duration // when a flush that failed took the content of a block
-	image     *image                  // of an earlier moment
-	back      bool                    // it was put back to one, and has not been in sync since
-	lacks     bool                    // it lost something by a flush, and has not come into sync since
-	joins     bool                    // its disk let no extents leave the activity log once
-	failed    bool                    // its disk did, since its process was started
+	forgot    map[int64]time.Duration // when a failed flush lost a block's contents
+	image     *image                  // snapshot from an earlier time
+	back      bool                    // was rolled back to a snapshot and has not been in sync since
+	lacks     bool                    // lost data in a failed flush and has not been resynced since
+	joins     bool                    // a disk fault may have prevented evictions from the activity log
+	failed    bool                    // its disk has failed since its process started
 }
 
-// io is something under way in the kernel.
+// io is an I/O request in flight in the kernel.
 type io struct {
-	land func() // makes all of it happen
-	tear func() // makes any part of it happen
+	land func() // applies all of it
+	tear func() // applies an arbitrary part of it
 	gone bool
 	sync bool // it is a flush, or a write with FUA
 }
@@ -71,14 +71,14 @@ type proc struct {
 	m        *core.Member
 	dead     bool
 	stopped  bool
-	backlog  [][]func() // by where it comes from, each in its order
+	backlog  [][]func() // pending events by source, each in order
 	from     []any
 	persists []core.Action
 	wake     uint64
 	conns    map[int]*conn
 	ops      map[uint64]*op
-	served   time.Duration // since when it does, the last time
-	lossy    error         // of a flush: its store takes no write and no flush any more
+	served   time.Duration // when it last started serving
+	lossy    error         // flush error; the store rejects all further writes and flushes
 }
 
 func (c *cluster) find(name string) *node {
@@ -90,7 +90,7 @@ func (c *cluster) find(name string) *node {
 	return nil
 }
 
-// start runs a worker process on a machine.
+// start starts a worker process on the node.
 func (n *node) start() {
 	if !n.on || n.proc != nil || n.erased {
 		return
@@ -120,8 +120,8 @@ func (n *node) start() {
 	}
 }
 
-// kill ends the worker process. What it had given to the kernel happens, in part, before
-// its successor opens the store.
+// kill kills the worker process. Its I/O in flight is partly applied before its successor opens the
+// store.
 func (n *node) kill() {
 	p := n.proc
 	if p == nil {
@@ -139,7 +139,7 @@ func (n *node) kill() {
 	}
 	n.flight, n.marked = nil, syncing || p.lossy != nil
 	if n.disk.late != nil && (p.lossy != nil || syncing && c.chance(0.5)) {
-		c.forgets(n) // the kernel has reported the failure, to a process that is gone
+		c.forgets(n) // the kernel has reported the failure to the dead process
 	}
 	n.disk.adopt()
 	if len(p.persists) > 0 {
@@ -157,7 +157,7 @@ func (n *node) kill() {
 	}
 }
 
-// powerOff takes the machine's power: what was never flushed may be gone.
+// powerOff cuts the node's power. Unflushed writes may be lost.
 func (n *node) powerOff() {
 	n.c.say("%s loses power", n.name)
 	n.kill()
@@ -175,8 +175,8 @@ func (n *node) powerOn() {
 	}
 }
 
-// handle lets the process take an event, now or when it runs again. What comes from one
-// place (a stream, the log, the kernel, a client) stays in order.
+// handle delivers an event to the process, now or when it resumes. Events from the same source (a
+// stream, the Raft log, the kernel, the clients) stay in order.
 func (p *proc) handle(from any, f func()) {
 	switch {
 	case p.dead:
@@ -193,8 +193,8 @@ func (p *proc) handle(from any, f func()) {
 	}
 }
 
-// cont lets the process run again: it finds all that came meanwhile at once, and reads
-// its sockets in any order.
+// cont resumes the process. All events that arrived in the meantime are pending at once, and it
+// reads its sources in random order.
 func (p *proc) cont() {
 	p.stopped = false
 	p.catchUp()
@@ -219,7 +219,7 @@ func (p *proc) catchUp() {
 
 func (p *proc) now() env.Boot { return p.n.clock.now() }
 
-// pump does what the member wants.
+// pump carries out the work that the replica has ready.
 func (p *proc) pump() {
 	c := p.n.c
 	r := p.m.Ready()
@@ -238,7 +238,7 @@ func (p *proc) pump() {
 			c.hist.begins(p)
 		}
 	}
-	// Statuses go out before anything else happens.
+	// Statuses are sent before anything else happens.
 	for _, a := range r.Answers {
 		p.status(a)
 	}
@@ -278,10 +278,10 @@ func (p *proc) pump() {
 var (
 	errDisk   = errors.New("input/output error")
 	errMedium = fmt.Errorf("%w: damaged", core.ErrMedium)
-	errLink   = errors.New("link has been severed") // core has no name for it
+	errLink   = errors.New("link has been severed") // matches none of core's errors
 )
 
-// act gives an Action to the kernel.
+// act submits an Action to the simulated kernel.
 func (p *proc) act(a core.Action) {
 	n, c := p.n, p.n.c
 	if a.Persist != nil {
@@ -428,13 +428,13 @@ func (p *proc) persist() {
 	})
 }
 
-// conn is a stream between two processes. What is sent arrives in order, or the stream
-// ends; a link that is cut holds it back.
+// conn is a stream between two processes. Messages arrive in order unless the stream closes. A link
+// that is down delays them.
 type conn struct {
 	born  time.Duration
 	ends  [2]*proc
 	up    [2]bool
-	last  [2]time.Duration // the latest arrival, by who sends
+	last  [2]time.Duration // latest arrival time, by sender
 	stuck [2][]core.Message
 }
 
@@ -445,7 +445,7 @@ func (k *conn) side(p *proc) int {
 	return 1
 }
 
-// dial connects two machines' workers, now or as soon as it can be done.
+// dial connects the workers of two nodes as soon as possible.
 func (c *cluster) dial(a, b *node) {
 	if a == b {
 		return
@@ -456,7 +456,7 @@ func (c *cluster) dial(a, b *node) {
 	c.after(c.between(time.Millisecond, 100*time.Millisecond), func() {
 		p, q := a.proc, b.proc
 		if p == nil || q == nil || p.conns[b.i] != nil || q.conns[a.i] != nil {
-			return // whoever starts next or ends the old stream dials again
+			return // the next process start or stream close dials again
 		}
 		if p.stopped || q.stopped || c.cut[[2]int{a.i, b.i}] || c.cut[[2]int{b.i, a.i}] {
 			c.dial(a, b)
@@ -470,7 +470,7 @@ func (c *cluster) dial(a, b *node) {
 	})
 }
 
-// watch ends a stream over a link that has been cut for long.
+// watch closes a stream whose link has been down for too long.
 func (c *cluster) watch(k *conn) {
 	since := time.Duration(-1)
 	patience := c.between(300*time.Millisecond, 5*time.Second)
@@ -519,14 +519,14 @@ func (k *conn) send(p *proc, m core.Message) {
 	k.carry(i, m)
 }
 
-// blocked: the link carries nothing, or the machine at its end does not even answer
-// the network. TCP tries again, later and later.
+// blocked reports whether the link is down or the receiving node is paused. TCP keeps
+// retransmitting in the meantime.
 func (k *conn) blocked(i int) bool {
 	from, to := k.ends[i].n, k.ends[1-i].n
 	return from.c.cut[[2]int{from.i, to.i}] || to.clock.held
 }
 
-// unstick sends what a cut link held back, once it is whole.
+// unstick delivers the delayed messages once the link is up again.
 func (k *conn) unstick(i int) {
 	c := k.ends[i].n.c
 	c.after(c.between(time.Millisecond, 200*time.Millisecond), func() {
@@ -561,7 +561,8 @@ func (k *conn) carry(i int, m core.Message) {
 	})
 }
 
-// close ends the own side at once; the other reads what is on the way, or not, then the end.
+// close closes p's side immediately. The other side may or may not receive the messages in flight
+// before it sees the close.
 func (k *conn) close(p *proc) {
 	i := k.side(p)
 	if !k.up[i] {
@@ -576,13 +577,13 @@ func (k *conn) close(p *proc) {
 	if !c.cut[[2]int{p.n.i, k.ends[1-i].n.i}] {
 		on := max(0, k.last[i]-c.now) + c.between(0, 3*time.Millisecond)
 		if c.chance(0.5) {
-			on = 0 // a reset: what was on the way is lost
+			on = 0 // a reset, which loses the messages in flight
 		}
 		c.after(on, func() { k.end(1 - i) })
 	}
 }
 
-// end tells one side that the stream is over.
+// end notifies one side that the stream has closed.
 func (k *conn) end(i int) {
 	q := k.ends[i]
 	q.handle(k.ends[1-i].n, func() {

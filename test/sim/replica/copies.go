@@ -6,8 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// logical is what a block holds for who reads it: what the primary has, or if that is
-// damaged what another in-sync copy has.
+// logical returns what a read of a block would return: the primary's data or, if that is damaged,
+// the data of another in-sync replica.
 func (c *cluster) logical(b int64) uint64 {
 	r := &c.log.rec
 	p := c.find(r.Primary)
@@ -20,8 +20,8 @@ func (c *cluster) logical(b int64) uint64 {
 	return p.disk.now[b]
 }
 
-// standing are the machines whose copies the primary takes for equal: in the record's
-// in-sync set, and not lost by the primary since they came into it.
+// standing returns the nodes whose replicas the primary considers equal. They are in the record's
+// in-sync set, and the primary has not dropped them since they joined it.
 func (c *cluster) standing(p *proc) []*node {
 	out := []*node{p.n}
 	for _, name := range c.log.rec.ISR {
@@ -34,8 +34,7 @@ func (c *cluster) standing(p *proc) []*node {
 	return out
 }
 
-// compare looks at all copies that say in sync, at every block that nobody writes to at
-// this moment.
+// compare checks that all in-sync replicas are equal in every block that is not being written.
 func (c *cluster) compare() {
 	r := &c.log.rec
 	p := c.find(r.Primary).proc
@@ -64,7 +63,7 @@ func (c *cluster) compare() {
 	}
 }
 
-// look compares the copies again and again.
+// look compares the replicas periodically.
 func (c *cluster) look() {
 	c.after(c.between(50*time.Millisecond, 500*time.Millisecond), func() {
 		c.compare()
@@ -72,7 +71,7 @@ func (c *cluster) look() {
 	})
 }
 
-// durable looks at the caches when something is answered that promises to outlive power.
+// durable checks the disk caches when a flush or a FUA write is acknowledged.
 func (c *cluster) durable(p *proc, o *op, blocks []int64) {
 	r := &c.log.rec
 	if r.Primary != p.n.name || r.Incarnation != p.inc {
@@ -92,7 +91,8 @@ func (c *cluster) durable(p *proc, o *op, blocks []int64) {
 
 var kinds = map[core.Kind]string{core.Write: "a write with FUA", core.Flush: "a flush"}
 
-// answered: some time after the last fault nothing hangs that was asked for before it.
+// answered checks that no operation issued before since is still outstanding. It runs some time
+// after the last fault.
 func (c *cluster) answered(since time.Duration) {
 	for _, n := range c.nodes {
 		if n.proc == nil {

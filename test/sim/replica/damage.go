@@ -8,17 +8,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// What disks do to what they hold: blocks change by themselves, ranges cannot be read or
-// written any more, and a whole machine is put back to an earlier moment.
+// This file simulates disk faults: silent corruption of blocks, ranges that can no longer be read
+// or written, and the rollback of a whole node to an earlier time.
 
-// dying is what a disk no longer does.
+// dying describes the operations that a disk fails.
 type dying struct {
-	off, end               int64 // bytes in which reads and writes fail
+	off, end               int64 // byte range in which reads and writes fail
 	reads, writes, flushes bool
-	first                  func() // is called at the first failure; nil: nobody wants to know
+	first                  func() // if not nil, called at the first failure
 }
 
-// fails tells whether a disk refuses an operation.
+// fails reports whether the disk fails an operation.
 func (d *disk) fails(k core.Kind, off, n int64) bool {
 	if k == core.Read && d.sums {
 		for b := range d.was {
@@ -57,7 +57,7 @@ func (n *node) readError(off, length int64) (err error) {
 	return err
 }
 
-// flakes lets the next few reads of a disk fail with an error that core has no name for.
+// flakes makes the next few reads of a disk fail with an error that is unknown to core.
 func (c *cluster) flakes(n *node) {
 	n.disk.flaky, n.joins = 1+c.r.IntN(6), true
 	c.say("the next %d reads of %s fail", n.disk.flaky, n.name)
@@ -83,7 +83,7 @@ func (c *cluster) readFailed(p *proc, o *op, err error) {
 	}
 }
 
-// recover lets a disk read after all what was damaged.
+// recover restores the original contents of all damaged blocks.
 func (d *disk) recover() {
 	for b, v := range d.was {
 		d.now[b] = v
@@ -91,11 +91,12 @@ func (d *disk) recover() {
 	clear(d.was)
 }
 
-// rot tells whether a content came from damage.
+// rot reports whether a value is the result of corruption.
 func (c *cluster) rot(v uint64) bool { return v>>63 == 1 && !c.taken[v] }
 
-// take makes data of damage that every in-sync copy holds: nobody is left who could tell.
-// No disk reads after all what was there before, or it would differ from the others.
+// take accepts a corrupt value as data when every in-sync replica holds it, because the corruption
+// is then undetectable. No disk may recover the original value afterwards, or it would differ from
+// the others.
 func (c *cluster) take(b int64, v uint64) {
 	c.taken[v] = true
 	for _, n := range c.nodes {
@@ -105,7 +106,7 @@ func (c *cluster) take(b int64, v uint64) {
 	}
 }
 
-// rots changes blocks on a machine's disk, of which other copies are good.
+// rots corrupts a few blocks on a node's disk that are intact on the other replicas.
 func (c *cluster) rots(n *node) {
 	r := &c.log.rec
 	if !r.InSync(n.name) || len(r.ISR) < 2 {
@@ -125,7 +126,7 @@ next:
 		c.say("block %d rots on %s", b, n.name)
 		c.rotten++
 		n.disk.was[b] = n.disk.now[b]
-		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // also its sum is another
+		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // its checksum differs too
 		if p := n.proc; p != nil && p.m.State().Role == core.Serving && c.o.Sums && c.chance(0.5) {
 			c.issue(extra, p, wish{kind: core.Read, off: b * block, end: (b + 1) * block})
 		} else if p := c.find(r.Primary).proc; p != nil && p.m.State().Role == core.Serving && c.chance(0.5) {
@@ -136,8 +137,8 @@ next:
 	}
 }
 
-// dies lets a part of a disk fail for a while. Whoever has given its copy up stays so
-// until its process is started anew.
+// dies makes part of a disk fail for a while. A replica that has marked itself as failed stays so
+// until its process is restarted.
 func (c *cluster) dies(n *node, for_ time.Duration) {
 	if n.disk.dying != nil {
 		return
@@ -150,7 +151,7 @@ func (c *cluster) dies(n *node, for_ time.Duration) {
 	d := n.disk
 	if p := n.proc; p != nil && p.m.State().Role == core.Serving {
 		for i := range 8 {
-			c.issue(extra+i, p, wish{kind: core.Read, off: y.off, end: y.end}) // what notices it together
+			c.issue(extra+i, p, wish{kind: core.Read, off: y.off, end: y.end}) // several reads hit the fault at once
 		}
 	}
 	c.after(for_, func() {
@@ -162,7 +163,7 @@ func (c *cluster) dies(n *node, for_ time.Duration) {
 	})
 }
 
-// extra is the first of the clients that come at a bad moment.
+// extra is the first ID of the clients that issue operations at critical moments.
 const extra = 10
 
 // floods writes to every extent of the volume at once.
@@ -173,16 +174,16 @@ func (c *cluster) floods(p *proc) {
 	}
 }
 
-// flood is the first of the clients that do it, one an extent.
+// flood is the first ID of the clients used by floods, one per extent.
 const flood = 1000
 
-// image is a machine's disks as they were.
+// image is a snapshot of a node's disks.
 type image struct {
 	disk *disk
 	part part
 }
 
-// keep takes an image of a machine that runs.
+// keep takes a snapshot of a running node.
 func (n *node) keep() {
 	if !n.erased {
 		n.c.say("an image is taken of %s", n.name)
@@ -190,9 +191,10 @@ func (n *node) keep() {
 	}
 }
 
-// goesBack puts a machine back to its image, while another copy is good that never was. It
-// has to stay in sync: when the last copy goes back, nobody has what was written since. A
-// change of the record that is on its way may make this copy the last one.
+// goesBack rolls a node back to its snapshot, provided that another in-sync replica has not been
+// rolled back. That replica must stay in sync, because rolling back the last replica loses all
+// later writes. Changes of the record that are in flight are checked too, because they may make
+// this replica the last one.
 func (c *cluster) goesBack(n *node, for_ time.Duration) {
 	other := func(r *core.Config) bool {
 		return slices.ContainsFunc(r.ISR, func(m string) bool { return m != n.name && !c.find(m).back })
@@ -200,8 +202,8 @@ func (c *cluster) goesBack(n *node, for_ time.Duration) {
 	if n.image == nil || n.erased || !n.on || !other(&c.log.rec) || !c.log.coming(other) {
 		return
 	}
-	// If all members ended before the record got the age of a replica that had just rejoined, nothing
-	// can recognize an older state of it. DESIGN.md states this limit.
+	// If all replicas stopped before the record received the age of a replica that had just
+	// rejoined, a rollback of that replica is undetectable. DESIGN.md states this limit.
 	if p := c.find(c.log.rec.Primary).proc; c.log.rec.InSync(n.name) && c.log.ages[n.name] == 0 && (p == nil || p.m.State().Role != core.Serving) {
 		return
 	}
@@ -217,15 +219,15 @@ func (c *cluster) goesBack(n *node, for_ time.Duration) {
 	c.after(for_, n.powerOn)
 }
 
-// oldDisk puts some machine back to an image that is a few seconds old.
+// oldDisk rolls a random node back to a snapshot that is a few seconds old.
 func (c *cluster) oldDisk() {
 	n := c.nodes[c.r.IntN(len(c.nodes))]
 	c.after(c.between(0, 4*time.Second), n.keep)
 	c.after(c.between(5*time.Second, 9*time.Second), func() { c.goesBack(n, c.between(0, time.Second)) })
 }
 
-// startsAlone has no other copy there when one comes back that was put back, long enough for
-// it to go on without them.
+// startsAlone keeps all other replicas down when a rolled-back replica restarts, for long enough
+// that it could continue without them.
 func (c *cluster) startsAlone(n *node, for_ time.Duration) {
 	c.say("no other copy is there when %s comes back", n.name)
 	for _, m := range c.nodes {
@@ -236,8 +238,9 @@ func (c *cluster) startsAlone(n *node, for_ time.Duration) {
 	}
 }
 
-// breakOff ends a resync while it runs: the stream, or the process at one of its ends. And
-// where the only in-sync copy waits for another one to flush, it fails the next flush itself.
+// breakOff interrupts a running resync by closing the stream or killing the process at one end. If
+// the only in-sync replica is waiting for a joining replica to flush, breakOff may instead make the
+// in-sync replica fail its own next flush.
 func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 	n := k.ends[1-k.side(p)].n
 	if m.Type != core.MsgAsk || c.log.rec.InSync(n.name) || c.now >= c.o.Faults {
@@ -276,11 +279,11 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 	})
 }
 
-// verifier is the client that compares copies.
+// verifier is the ID of the client that verifies the replicas.
 const verifier = 99
 
-// verify compares the copies from a block on, as `clusteradm volume verify` does: in
-// ranges, and block by block where a range tells of damage.
+// verify compares the replicas starting at block from, as `clusteradm volume verify` does. It works
+// in ranges, and block by block where a range reports damage.
 func (c *cluster) verify(from int64) {
 	const unit = 64
 	i, _ := slices.BinarySearch(c.hist.blocks, from)
@@ -312,8 +315,8 @@ func (c *cluster) compared(p *proc, off, n int64, then func(error)) {
 	c.submit(&op{id: h.next, kind: core.Verify, client: verifier, call: c.now, era: h.era, lease: p.m.State().Lease, off: off, n: n, then: then}, p)
 }
 
-// mends notes that a damaged block is overwritten with what it held before. The power may
-// go right behind it.
+// mends may cut the node's power right after a damaged block has been overwritten with its original
+// contents.
 func (c *cluster) mends(n *node, b int64, v uint64) {
 	if was, bad := n.disk.was[b]; !bad || was != v || !c.o.Power || c.now >= c.o.Faults || !c.chance(0.5) {
 		return
@@ -326,7 +329,8 @@ func (c *cluster) mends(n *node, b int64, v uint64) {
 	})
 }
 
-// spreads looks at a write to the store: comparing copies must not put damage over what is good.
+// spreads checks, for a write to the store, that a verification never overwrites good data with
+// corrupt data.
 func (c *cluster) spreads(p *proc, b int64, v uint64) {
 	if !c.rot(v) || c.rot(p.n.disk.now[b]) || !c.log.rec.InSync(p.n.name) {
 		return
@@ -342,7 +346,7 @@ func (c *cluster) spreads(p *proc, b int64, v uint64) {
 		}
 	}
 	if 2*has > len(c.log.rec.ISR) {
-		return // it came to most copies by a resync
+		return // a resync has already spread it to most replicas
 	}
 	compared := false
 	for _, o := range q.ops {

@@ -10,11 +10,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// Payloads are 8 bytes for each 4 KiB: the number of the write. The core does not look
-// at them.
+// block is the simulated block size. A payload has only 8 bytes per 4 KiB block, which hold the
+// number of the write. Core never inspects payloads.
 const block = core.SumSize
 
-// sector is the length of a partial write. It replaces the number of its block.
+// sector is the length of a partial write. Such a write replaces the value of its whole block.
 const sector = 512
 
 func encode(vals ...uint64) []byte {
@@ -27,26 +27,26 @@ func encode(vals ...uint64) []byte {
 
 func decode(b []byte, i int64) uint64 { return binary.LittleEndian.Uint64(b[8*i:]) }
 
-// disk is a store with a volatile cache: a loss of power leaves each block with any of
-// the contents that it had since the last flush.
+// disk is a store with a volatile cache. A power loss leaves each block with any of the contents
+// that it has had since the last flush.
 type disk struct {
 	now   map[int64]uint64
-	was   map[int64]uint64 // of the blocks that are damaged: what they held before
+	was   map[int64]uint64 // original contents of the damaged blocks
 	since map[int64][]past // what a block held since the last flush, oldest first
 	size  int64
-	sums  bool // it has checksums: what is damaged cannot be read
+	sums  bool // has checksums, so damaged blocks cannot be read
 	takes bool // see adopt
-	full  bool // what was never written has no place
+	full  bool // out of space, so writes to unallocated blocks fail
 	dying *dying
-	flaky int // so many more reads fail, each with an arbitrary error
+	flaky int // number of further reads that fail with an arbitrary error
 	late  *lateFlush
 }
 
-// past is a content that a block had.
+// past is an earlier value of a block.
 type past struct {
 	val    uint64
 	rotten bool
-	until  time.Duration // when the next one came
+	until  time.Duration // when it was overwritten
 }
 
 func newDisk(size int64, o *Options) *disk {
@@ -86,7 +86,7 @@ func (d *disk) holes(off, n int64) (out []core.Range) {
 	return out
 }
 
-// mark is what a flush that begins now will make durable.
+// mark returns the set of writes that a flush starting now will make durable.
 func (d *disk) mark() map[int64]int {
 	m := make(map[int64]int, len(d.since))
 	for b, s := range d.since {
@@ -105,13 +105,13 @@ func (d *disk) flushed(m map[int64]int) {
 	}
 }
 
-// loose tells whether something that came to a block before a time is not durable.
+// loose reports whether a write to block b before the given time is not yet durable.
 func (d *disk) loose(b int64, before time.Duration) bool {
 	s := d.since[b]
 	return len(s) > 0 && s[0].until < before
 }
 
-// powerLost leaves of each block what it held at some time since the last flush.
+// powerLost resets each block to a value that it held at some time since the last flush.
 func (d *disk) powerLost(r *rand.Rand) {
 	d.adopt()
 	for _, b := range slices.Sorted(maps.Keys(d.since)) {
@@ -122,8 +122,8 @@ func (d *disk) powerLost(r *rand.Rand) {
 	clear(d.since)
 }
 
-// adopt is what checksums make of a crash. They cannot tell an older content from damage:
-// in a region that was being written they are made anew from what is there, and damage
+// adopt simulates how checksums are recovered after a crash. They cannot distinguish old contents
+// from damage, so they are recomputed in every region that was being written, and damage there
 // counts as data from then on.
 func (d *disk) adopt() {
 	if !d.takes || len(d.was) == 0 {
@@ -145,8 +145,7 @@ func (d *disk) clone() *disk {
 	return &n
 }
 
-// part is the durable part of a member: what was written, and what a loss of power
-// would leave of it.
+// part is a replica's metadata, both as written and as it would survive a power loss.
 type part struct {
 	durable core.Durable
 	tail    []*core.Persist // written, not synced
@@ -164,7 +163,7 @@ func cloneDurable(d core.Durable) core.Durable {
 	return d
 }
 
-// read is what a process that opens the part finds.
+// read returns the metadata that a new process would find.
 func (p *part) read() core.Durable {
 	d := cloneDurable(p.durable)
 	for _, t := range p.tail {
@@ -181,8 +180,8 @@ func (p *part) write(t *core.Persist) {
 	}
 }
 
-// torn writes any part of t: what was under way when the process died. Bits of maps are
-// changed in place, in any order; the state is written behind them, as a whole or not at all.
+// torn applies an arbitrary part of t, the update in progress when the process died. Map bits are
+// changed in place, in any order. The state is written after them, atomically.
 func (p *part) torn(t *core.Persist, r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		h := *t
@@ -194,7 +193,7 @@ func (p *part) torn(t *core.Persist, r *rand.Rand) {
 	now := p.read()
 	some := func(ms []core.Mark) (out []core.Mark) {
 		for _, m := range ms {
-			// A map that the state does not name yet has no place.
+			// A map that the state does not list yet has no location in the file.
 			if i := slices.IndexFunc(now.Dirty, func(x core.Dirty) bool { return x.Peer == m.Peer }); i >= 0 && r.IntN(2) == 0 {
 				m.Since, m.Ranges = now.Dirty[i].Since, m.Ranges[:r.IntN(len(m.Ranges)+1)]
 				out = append(out, m)
@@ -203,13 +202,13 @@ func (p *part) torn(t *core.Persist, r *rand.Rand) {
 		return out
 	}
 	h.Mark = some(t.Mark)
-	if t.Ages == nil { // they are durable before any bit is cleared
+	if t.Ages == nil { // ages are durable before any bit is cleared
 		h.Clear = some(t.Clear)
 	}
 	p.tail = append(p.tail, h)
 }
 
-// powerLost keeps what was synced, and some of the rest in its order.
+// powerLost keeps the synced updates and a random prefix of the rest.
 func (p *part) powerLost(r *rand.Rand) {
 	n := r.IntN(len(p.tail) + 1)
 	p.tail = p.tail[:n]

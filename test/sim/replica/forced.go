@@ -7,11 +7,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// force makes a run one in which copies are given up.
+// force configures a run in which an operator abandons replicas.
 func (o *Options) force() { o.Forced, o.Power, o.Old, o.Nodes = true, true, false, max(o.Nodes, 3) }
 
-// forces: all machines lose power, one does not come back for long, and an operator does what status
-// says: that one is dead, and its copy is given up.
+// forces repeatedly cuts the power of all nodes and keeps one of them down. An operator then
+// follows the advice of the status command, declares that node dead, and abandons its replica.
 func (c *cluster) forces() {
 	c.after(c.between(time.Second, 4*time.Second), func() {
 		if c.now >= c.o.Faults-5*time.Second {
@@ -32,12 +32,12 @@ func (c *cluster) forces() {
 	})
 }
 
-// giveUp is what the leader does on the operator's word (node/admin): nothing, unless every in-sync
-// copy that runs waits.
+// giveUp simulates the leader's handling of the operator's command (node/admin). It does nothing
+// unless every running in-sync replica is suspended.
 func (c *cluster) giveUp(away *node) {
 	l := &c.log
 	if away.on || !l.rec.InSync(away.name) {
-		return // it is back, or nobody waits for it
+		return // it is back, or no replica waits for it
 	}
 	if l.alive[away.name] != "" {
 		l.alive[away.name] = ""

@@ -10,15 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A flush that fails late: it hangs while writes go on, terms end and processes die, and then
-// what it was to make durable is gone. The sync of a write with FUA is such a flush, too.
+// This file simulates flushes that fail late. Such a flush hangs while writes continue, terms end
+// and processes die, and then the data that it should have made durable is lost. The sync of a FUA
+// write can fail in the same way.
 
-// lateFlush is a failure that a disk has in store for whoever flushes it.
+// lateFlush is a pending failure that hits the next flush of a disk.
 type lateFlush struct {
 	err   error
-	until time.Duration // flushes hang so long
-	fua   bool          // so do writes with FUA; else they go past the cache
-	then  func()        // is called when the first flush fails; nil: nobody wants to know
+	until time.Duration // flushes hang until this time
+	fua   bool          // FUA writes hang too; otherwise they bypass the cache
+	then  func()        // if not nil, called when the first flush fails
 }
 
 var (
@@ -26,17 +27,17 @@ var (
 	errFullFlush = fmt.Errorf("%w: %w", core.ErrUnflushed, core.ErrNoSpace)
 )
 
-// delay makes a run one in which flushes fail late. No other fault takes a copy's word away
-// meanwhile: when no good one is left, nobody has what was acknowledged.
+// delay configures a run in which flushes fail late. It disables the other faults that invalidate a
+// replica, because acknowledged writes are lost when no good replica is left.
 func (o *Options) delay() {
 	o.Late, o.Dying, o.Old = true, false, false
 	if o.Seed%3 != 1 {
-		// Extents that leave the activity log have a flush of their own, which would tell of each failure.
+		// Avoid evictions from the activity log, whose own flushes would detect every failure.
 		o.Extents, o.Active, o.Slot = 3, 8, 1<<20
 	}
 }
 
-// lateFlushes lets a flush fail now and then, on one disk at a time.
+// lateFlushes occasionally makes a flush fail, on one disk at a time.
 func (c *cluster) lateFlushes() {
 	c.after(c.between(300*time.Millisecond, 2*time.Second), func() {
 		if c.now >= c.o.Faults-2*time.Second {
@@ -51,7 +52,7 @@ func (c *cluster) lateFlushes() {
 	})
 }
 
-// failsLate has a flush of the primary's store, or of another one, hang and fail.
+// failsLate makes a flush hang and then fail, on the primary or on another replica.
 func (c *cluster) failsLate(p *proc) {
 	n := p.n
 	if c.chance(0.3) {
@@ -62,7 +63,8 @@ func (c *cluster) failsLate(p *proc) {
 	}
 	hang, w := c.between(time.Second, 6*time.Second), wish{kind: core.Flush}
 	if c.chance(0.3) {
-		hang, w = c.between(0, 5*time.Millisecond), wish{kind: core.Write, fua: true} // before a flush can tell, too
+		// fails before a flush can report it too
+		hang, w = c.between(0, 5*time.Millisecond), wish{kind: core.Write, fua: true}
 	}
 	hang = min(hang, c.o.Faults-time.Second-c.now)
 	l := &lateFlush{err: errUnflushed, until: c.now + hang, fua: w.fua || c.chance(0.2)}
@@ -74,13 +76,14 @@ func (c *cluster) failsLate(p *proc) {
 	c.issue(extra, p, wish{kind: core.Write}) // something to lose
 	c.issue(extra+1, p, w)
 
-	// Where all else is well the copy is put out of the in-sync set at once, whatever it knows of itself.
+	// Add a second fault. Otherwise the replica is removed from the in-sync set immediately,
+	// regardless of what it knows about its own state.
 	switch k := c.r.IntN(8); {
 	case k == 0:
 		c.after(c.between(0, hang/4), func() { c.apart(n, hang+c.between(0, time.Second)) })
 	case k == 1:
 		c.after(c.between(0, hang), func() { c.restart(n) })
-	case k == 2: // chance alone
+	case k == 2: // only the random faults
 	case k == 3 || w.fua:
 		l.then = func() { c.othersDie(n) }
 	default:
@@ -88,8 +91,8 @@ func (c *cluster) failsLate(p *proc) {
 	}
 }
 
-// apart has nobody reach the log, and a member none of the others: terms end, and the record stays.
-// That member is the first to be back.
+// apart disconnects all nodes from the Raft log, and n from all other nodes, so that terms end
+// while the record stays unchanged. n is the first to reconnect.
 func (c *cluster) apart(n *node, for_ time.Duration) {
 	c.say("nobody reaches the log or %s for %v", n.name, for_)
 	for _, m := range c.nodes {
@@ -103,8 +106,8 @@ func (c *cluster) apart(n *node, for_ time.Duration) {
 	}
 }
 
-// allStill stops every worker: a lease ends, and nobody is there to make use of it. One member goes
-// on about when the time is over, the others later.
+// allStill pauses every worker, so that a lease expires while no replica can take over. n resumes
+// shortly before or after for_ has passed, and the others later.
 func (c *cluster) allStill(n *node, for_ time.Duration) {
 	for_ = max(0, for_)
 	c.still(n, max(0, for_-c.between(-100*time.Millisecond, 400*time.Millisecond)), false)
@@ -115,8 +118,8 @@ func (c *cluster) allStill(n *node, for_ time.Duration) {
 	}
 }
 
-// othersDie ends every process but that of one member, and that one a moment later. It is the first
-// to be back.
+// othersDie kills the processes of all other nodes, and that of n a moment later. n is the first to
+// restart.
 func (c *cluster) othersDie(n *node) {
 	for _, m := range c.nodes {
 		if m != n {
@@ -127,7 +130,7 @@ func (c *cluster) othersDie(n *node) {
 	c.after(c.between(5*time.Millisecond, 100*time.Millisecond), func() { c.restart(n) })
 }
 
-// restart gives a machine a new worker process.
+// restart replaces a node's worker process.
 func (c *cluster) restart(n *node) {
 	if c.now < c.o.Faults {
 		n.kill()
@@ -135,7 +138,8 @@ func (c *cluster) restart(n *node) {
 	}
 }
 
-// hangs keeps an Action that flushes in the kernel until its failure is due; again ends it then.
+// hangs reports whether an Action that flushes must stay in the kernel until its failure is due. If
+// so, it schedules again for that time.
 func (p *proc) hangs(a *core.Action, again func()) bool {
 	c, l := p.n.c, p.n.disk.late
 	if !l.meets(a) || c.now >= l.until {
@@ -145,13 +149,13 @@ func (p *proc) hangs(a *core.Action, again func()) bool {
 	return true
 }
 
-// meets tells whether the failure is in the way of an Action.
+// meets reports whether the failure affects an Action.
 func (l *lateFlush) meets(a *core.Action) bool {
 	return l != nil && (a.Kind == core.Flush || l.fua && a.Flags&core.FUA != 0)
 }
 
-// refuses is the error of an Action because of a flush that fails, or has failed. As in block/file
-// it stays for the life of the process, and for writes, too.
+// refuses returns the error for an Action when a flush fails or has failed. As in block/file, the
+// error lasts for the life of the process and also applies to writes.
 func (p *proc) refuses(a *core.Action) error {
 	n, c := p.n, p.n.c
 	if l := n.disk.late; p.lossy == nil && l.meets(a) {
@@ -164,7 +168,7 @@ func (p *proc) refuses(a *core.Action) error {
 		if c.chance(0.7) {
 			c.after(c.between(100*time.Millisecond, 3*time.Second), func() {
 				if !p.dead {
-					c.restart(n) // as status advises
+					c.restart(n) // as the status command advises
 				}
 			})
 		}
@@ -175,15 +179,16 @@ func (p *proc) refuses(a *core.Action) error {
 	return p.lossy
 }
 
-// told lets the cache go when a member has got the error. Of a loss before that no member could know.
+// told drops the cache once a replica has received the error. No replica could detect an earlier
+// loss.
 func (p *proc) told(err error) {
 	if p.n.disk.late != nil && errors.Is(err, core.ErrUnflushed) {
 		p.n.c.forgets(p.n)
 	}
 }
 
-// forgets takes from a disk what was not flushed. If no other replica is in sync or may come into
-// sync, the failed flush is all that the user learns, and a new era begins.
+// forgets discards the unflushed writes of a disk. If no other replica is in sync or about to be,
+// the failed flush is the client's only notification, and a new era begins.
 func (c *cluster) forgets(n *node) {
 	n.disk.late = nil
 	only := func(r *core.Config) bool { return slices.Equal(r.ISR, []string{n.name}) }
@@ -201,8 +206,8 @@ func (c *cluster) forgets(n *node) {
 	}
 }
 
-// owns tells whether a member has lost a block since some time, and says so: that word is on its way
-// to the primary.
+// owns reports whether the replica has lost block b after the time since and knows that it is
+// suspect. Its report is then on the way to the primary.
 func (n *node) owns(b int64, since time.Duration) bool {
 	return n.forgot[b] > since && n.proc != nil && n.proc.m.State().Suspect
 }

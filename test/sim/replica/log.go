@@ -8,18 +8,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// register is what the members see of Raft: the record of the volume and who lives.
-// It is linearizable; requests and answers may be late or lost.
+// register simulates the part of the Raft state that replicas see: the volume record and the live
+// workers. It is linearizable, but requests and responses may be delayed or lost.
 type register struct {
 	c     *cluster
 	index uint64
 	rec   core.Config
-	ages  map[string]uint64 // of the in-sync copies, as their primary told them
-	last  string            // request of the last change
+	ages  map[string]uint64 // of the in-sync replicas, as reported by their primary
+	last  string            // request ID of the last change
 	alive map[string]string
-	asked map[string]time.Duration // requests, and when they were made first
-	way   []core.CAS               // requests that will arrive
-	since map[string]time.Duration // when somebody asked for the latest return of a member to the in-sync set
+	asked map[string]time.Duration // when each request was first made
+	way   []core.CAS               // requests in flight that will arrive
+	since map[string]time.Duration // when each replica's latest return to the in-sync set was requested
 }
 
 type state struct {
@@ -40,7 +40,7 @@ func (l *register) changed() {
 	}
 }
 
-// tell brings a machine's worker what is in the log, some time later.
+// tell delivers the current state to a node's worker after a delay.
 func (l *register) tell(n *node) {
 	c := l.c
 	lag := c.between(time.Millisecond, 30*time.Millisecond)
@@ -50,7 +50,7 @@ func (l *register) tell(n *node) {
 	s := l.state()
 	c.after(lag, func() {
 		switch {
-		case n.clock.held: // control stands still, too, and has to catch up afterwards
+		case n.clock.held: // the control process is paused too, and catches up afterwards
 			c.after(20*time.Millisecond, func() { l.tell(n) })
 		case n.raft && n.proc != nil:
 			l.hand(n.proc, s)
@@ -58,7 +58,7 @@ func (l *register) tell(n *node) {
 	})
 }
 
-// hand never goes backwards: that is what node/link promises.
+// hand passes a state to a process. It never delivers an older state, as node/link guarantees.
 func (l *register) hand(p *proc, s state) {
 	p.handle("log", func() {
 		if s.index < p.n.seen {
@@ -85,7 +85,7 @@ func (l *register) worker(node, inc string) {
 	l.changed()
 }
 
-// died: the control process saw its worker end.
+// died records that the control process has seen its worker exit.
 func (l *register) died(n *node, inc string) {
 	if !n.on {
 		return
@@ -128,7 +128,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 	}
 	way := c.between(time.Millisecond, 10*time.Millisecond)
 	if !p.n.raft {
-		// Somewhere on the way: lost, or very late.
+		// The request is lost or arrives very late.
 		answer(c.between(100*time.Millisecond, time.Second), core.Unknown)
 		if c.chance(0.5) {
 			return
@@ -139,7 +139,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 	}
 	lost := c.chance(c.o.LostAnswers)
 	if len(k.Config.ISR) > len(l.rec.ISR) && l.rec.Epoch == k.Epoch && c.now < c.o.Faults && c.chance(c.o.Mean) {
-		// It is committed, and who asked for it hears of nothing for the rest of its life.
+		// The request is committed, but its sender never learns the outcome.
 		c.say("%s will not learn of epoch %d", p.inc, k.Config.Epoch)
 		l.apply(p, k)
 		p.n.raft = false
@@ -170,7 +170,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 	})
 }
 
-// send has a request arrive, whatever becomes of who sent it.
+// send delivers a request after a delay, even if its sender has died.
 func (l *register) send(after time.Duration, p *proc, k core.CAS, then func(ok bool)) {
 	l.way = append(l.way, k)
 	l.c.after(after, func() {
@@ -180,12 +180,12 @@ func (l *register) send(after time.Duration, p *proc, k core.CAS, then func(ok b
 	})
 }
 
-// coming tells whether f holds for every record that a request on its way may bring next.
+// coming reports whether f holds for every record that a request in flight could commit next.
 func (l *register) coming(f func(*core.Config) bool) bool {
 	return !slices.ContainsFunc(l.way, func(k core.CAS) bool { return k.Epoch == l.rec.Epoch && !f(&k.Config) })
 }
 
-// apply is the compare-and-set. What it lets through must make sense whoever asks.
+// apply performs the compare-and-set, and checks that every committed change is valid.
 func (l *register) apply(p *proc, k core.CAS) bool {
 	if l.rec.Epoch != k.Epoch {
 		return l.last == k.Request
@@ -202,12 +202,13 @@ func (l *register) apply(p *proc, k core.CAS) bool {
 		for _, m := range n.ISR {
 			c.hold("in-sync copies have the size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
 		}
-		c.hist.blocks = append(c.hist.blocks, o.Size/block, n.Size/block-1) // behind all others
+		c.hist.blocks = append(c.hist.blocks, o.Size/block, n.Size/block-1) // keeps the list sorted
 	}
 	for _, m := range n.ISR {
 		if !o.InSync(m) {
 			l.since[m] = l.asked[k.Request]
-			if c.o.Rejoin && c.find(m).back && l.since[m] > c.find(m).lostPower { // or it was put back after its resync
+			// otherwise it was rolled back after its resync
+			if c.o.Rejoin && c.find(m).back && l.since[m] > c.find(m).lostPower {
 				c.rejoined(c.find(m), c.find(n.Primary))
 			}
 			c.find(m).back, c.find(m).lacks = false, false
@@ -217,8 +218,8 @@ func (l *register) apply(p *proc, k core.CAS) bool {
 	return true
 }
 
-// commit makes n the record, whoever asked for it. Nobody can mend the last copy: what is
-// damaged there can be read after all.
+// commit makes n the record. Because the last replica cannot be repaired, its damaged blocks are
+// restored.
 func (l *register) commit(n core.Config, request string) {
 	maps.DeleteFunc(l.ages, func(m string, _ uint64) bool { return !l.rec.InSync(m) || !n.InSync(m) })
 	l.rec, l.last = n, request
@@ -228,9 +229,9 @@ func (l *register) commit(n core.Config, request string) {
 	l.changed()
 }
 
-// remember takes how old the in-sync copies are, some time later or never. Members hear of
-// it with the next state: one more for each age would tell those that stood still too soon
-// what they have missed.
+// remember stores the ages of the in-sync replicas, after a delay or never. Replicas receive them
+// only with the next state change. An extra update for each age would show paused replicas too
+// early what they have missed.
 func (l *register) remember(p *proc, a core.Ages) {
 	c := l.c
 	c.after(c.between(time.Millisecond, 300*time.Millisecond), func() {
@@ -246,7 +247,7 @@ func (l *register) remember(p *proc, a core.Ages) {
 	})
 }
 
-// operator changes the record from outside.
+// operator changes the record on behalf of an operator.
 func (l *register) operator(f func(*core.Config)) {
 	n := l.rec.Clone()
 	f(&n)

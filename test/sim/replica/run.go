@@ -14,38 +14,38 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Options of a run; the seed decides the rest.
+// Options configures a run. The seed determines everything else.
 type Options struct {
 	Seed        uint64
 	Nodes       int
 	Confirm     bool          // reads are confirmed (SAFETY §1.16)
-	Pauses      bool          // hypervisors hold machines, clocks stop; needs Confirm
-	Power       bool          // machines lose power
-	LostAnswers float64       // of changes of the record
-	Calm        bool          // few faults, each from those that need time to do harm
-	Mean        float64       // how often the worst moment is chosen for a fault
-	Think       time.Duration // between two operations of a client, at most
-	Faults      time.Duration // how long there are faults
-	Extents     int64         // of the volume; its end lies inside of a chunk
-	Active      int           // extents that the activity log keeps
-	Copied      int           // ranges of a resync before their dirty bits are cleared
-	Slot        int           // extents that the durable part of a primary may have to hold
+	Pauses      bool          // hypervisors pause nodes, including their clocks; needs Confirm
+	Power       bool          // nodes lose power
+	LostAnswers float64       // probability that the response to a CAS is lost
+	Calm        bool          // few faults, of the kinds that need time to do harm
+	Mean        float64       // probability that a fault is injected at the worst moment
+	Think       time.Duration // maximum time between two operations of a client
+	Faults      time.Duration // duration of the fault phase
+	Extents     int64         // volume size in extents; the volume ends inside a chunk
+	Active      int           // target size of the activity log
+	Copied      int           // ranges resynced before their dirty bits are cleared
+	Slot        int           // maximum extents allowed in a primary's activity log
 	Sums        bool          // disks have checksums
-	Rot         bool          // blocks change by themselves
-	Adopt       bool          // checksums take damage for data beside what was being written in a crash
+	Rot         bool          // blocks are silently corrupted
+	Adopt       bool          // after a crash, checksums accept damage in regions being written
 	Dying       bool          // disks fail
-	Old         bool          // machines are put back to an earlier moment
-	Forced      bool          // all machines lose power, one stays away, and an operator gives it up
-	Together    bool          // a disk fails, and at once the power of the other machines
-	Late        bool          // flushes hang and fail, and what they were to make durable is gone
-	Rejoin      bool          // a disk is put back right after another replica has rejoined
-	Breaks      float64       // how often a resync is broken off, for each range that it compares
-	Format      uint32        // the cluster format in force
+	Old         bool          // nodes are rolled back to a snapshot
+	Forced      bool          // all nodes lose power, one stays down, and an operator abandons it
+	Together    bool          // a disk fails, and the other nodes immediately lose power
+	Late        bool          // flushes hang, then fail and lose their data
+	Rejoin      bool          // a disk is rolled back right after another replica has rejoined
+	Breaks      float64       // probability of interrupting a resync, per range compared
+	Format      uint32        // the active cluster format
 	Loud        bool
-	Watch       int64 // a block, each write to which is told
+	Watch       int64 // a block whose writes are all logged
 }
 
-// Result is what came of a run.
+// Result is the outcome of a run.
 type Result struct {
 	Seed               uint64
 	Broken             string
@@ -56,8 +56,8 @@ type Result struct {
 	Eras               int
 }
 
-// Shape is the run of a seed. SIM_WITH=adopt adds a fault that needs a rule which is still
-// being made.
+// Shape returns the options for a seed. SIM_WITH=adopt adds a fault whose safety rule is not yet
+// complete.
 func Shape(seed uint64) Options {
 	o := Options{Seed: seed, Nodes: 3, Confirm: seed%2 == 0, Pauses: seed%4 == 0, Power: seed%3 != 0, LostAnswers: 0.1, Mean: 0.1, Think: 150 * time.Millisecond, Faults: 12 * time.Second}
 	switch seed % 8 {
@@ -104,13 +104,13 @@ func Shape(seed uint64) Options {
 func Run(o Options) Result {
 	c := &cluster{o: o, cut: map[[2]int]bool{}, taken: map[uint64]bool{}, stop: o.Faults + 14*time.Second}
 	if o.Dying || o.Late {
-		c.stop += 18 * time.Second // whose disk failed is left alone for a while
+		c.stop += 18 * time.Second // a replica whose disk failed is not retried for a while
 	}
 	c.world = world{r: rand.New(rand.NewPCG(o.Seed, 0xB10C)), loud: o.Loud, seen: map[string]int{}}
 	c.hist.c, c.hist.ends, c.hist.busy = c, map[*op]time.Duration{}, map[int]int{}
-	// Few blocks, in chunks and extents of their own and together, and the last one.
+	// A few hot blocks, some of which share a chunk or an extent, and the last block.
 	c.hist.blocks = []int64{0, 1, 2, 17, 18, 1023, 1024, 1100, 2047, 2048, c.size()/block - 1}
-	// And many that are seldom written: what went missing there stays missing.
+	// Many blocks that are rarely written, so that a lost write there is not hidden by a later one.
 	for i := range int64(24) {
 		c.hist.blocks = append(c.hist.blocks, 40+i*112)
 	}
@@ -171,10 +171,10 @@ func Run(o Options) Result {
 	return Result{Seed: o.Seed, Broken: c.broken, Trace: c.trace, Seen: c.seen, Acked: c.hist.acked, Reads: c.hist.reads, Lost: c.hist.lost, Epochs: c.log.rec.Epoch, Eras: c.hist.era}
 }
 
-// size is that of the volume at first.
+// size returns the initial size of the volume.
 func (c *cluster) size() int64 { return c.o.Extents*core.ExtentSize - 7*core.SumSize }
 
-// faults happen one after the other, and overlap.
+// faults injects faults one after another. Their effects may overlap.
 func (c *cluster) faults() {
 	gap := c.between(50*time.Millisecond, 1500*time.Millisecond)
 	if c.o.Calm {
@@ -294,7 +294,7 @@ func (c *cluster) fault() {
 	}
 }
 
-// damage is a fault of a disk, if this run has them.
+// damage injects a disk fault if this run has that kind enabled, and reports whether it did.
 func (c *cluster) damage(n *node, for_ time.Duration) bool {
 	switch k := c.r.IntN(7); {
 	case k == 6:
@@ -316,15 +316,14 @@ func (c *cluster) damage(n *node, for_ time.Duration) bool {
 	return true
 }
 
-// replace takes a member's copy away and gives it a new one, as an operator does with a
-// broken disk.
+// replace removes a node's replica and creates a new one, as an operator does for a broken disk.
 func (c *cluster) replace(n *node) {
 	r := &c.log.rec
 	if n.name == r.Primary || len(r.ISR) == 1 && r.InSync(n.name) || r.Other(n.name) == nil && !r.InSync(n.name) {
 		return
 	}
 	if slices.ContainsFunc(c.nodes, func(m *node) bool { return m.back || m.lacks }) {
-		return // it may be the only one that has everything
+		return // n may be the only replica that has all writes
 	}
 	c.log.operator(func(r *core.Config) {
 		r.ISR = slices.DeleteFunc(r.ISR, func(m string) bool { return m == n.name })
@@ -347,8 +346,8 @@ func (c *cluster) replace(n *node) {
 	})
 }
 
-// harm is a fault that lasts long enough for others to act on it, and hits where it
-// hurts: it finds what needs several seconds of something half broken.
+// harm injects a targeted fault that lasts long enough for other replicas to react. It finds bugs
+// that need several seconds of partial failure.
 func (c *cluster) harm() {
 	p := c.find(c.log.rec.Primary)
 	n := c.nodes[c.r.IntN(len(c.nodes))]
@@ -367,7 +366,7 @@ func (c *cluster) harm() {
 	}
 }
 
-// lopsided: one member and the log are out of the primary's reach, the others are not.
+// lopsided disconnects the primary from one replica and from the Raft log, but not from the others.
 func (c *cluster) lopsided(p, n *node, for_ time.Duration) {
 	c.say("%s reaches neither %s nor the log for %v", p.name, n.name, for_)
 	c.cut[[2]int{n.i, p.i}], c.cut[[2]int{p.i, n.i}], p.raft = true, true, false
@@ -386,7 +385,7 @@ func (c *cluster) lopsided(p, n *node, for_ time.Duration) {
 	}
 }
 
-// still: a worker is stopped, or its whole machine with its clock.
+// still pauses a worker or, if vm is set, its whole node including the clock.
 func (c *cluster) still(n *node, for_ time.Duration, vm bool) {
 	p := n.proc
 	if p == nil || p.stopped {
@@ -406,15 +405,14 @@ func (c *cluster) still(n *node, for_ time.Duration, vm bool) {
 			p.cont()
 			if p.m.State().Role == core.Serving {
 				for i := range 4 {
-					c.issue(i, p, wish{}) // whose path leads there notices first that it is back
+					c.issue(i, p, wish{}) // clients on this path are the first to notice that it is back
 				}
 			}
 		}
 	})
 }
 
-// hang: a disk is slow. What hangs in it outlives the stream, or the primary, that it
-// came from.
+// hang makes a disk slow, so that its pending I/O outlives the stream or the primary that sent it.
 func (c *cluster) hang(n *node, for_ time.Duration) {
 	c.say("the disk of %s is slow for %v", n.name, for_)
 	n.slow = c.between(10*time.Millisecond, 2*time.Second)
@@ -425,7 +423,7 @@ func (c *cluster) hang(n *node, for_ time.Duration) {
 	}
 	q, k, kill := p.proc, p.proc.conns[n.i], c.chance(0.5)
 	c.after(c.between(10*time.Millisecond, time.Second), func() {
-		n.slow = min(n.slow, 100*time.Millisecond) // what comes next overtakes
+		n.slow = min(n.slow, 100*time.Millisecond) // later I/O overtakes it
 		switch {
 		case q.dead || c.now >= c.o.Faults:
 		case kill:
@@ -471,7 +469,7 @@ func (c *cluster) heal() {
 		serving, why := c.serving()
 		c.hold("no process has to start anew", serving == 1, "%d serve, 14 s after the last fault: %v", serving, why)
 		for _, n := range c.nodes {
-			if n.failed { // it has given its copy up
+			if n.failed { // it has marked its replica as failed
 				n.kill()
 				n.start()
 			}
@@ -479,14 +477,14 @@ func (c *cluster) heal() {
 	})
 }
 
-// alive: some time after the last fault one member serves and everybody is in sync.
+// alive checks that, some time after the last fault, one replica serves and all are in sync.
 func (c *cluster) alive() {
 	serving, why := c.serving()
 	c.hold("somebody serves", serving == 1, "%d do, 14 s after the last fault: %v", serving, why)
 	c.hold("everybody is in sync again", len(c.log.rec.ISR) == len(c.nodes), "%v are, 14 s after the last fault: %v", c.log.rec.ISR, why)
 }
 
-// serving is how many members serve, and what each one says.
+// serving returns the number of serving replicas and the status of each replica.
 func (c *cluster) serving() (n int, why []string) {
 	for _, x := range c.nodes {
 		s := x.proc.m.State()
@@ -499,8 +497,8 @@ func (c *cluster) serving() (n int, why []string) {
 	return n, why
 }
 
-// equal: when nothing is written any more, and the copies were compared, all in-sync
-// copies are the same. Damage is gone, where it can be told from data.
+// equal checks that all in-sync replicas are identical after the writes have stopped and a
+// verification has run. All detectable damage must have been repaired.
 func (c *cluster) equal() {
 	p := c.find(c.log.rec.Primary)
 	for _, b := range c.hist.blocks {
@@ -512,7 +510,7 @@ func (c *cluster) equal() {
 		}
 		for _, n := range c.nodes {
 			if !c.o.Sums && 2*good[n.disk.now[b]] <= len(c.nodes) {
-				continue // nobody can tell
+				continue // the correct value cannot be determined
 			}
 			c.hold("damage is mended", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
 			c.hold("copies are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])

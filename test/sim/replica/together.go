@@ -6,13 +6,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// pair makes a run one in which a disk and the power fail together.
+// pair configures a run in which a disk failure and a power loss coincide.
 func (o *Options) pair() {
 	o.Together, o.Dying, o.Power, o.Old, o.LostAnswers = true, true, true, false, 0.1
 }
 
-// together: the disk of an in-sync copy begins to fail, and at its first error the machines with the
-// other copies lose power. Everything is back soon, but no process of a disk that failed starts anew.
+// together makes the disk of an in-sync replica fail, and cuts the power of the other nodes at its
+// first error. Everything recovers soon, but the process with the failed disk is not restarted.
 func (c *cluster) together() {
 	c.after(c.between(time.Second, 4*time.Second), func() {
 		if c.now >= c.o.Faults-4*time.Second {
@@ -29,7 +29,7 @@ func (c *cluster) together() {
 	})
 }
 
-// powerBeside takes the power of all machines but one, for a moment.
+// powerBeside briefly cuts the power of all nodes except n.
 func (c *cluster) powerBeside(n *node) {
 	d := n.disk
 	c.after(c.between(0, time.Millisecond), func() {

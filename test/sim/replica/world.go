@@ -1,7 +1,7 @@
-// Package replica runs the members of a replicated volume (block/replica/core, the very
-// package that clusterd links) in one process on a clock of its own. Stores, durable
-// parts, streams, clocks and the log are the simulator's; everything follows from a
-// seed. What clients saw is checked by porcupine, what members do by the invariants that world.hold is told of.
+// Package replica simulates the replicas of a volume in one process with a virtual clock. It runs
+// block/replica/core, the same package that clusterd uses. Stores, metadata, streams, clocks and
+// the Raft log are simulated, and a seed determines the whole run. Porcupine checks what the
+// clients observed, and the invariants passed to world.hold check the replicas' behavior.
 package replica
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/sim/events"
 )
 
-// world is the true time, the chance and what went wrong.
+// world holds the true time, the random source and the first violation.
 type world struct {
 	r      *rand.Rand
 	now    time.Duration
@@ -45,7 +45,7 @@ func (w *world) between(lo, hi time.Duration) time.Duration {
 
 func (w *world) chance(p float64) bool { return w.r.Float64() < p }
 
-// hold looks at one case of an invariant.
+// hold checks one case of an invariant.
 func (w *world) hold(name string, ok bool, format string, a ...any) {
 	w.seen[name]++
 	if !ok && w.broken == "" {
@@ -61,8 +61,7 @@ func (w *world) say(format string, a ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%10.6fs ", w.now.Seconds())+fmt.Sprintf(format, a...))
 }
 
-// clock is a machine's CLOCK_BOOTTIME. A hypervisor that holds the machine stops it,
-// too; SIGSTOP does not.
+// clock is a node's CLOCK_BOOTTIME. It stops when a hypervisor pauses the node, but not on SIGSTOP.
 type clock struct {
 	w    *world
 	rate float64
@@ -80,7 +79,7 @@ func (c *clock) now() env.Boot {
 
 func (c *clock) hold(on bool) { c.base, c.mark, c.held = c.now(), c.w.now, on }
 
-// until is how long the machine has to wait, in true time, for its clock to show b.
+// until returns how long, in true time, the node must wait for its clock to reach b.
 func (c *clock) until(b env.Boot) time.Duration {
 	return time.Duration(float64(b.Sub(c.now()))/c.rate) + time.Microsecond
 }
