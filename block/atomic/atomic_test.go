@@ -36,13 +36,13 @@ func TestConformance(t *testing.T) {
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device { return open(tb, store(tb, 1<<20), store(tb, JournalSize)) }})
 }
 
-// keepOpen hides Close: a store outlives the power of what is above it.
+// keepOpen ignores Close, so that a store survives a power loss of the layers above it.
 type keepOpen struct{ block.Device }
 
 func (keepOpen) Close() error { return nil }
 
-// dying loses its power at the n-th call that changes anything, on either store,
-// in the middle of that call: some of its blocks are written.
+// dying loses power in the middle of the n-th modifying call to either store, so that only some of
+// the call's blocks are written.
 type dying struct {
 	*fault.PowerCut
 	left *int
@@ -83,9 +83,9 @@ func (d *dying) Flush(ctx context.Context) error {
 	return d.PowerCut.Flush(ctx)
 }
 
-// TestPowerCut: at whatever call the power goes, and whichever blocks of the
-// torn writes the disks kept, the range holds all of the old or all of the new;
-// and the new when the write was acknowledged.
+// TestPowerCut checks that the range holds either all of the old data or all of the new, regardless
+// of when the power fails and which blocks of a torn write survive. An acknowledged write must
+// leave the new data.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	torn := 0
@@ -130,13 +130,13 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-// The longest write is as whole as any, and the power may go again while the next start
-// undoes it, or right after that.
+// The longest write is atomic too, even if the power fails again during or right after the rollback
+// at the next start.
 func TestPowerCutTwice(t *testing.T) {
 	t.Parallel()
 	const off, n = 8192, Longest
 	old, neu := bytes.Repeat([]byte{0xAA}, n), bytes.Repeat([]byte{0x55}, n)
-	half := func(blk int64, _ int) int { return int(blk & 1) } // a disk keeps every other block
+	half := func(blk int64, _ int) int { return int(blk & 1) } // the disk keeps every second block
 	none := func(int64, int) int { return 0 }
 	undone := 0
 	for calls := 1; calls <= 5; calls++ {
@@ -145,7 +145,7 @@ func TestPowerCutTwice(t *testing.T) {
 			if err := under.WriteAt(t.Context(), old, off, block.FUA); err != nil {
 				t.Fatal(err)
 			}
-			// life opens the stores, and ends at a call.
+			// life opens the stores, and cuts the power at the given call.
 			life := func(left int, keep func(int64, int) int, f func(*Device)) {
 				dead := false
 				a := &dying{fault.NewPowerCut(keepOpen{under}), &left, &dead, keep}
@@ -179,7 +179,7 @@ func TestPowerCutTwice(t *testing.T) {
 	}
 }
 
-// TestUndo: a write that fails half way leaves what was there, also in memory.
+// TestUndo checks that a write that fails halfway leaves the old data, even without a restart.
 func TestUndo(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -200,10 +200,10 @@ func TestUndo(t *testing.T) {
 	if err := d.ReadAt(ctx, got, 0); err != nil || !bytes.Equal(got, old) {
 		t.Error("the range changed", err)
 	}
-	if err := d.WriteAtomic(ctx, neu, 0); err != nil { // the next one is whole
+	if err := d.WriteAtomic(ctx, neu, 0); err != nil { // the next write succeeds
 		t.Error(err)
 	}
-	// A journal that is full does no harm, and touches nothing.
+	// A full journal fails the write without touching the store.
 	jf.Set(fault.Rule{Ops: fault.Write, Err: block.ErrNoSpace, Times: 1})
 	f.Set(fault.Rule{Ops: fault.Write | fault.Zeroes | fault.Flush, Err: block.ErrNoSpace})
 	if err := d.WriteAtomic(ctx, old, 0); !errors.Is(err, block.ErrNoSpace) {
@@ -213,7 +213,7 @@ func TestUndo(t *testing.T) {
 	if err := errors.Join(block.Failed(d), d.WriteAt(ctx, neu, 0, 0), d.WriteAtomic(ctx, neu, 0)); err != nil {
 		t.Error("after a full journal:", err)
 	}
-	// What cannot be undone stops the store.
+	// If a write cannot be undone, the store fails permanently.
 	f.Set(fault.Rule{Ops: fault.Write, Err: block.ErrMedium})
 	if err := d.WriteAtomic(ctx, old, 0); !errors.Is(err, block.ErrMedium) {
 		t.Error(err)
@@ -254,7 +254,7 @@ func TestLimits(t *testing.T) {
 	if err := d.Close(); err != nil {
 		t.Error(err)
 	}
-	// A journal of another store is not obeyed.
+	// The journal of another store is not applied.
 	a, j := store(t, 1<<20), store(t, JournalSize)
 	f := fault.New(a)
 	d = open(t, f, keepOpen{j})
@@ -275,7 +275,7 @@ type unlike struct {
 
 func (u unlike) Info() block.Info { return u.info }
 
-// TestNoAtomicWrites: where there are none the limits say so.
+// TestNoAtomicWrites checks that the limits are zero if atomic writes are not supported.
 func TestNoAtomicWrites(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*block.Info){
@@ -301,8 +301,7 @@ func TestNoAtomicWrites(t *testing.T) {
 	}
 }
 
-// TestPassThrough: reads, writes and flushes cost no allocation more than those
-// of the store.
+// TestPassThrough checks that reads, writes and flushes add no allocations to those of the store.
 func TestPassThrough(t *testing.T) {
 	ctx, s := t.Context(), store(t, 1<<20)
 	d := open(t, s, store(t, JournalSize))

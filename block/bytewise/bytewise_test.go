@@ -23,7 +23,7 @@ func device(t *testing.T, size int64, bs int) *Device {
 	return New(m)
 }
 
-// TestModel: at any offset and length the device does what an array of bytes does.
+// TestModel checks that the device behaves like a byte array at any offset and length.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	for _, bs := range []int{512, 4096} {
@@ -33,7 +33,7 @@ func TestModel(t *testing.T) {
 		for k := range 3000 {
 			off := r.Int64N(size)
 			n := r.Int64N(min(size-off, 3*int64(bs))) + 1
-			if k%3 == 0 { // whole blocks are taken as they are
+			if k%3 == 0 { // aligned requests are passed through
 				off, n = off/int64(bs)*int64(bs), int64(bs)
 			}
 			var err error
@@ -61,7 +61,7 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestOutside: what lies beyond the end is refused, and nothing of it is done.
+// TestOutside checks that a request past the end is rejected and has no effect.
 func TestOutside(t *testing.T) {
 	t.Parallel()
 	d, ctx := device(t, size, 4096), t.Context()
@@ -79,7 +79,7 @@ func TestOutside(t *testing.T) {
 	}
 }
 
-// between has something done between the read and the write of a part.
+// between runs a function between the read and the write of a read-modify-write.
 type between struct {
 	block.Device
 	do func()
@@ -94,7 +94,7 @@ func (b *between) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// TestNeighbours: who writes a part of a block does not undo what somebody else writes to it meanwhile.
+// TestNeighbours checks that a partial write does not undo a concurrent write to the same block.
 func TestNeighbours(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -119,7 +119,7 @@ func TestNeighbours(t *testing.T) {
 			b.do = func() {
 				go func() { done <- write(d) }()
 				select {
-				case err := <-done: // it was let in
+				case err := <-done: // the write was not blocked
 					done <- err
 				case <-time.After(20 * time.Millisecond):
 				}
@@ -138,7 +138,7 @@ func TestNeighbours(t *testing.T) {
 	}
 }
 
-// TestParts: a part of a block is told, and given back only as a whole.
+// TestParts checks that Extents reports partial blocks, and that Unmap frees only whole ones.
 func TestParts(t *testing.T) {
 	t.Parallel()
 	d, ctx := device(t, size, 4096), t.Context()

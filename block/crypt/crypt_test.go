@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// fixed is a key that a test knows.
+// fixed is a key store with a known key.
 type fixed struct {
 	key  []byte
 	fail error
@@ -57,8 +57,8 @@ func TestConformance(t *testing.T) {
 	}})
 }
 
-// TestVector is vector 4 of IEEE 1619-2007 cut to our use: the layout of key and
-// tweak must never change, or volumes become noise.
+// TestVector checks a test vector from IEEE 1619-2007. The layout of key and tweak must never
+// change, or existing volumes become unreadable.
 func TestVector(t *testing.T) {
 	t.Parallel()
 	// IEEE 1619-2007, annex B, vector 10 (XTS-AES-256, 512 bytes, data unit ff).
@@ -84,8 +84,8 @@ func TestVector(t *testing.T) {
 	}
 }
 
-// TestErase: after it nothing of the old data can be read with what is left, and
-// holes still read as zeroes.
+// TestErase checks that an erase makes the old data unrecoverable, and that holes still read as
+// zeroes.
 func TestErase(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -111,7 +111,7 @@ func TestErase(t *testing.T) {
 	if err := d.WriteAt(ctx, data, 0, block.FUA); err != nil {
 		t.Fatal(err)
 	}
-	for range 3 { // through both slots
+	for range 3 { // uses both slots
 		if err := d.CryptoErase(ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -143,7 +143,7 @@ func TestErase(t *testing.T) {
 	if err := d.WriteAt(ctx, data, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Open(m, k) // what the new key wrote is there after a restart
+	again, err := Open(m, k) // data written with the new key survives a restart
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,8 +152,8 @@ func TestErase(t *testing.T) {
 	}
 }
 
-// TestCutShort: wherever an erase stops, the next start has a key, and the older
-// of two is destroyed.
+// TestCutShort checks that after an erase is interrupted at any point, the next start finds a key
+// and destroys the older of two.
 func TestCutShort(t *testing.T) {
 	t.Parallel()
 	k := keyFile(t)
@@ -167,7 +167,7 @@ func TestCutShort(t *testing.T) {
 	}
 	defer h.Close()
 	second := bytes.Repeat([]byte{9}, KeySize)
-	if err := put(h, 1, 2, second); err != nil { // and the power goes
+	if err := put(h, 1, 2, second); err != nil { // then the power fails
 		t.Fatal(err)
 	}
 	if got, err := k.Load(); err != nil || !bytes.Equal(got, second) {
@@ -191,7 +191,7 @@ func TestCutShort(t *testing.T) {
 	if _, err := KeyFile(k.path + ".none").Load(); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	// An erase that cannot replace the key leaves the data.
+	// An erase that cannot replace the key leaves the data readable.
 	f := &fixed{key: second}
 	d, err := Open(store(t), f)
 	if err != nil {

@@ -84,7 +84,7 @@ func TestRules(t *testing.T) {
 	}
 }
 
-// TestPowerCut: what was flushed or FUA survives, the rest as the cut says.
+// TestPowerCut checks that flushed and FUA writes survive, and that Cut decides about the rest.
 func TestPowerCut(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		ctx := context.Background()
@@ -141,8 +141,8 @@ func TestPowerCut(t *testing.T) {
 	})
 }
 
-// TestLossIsReal: without a flush the cut can lose an acknowledged write; a
-// wrapper that never loses anything proves nothing.
+// TestLossIsReal checks that Cut can lose an acknowledged write that was not flushed. Tests would
+// prove nothing with a wrapper that never lost data.
 func TestLossIsReal(t *testing.T) {
 	ctx := context.Background()
 	inner := newMem(t)

@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// loop makes a block device of size bytes. Its callers must not run in parallel with tests that
-// reopen a store: between fork and exec, a child process holds the lock of every open store.
+// loop creates a loop device of size bytes. Its callers must not run in parallel with tests that
+// reopen a store, because between fork and exec a child process holds the lock of every open store.
 func loop(t *testing.T, size int64) (dev, back string) {
 	t.Helper()
 	testproc.NeedRoot(t, "to attach a loop device")
@@ -32,7 +32,7 @@ func loop(t *testing.T, size int64) (dev, back string) {
 	}
 	var out []byte
 	var err error
-	for range 20 { // somebody else may take the free one first
+	for range 20 { // another process may take the free device first
 		if out, err = exec.Command("losetup", "-f", "--show", back).CombinedOutput(); err == nil {
 			break
 		}
@@ -50,14 +50,14 @@ func loop(t *testing.T, size int64) (dev, back string) {
 	return dev, back
 }
 
-// TestBlockDevice: the suite on a device of the kernel.
+// TestBlockDevice runs the conformance suite on a kernel block device.
 func TestBlockDevice(t *testing.T) {
 	for _, o := range []Options{{}, {Cache: Buffered, BlockSize: 4096}} {
 		t.Run(o.Cache.String(), func(t *testing.T) {
 			t.Parallel()
 			dev, _ := loop(t, 1<<20)
 			try := func(tb rapid.TB) *File {
-				for k := 0; ; k++ { // udev looks at a device that was written and closed
+				for k := 0; ; k++ { // udev opens a device after it was written and closed
 					d, err := Open(dev, o)
 					if err == nil {
 						return d
@@ -82,7 +82,7 @@ func TestBlockDevice(t *testing.T) {
 	}
 }
 
-// TestDiscard: Unmap of a device gives the space back, whether it leaves zeroes or not.
+// TestDiscard checks that Unmap frees space on a device, whether or not it guarantees zeroes.
 func TestDiscard(t *testing.T) {
 	dev, back := loop(t, 4<<20)
 	d, err := Open(dev, Options{})
@@ -133,7 +133,7 @@ func TestDiscard(t *testing.T) {
 	}
 }
 
-// TestDeviceInUse: a device that somebody uses is refused, with who it is.
+// TestDeviceInUse checks that a device in use is rejected with an error that names its user.
 func TestDeviceInUse(t *testing.T) {
 	dev, _ := loop(t, 4<<20)
 	d, err := Open(dev, Options{})
@@ -164,7 +164,7 @@ func TestDeviceInUse(t *testing.T) {
 	}
 }
 
-// TestDiscardsOf: kinds of disks, as kernels describe them.
+// TestDiscardsOf checks the sysfs attributes that kernels report for various kinds of disk.
 func TestDiscardsOf(t *testing.T) {
 	t.Parallel()
 	for name, x := range map[string]struct {

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// lastWrite has the flags of the last write to any file, and has those with one of bad fail.
+// lastWrite records the flags of the last write to any file, and fails writes that have a flag in
+// bad.
 func lastWrite(t *testing.T, bad int, err error) *int {
 	t.Helper()
 	last := new(int)
@@ -26,7 +27,7 @@ func lastWrite(t *testing.T, bad int, err error) *int {
 	return last
 }
 
-// A store without a write cache is flushed by nobody: each of its writes is durable.
+// A store without a write cache is never flushed, so each of its writes must be durable.
 func TestWritesAreDurableAsAsked(t *testing.T) {
 	ctx := context.Background()
 	p := make([]byte, 4096)
@@ -46,8 +47,8 @@ func TestWritesAreDurableAsAsked(t *testing.T) {
 	}
 }
 
-// On the page cache the sync of a write may say that an earlier one was lost, also with
-// ENOSPC, and nobody says it again. A write that has no room itself loses nothing.
+// With the page cache, the sync of a write may report the loss of an earlier write, even as ENOSPC,
+// and the error is not repeated. A write that itself finds no space loses nothing.
 func TestNoSpaceMayBeALostWrite(t *testing.T) {
 	ctx := context.Background()
 	p := make([]byte, 4096)
@@ -71,8 +72,8 @@ func TestNoSpaceMayBeALostWrite(t *testing.T) {
 	}
 }
 
-// The kernel tells of a lost page once. Of two syncs at the same time that is either, and the other one
-// may be back first.
+// The kernel reports a lost page only once. Either of two concurrent syncs may get the error, and
+// the other may return first.
 func TestLostWriteIsToldToAnotherSync(t *testing.T) {
 	ctx := context.Background()
 	syncs := map[string]func(*File) error{

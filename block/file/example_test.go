@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 )
 
-// A sparse file as a disk: what was written is durable after Flush, and what was unmapped takes no
-// room and reads as zeroes.
+// This example uses a sparse file as a disk. Written data is durable after Flush, and unmapped
+// ranges take no space and read as zeroes.
 func Example() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "store")

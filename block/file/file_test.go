@@ -69,7 +69,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// TestDirect: either direct I/O is on, or a reason was logged.
+// TestDirect checks that either direct I/O is enabled or a reason was logged.
 func TestDirect(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	d := fresh(t, t.TempDir(), Options{BlockSize: 4096, Logger: zap.New(core)})
@@ -157,8 +157,7 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// TestThin: a hole gives the space back and reads as zeroes, WriteZeroes
-// without MayUnmap keeps it.
+// TestThin checks that Unmap frees space, and that the hole reads as zeroes.
 func TestThin(t *testing.T) {
 	testproc.Tier(t, testproc.System) // not every filesystem can punch holes
 	ctx := context.Background()
@@ -193,7 +192,7 @@ func TestThin(t *testing.T) {
 	if got := mapped(); got != full-64<<10 {
 		t.Errorf("%d bytes mapped after unmap, %d before", got, full)
 	}
-	// A single block inside a file system block: its neighbours keep their data.
+	// Unmapping one block inside a filesystem block must preserve its neighbors.
 	if err := d.Unmap(ctx, 512, 512); err != nil {
 		t.Fatal(err)
 	}
@@ -222,8 +221,8 @@ func TestResize(t *testing.T) {
 	}
 }
 
-// TestGivenStore: a store that is another's is made larger by its owner, at any time and to
-// any size; what is there is never cut, and never extended.
+// TestGivenStore checks that an externally managed store may be enlarged at any time and to any
+// size, and that File never truncates or extends it.
 func TestGivenStore(t *testing.T) {
 	p := filepath.Join(t.TempDir(), "image")
 	size := func() int64 {
@@ -267,8 +266,8 @@ func TestGivenStore(t *testing.T) {
 	}
 }
 
-// TestStickyFlush: one failed fdatasync and nothing is accepted ever again, also
-// when the kernel says 0 the next time.
+// TestStickyFlush checks that after one failed fdatasync no write or flush succeeds, even if the
+// kernel reports success the next time.
 func TestStickyFlush(t *testing.T) {
 	ctx := context.Background()
 	core, logs := observer.New(zap.ErrorLevel)
@@ -302,8 +301,7 @@ func TestStickyFlush(t *testing.T) {
 	}
 }
 
-// TestNoSpace fills a file up to the process's file size limit's like: a tmpfs
-// of its own needs root, so the error mapping is checked where it happens.
+// TestNoSpace checks the error mapping directly, because filling a dedicated tmpfs would need root.
 func TestNoSpace(t *testing.T) {
 	for _, e := range []error{unix.ENOSPC, unix.EDQUOT} {
 		if err := wrap(&fs.PathError{Op: "write", Path: "x", Err: e}); !errors.Is(err, block.ErrNoSpace) || !errors.Is(err, e) {

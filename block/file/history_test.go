@@ -15,8 +15,8 @@ import (
 
 const historySize = 32 << 20
 
-// histories are ways in which a store through the page cache was filled. The kernel keeps what was
-// written or read in one long piece as one, and short writes into such a piece would cost more.
+// histories lists the ways in which a buffered store may have been filled. The kernel caches a long
+// write or read as one large folio, which makes later short writes into it more expensive.
 var histories = []struct {
 	name string // of the metric
 	fill func(tb testing.TB, d *File)
@@ -60,8 +60,8 @@ func filled(tb testing.TB) (ds []*File) {
 	return ds
 }
 
-// processor returns the processor time of f, which other programs on the machine change less than
-// the time that it takes.
+// processor returns the CPU time of f, which is less affected by other processes than the elapsed
+// time.
 func processor(tb testing.TB, f func()) time.Duration {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -77,7 +77,7 @@ func processor(tb testing.TB, f func()) time.Duration {
 	return used() - began
 }
 
-// scatter writes n blocks at random and returns the processor time of one.
+// scatter writes n random blocks and returns the CPU time per write.
 func scatter(tb testing.TB, d *File, n int) time.Duration {
 	p := block.Alloc(4096)
 	return processor(tb, func() {
@@ -89,8 +89,8 @@ func scatter(tb testing.TB, d *File, n int) time.Duration {
 	}) / time.Duration(n)
 }
 
-// Long writes through the page cache are cut: the kernel would keep each in one piece, in which
-// every short write takes longer from then on.
+// Long writes through the page cache are split. Otherwise the kernel would cache each as one large
+// folio, which slows down every later short write into it.
 func TestLongWritesAreCut(t *testing.T) {
 	for _, tc := range []struct {
 		cache Cache
@@ -116,8 +116,8 @@ func TestLongWritesAreCut(t *testing.T) {
 	}
 }
 
-// BenchmarkHistory tells how fast blocks are written at random after each history, as a share of
-// the speed after short writes.
+// BenchmarkHistory reports the speed of random writes after each history, relative to the speed
+// after short writes.
 func BenchmarkHistory(b *testing.B) {
 	ds := filled(b)
 	took := make([]time.Duration, len(ds))

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestRoom: stores fill their file system as far as they may, also several at once; who
-// needs the rest finds it, and what has its blocks is written on.
+// TestRoom fills a filesystem from several stores at once. The reserve must remain available, and
+// allocated blocks must remain writable.
 func TestRoom(t *testing.T) {
 	testproc.NeedRoot(t, "to mount a tmpfs")
 	dir := t.TempDir()
@@ -62,7 +62,7 @@ func TestRoom(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	// Nothing shares the space out: a store may have none of it, the fullest has a quarter.
+	// The space is not shared fairly. A store may get none, but the fullest has at least a quarter.
 	k := slices.Index(got[:], slices.Max(got[:]))
 	fullest, other := ds[k], ds[(k+1)%len(ds)]
 
@@ -88,7 +88,7 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestRoomElsewhere: what lies on another file system does not count.
+// TestRoomElsewhere checks that a Room does not apply to a store on another filesystem.
 func TestRoomElsewhere(t *testing.T) {
 	room, err := NewRoom("/proc")
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// direct opens a store of size bytes, in a folder that allows direct I/O.
+// direct creates a store of size bytes in a directory that supports direct I/O.
 func direct(t *testing.T, size int64) *File {
 	t.Helper()
 	testproc.Tier(t, testproc.System) // not every filesystem supports direct I/O
@@ -33,7 +33,7 @@ func direct(t *testing.T, size int64) *File {
 	return d
 }
 
-// More is started at once than the kernel takes: all of it is done, once.
+// If more requests are started than the kernel accepts, each still completes exactly once.
 func TestMoreThanTheKernelTakes(t *testing.T) {
 	t.Parallel()
 	const n = 3 * underWay
@@ -73,12 +73,13 @@ func TestMoreThanTheKernelTakes(t *testing.T) {
 	}
 }
 
-// What was started and not pushed keeps nobody from the store, and hears of its end.
+// A request that is started but not pushed does not block Resize or Close, and still gets its
+// result.
 func TestStartedAndNotPushed(t *testing.T) {
 	t.Parallel()
 	d := direct(t, 1<<20)
 	one, two := blocktest.NewEnd(), blocktest.NewEnd()
-	d.StartWrite(block.Alloc(4096), 1<<20, 0, one) // behind the end
+	d.StartWrite(block.Alloc(4096), 1<<20, 0, one) // past the end
 	if err := d.Resize(2 << 20); err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +102,7 @@ func TestStartedAndNotPushed(t *testing.T) {
 
 const forbidEnv = "BLOCKHOUSE_TEST_NO_AIO"
 
-// Where a container forbids io_setup threads do the I/O, and nobody notices.
+// If a container forbids io_setup, the store transparently falls back to threads.
 func TestWithoutTheKernel(t *testing.T) {
 	if os.Getenv(forbidEnv) != "" {
 		forbid(t, unix.SYS_IO_SETUP)
@@ -111,7 +112,8 @@ func TestWithoutTheKernel(t *testing.T) {
 			t.Fatal("io_setup is forbidden, and the kernel does the I/O")
 		}
 		w, r, b := blocktest.NewEnd(), blocktest.NewEnd(), block.Alloc(4096)
-		d.StartWrite(bytes.Repeat([]byte{7}, 4096), 8192, block.FUA, w) // who asked before it was known
+		// as if started before the lack of AIO was known
+		d.StartWrite(bytes.Repeat([]byte{7}, 4096), 8192, block.FUA, w)
 		d.Push()
 		if err := w.Wait(); err != nil {
 			t.Fatal(err)
@@ -133,7 +135,7 @@ func TestWithoutTheKernel(t *testing.T) {
 	}
 }
 
-// forbid has a system call refused with EPERM in this process, as Docker does with some.
+// forbid makes a system call fail with EPERM in this process, as Docker does for some calls.
 func forbid(t *testing.T, call uint32) {
 	t.Helper()
 	const (

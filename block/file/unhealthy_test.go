@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// failWrites lets the next n writes fail with err, and returns how many writes had each set of flags.
+// failWrites makes the next n writes fail with err, and returns the number of writes by flags.
 func failWrites(t *testing.T, n int, err error) map[int]int {
 	t.Helper()
 	calls := map[int]int{}

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 )
 
-// BenchmarkDevice compares a file with and without checksums: the price of
-// --integrity is the ratio of the two in one run.
+// BenchmarkDevice compares a file with and without checksums. The cost of --integrity is the ratio
+// of the two results in one run.
 func BenchmarkDevice(b *testing.B) {
 	const size = 64 << 20
 	for _, sums := range []bool{false, true} {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 )
 
-// rotten returns a device on p whose first unit has rotted, and the disk under its data.
+// rotten returns a device on p whose first unit is corrupt, and the disk that holds its data.
 func rotten(t *testing.T, p pair) (*Device, *fault.Device) {
 	t.Helper()
 	disk := fault.New(kept{p.data})
@@ -71,7 +71,8 @@ func TestKnownDamageSurvivesACrash(t *testing.T) {
 	}
 }
 
-// The repair is durable before the block leaves the list, or a power loss would bring the rot back as data.
+// A repair must be durable before the block leaves the list. Otherwise a power loss would bring the
+// corrupt data back as valid.
 func TestARepairSurvivesAPowerLoss(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, region)

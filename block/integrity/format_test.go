@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 )
 
-// Files of checksums that exist are read by every later version: where things lie in them
-// never changes (docs/formats/integrity.md).
+// Every later version must read existing checksum files, so their layout must never change
+// (docs/formats/integrity.md).
 func TestGeometry(t *testing.T) {
 	t.Parallel()
 	for _, g := range []geometry{
@@ -28,7 +28,7 @@ func TestGeometry(t *testing.T) {
 	}
 }
 
-// A write that a flush overtakes keeps its intent: its checksum is not durable yet.
+// A write that a flush overtakes keeps its intent, because its checksum is not durable yet.
 func TestFlushOvertakesAWrite(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 8<<20)
@@ -52,7 +52,7 @@ func TestFlushOvertakesAWrite(t *testing.T) {
 	if err = errors.Join(err, d.cool(func(*hot) bool { return true }, block.FUA)); err != nil {
 		t.Fatal(err)
 	}
-	// The disk had written the data, and not the checksum.
+	// The disk has written the data but not the checksum.
 	err = errors.Join(data.Cut(func(_ int64, n int) int { return n }), side.Cut(func(int64, int) int { return 0 }))
 	_ = d.Close()
 	if err != nil {

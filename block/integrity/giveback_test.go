@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// littered is a disk that deallocates and promises nothing of what is read then.
+// littered is a disk that returns garbage for deallocated ranges.
 type littered struct {
 	*mem.Mem
 	given, zeroed atomic.Int64 // bytes
@@ -38,7 +38,7 @@ func (d *littered) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags
 	return d.Mem.WriteZeroes(ctx, off, n, fl)
 }
 
-// TestStoreThatPromisesNoZeroes: the suite, where what was unmapped is litter.
+// TestStoreThatPromisesNoZeroes runs the conformance suite on such a disk.
 func TestStoreThatPromisesNoZeroes(t *testing.T) {
 	t.Parallel()
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
@@ -47,8 +47,8 @@ func TestStoreThatPromisesNoZeroes(t *testing.T) {
 	}})
 }
 
-// TestGivenBack: what such a disk was given back is never filled with zeroes, is no damage,
-// and does not hide any beside it.
+// TestGivenBack checks that ranges deallocated on such a disk are never filled with zeroes, do not
+// count as damaged, and do not hide damage in other units.
 func TestGivenBack(t *testing.T) {
 	t.Parallel()
 	const size = 8<<20 + 1536 // the last unit is short
@@ -64,7 +64,7 @@ func TestGivenBack(t *testing.T) {
 		t.Errorf("%d bytes given back, %d filled with zeroes", given, zeroed)
 	}
 
-	// A part of a unit, written and zeroed: the rest of it is no litter.
+	// After part of a unit is written or zeroed, the rest of it must not read as garbage.
 	if err := errors.Join(d.WriteAt(bg, full[:512], 2*unit+512, 0), d.WriteZeroes(bg, 3*unit+512, 512, 0), d.Close()); err != nil {
 		t.Fatal(err)
 	}

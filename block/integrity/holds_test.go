@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// shows is a disk of which others decide how much there is.
+// shows is a disk whose visible size is controlled externally.
 type shows struct {
 	*mem.Mem
 	size int64
@@ -28,8 +28,8 @@ func (s *shows) Resize(n int64) error {
 	return nil
 }
 
-// TestGrowthThatHoldsData: a disk that was made larger shows what lay there before. That is
-// no damage, and gets its checksums; damage in the old part stays damage.
+// TestGrowthThatHoldsData enlarges a disk whose added space contains old data. That data must get
+// checksums instead of counting as damaged, while damage in the original part is still detected.
 func TestGrowthThatHoldsData(t *testing.T) {
 	t.Parallel()
 	for _, old := range []int64{8 * region, 5*region + 12*unit} {

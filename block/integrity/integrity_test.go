@@ -49,7 +49,7 @@ func open(tb rapid.TB, data, side block.Device, tick time.Duration) *Device {
 	return d
 }
 
-// pair is data and checksums that outlive the device on them.
+// pair holds data and checksums that outlive the Device on top of them.
 type pair struct{ data, side *mem.Mem }
 
 func newPair(tb rapid.TB, size int64) pair {
@@ -60,7 +60,7 @@ func newPair(tb rapid.TB, size int64) pair {
 	return p
 }
 
-// kept is a device whose Close leaves it usable: what is on a disk stays.
+// kept is a device that stays usable after Close, like a real disk.
 type kept struct{ block.Device }
 
 func (k kept) Close() error { return k.Flush(bg) }
@@ -109,17 +109,18 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestPowerCut: whatever a cut keeps of data and checksums, sector by sector and
-// of any age,
+// TestPowerCut lets a power loss keep any version of each sector of data and checksums, and checks
+// that:
 //   - everything can be read,
-//   - each sector is what it was at the last flush or one of the later writes,
-//   - and a bit that flips outside of what was being written is found.
+//   - each sector holds its contents from the last flush or from a later write, and
+//   - a bit flip outside the regions being written is detected.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
 		const size, secs = 3 * region, 3 * region / 512
 		p := newPair(r, size)
-		// Two places in each region where writes meet; a sector's possible contents.
+		// may holds the possible contents of each sector. Writes overlap at the start of each
+		// region.
 		may := map[int64]map[byte]bool{}
 		at := func(k int64) map[byte]bool {
 			if may[k] == nil {
@@ -197,7 +198,7 @@ func TestPowerCut(t *testing.T) {
 			if err := errors.Join(cd.Cut(keep), cs.Cut(keep)); err != nil {
 				r.Fatal(err)
 			}
-			_ = d.Close() // there is no power: only the goroutines end
+			_ = d.Close() // the power is off, so this only stops the goroutines
 
 			d = p.open(r)
 			const window = 48 // sectors; nothing was written beyond
@@ -211,7 +212,7 @@ func TestPowerCut(t *testing.T) {
 					if !at(k)[b] || !bytes.Equal(got[j*512+1:(j+1)*512], got[j*512:(j+1)*512-1]) {
 						r.Fatalf("sector %d holds %d, want one of %v", k, b, may[k])
 					}
-					may[k] = map[byte]bool{b: true} // decided, and the same for ever
+					may[k] = map[byte]bool{b: true} // the contents are now fixed
 				}
 			}
 			for q := range int64(3) {
@@ -223,7 +224,7 @@ func TestPowerCut(t *testing.T) {
 			if s := d.Stats(); s.Doubt != 0 || s.Mismatches != 0 {
 				r.Fatalf("after settling: %+v", s)
 			}
-			// Damage is found wherever nothing is in doubt any more.
+			// Damage is detected everywhere once nothing is in doubt.
 			k := rapid.Int64Range(0, secs-1).Draw(r, "rot")
 			flip(r, p.data, k)
 			if err := d.ReadAt(bg, got[:512], k*512); !errors.Is(err, block.ErrChecksum) {
@@ -258,8 +259,8 @@ func flip(tb rapid.TB, d block.Device, sec int64) {
 	}
 }
 
-// TestRotAndCrash: damage in a region that nobody was writing to is found
-// after a crash too; in one that was hot it is taken, and counted.
+// TestRotAndCrash checks that damage in a region that was not being written is detected even after
+// a crash. In a region that was being written, it is accepted and counted.
 func TestRotAndCrash(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 3*region)
@@ -273,7 +274,7 @@ func TestRotAndCrash(t *testing.T) {
 	if err := errors.Join(d.Flush(bg), d.cool(func(*hot) bool { return true }, 0), d.WriteAt(bg, w, 2*region+4096, 0)); err != nil {
 		t.Fatal(err)
 	}
-	d.stop() // and never closed: the process died
+	d.stop() // simulates a crash, without Close
 	flip(t, p.data, region/512)
 	flip(t, p.data, 2*region/512)
 	e := p.open(t)
@@ -288,8 +289,8 @@ func TestRotAndCrash(t *testing.T) {
 	if s := e.Stats(); s.Adopted != 1 || s.Mismatches != 1 || s.Doubt != 1 || s.BadUnits != 1 || s.Bad[0] != region {
 		t.Errorf("%+v", s)
 	}
-	// A write of the whole unit heals, a write of a part of it is refused: it would
-	// give the damage a good checksum.
+	// A write of the whole unit repairs it. A partial write is refused, because it would give the
+	// damage a valid checksum.
 	if err := e.WriteAt(bg, b[:512], region+1024, 0); !errors.Is(err, block.ErrChecksum) {
 		t.Errorf("a write into a damaged unit: %v", err)
 	}
@@ -304,7 +305,7 @@ func TestRotAndCrash(t *testing.T) {
 	}
 }
 
-// TestFlips: every byte of data and of entries is covered.
+// TestFlips checks that corruption of the data or of the entries is detected.
 func TestFlips(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 1<<20)
@@ -348,7 +349,7 @@ func TestFlips(t *testing.T) {
 	}
 }
 
-// TestAdopt: a store that has data gets its checksums, and is protected then.
+// TestAdopt checks that a store with existing data gets checksums and is then protected.
 func TestAdopt(t *testing.T) {
 	t.Parallel()
 	data, side := newMem(t, 2*region), newMem(t, SideSize(2*region))
@@ -392,7 +393,7 @@ func TestOpenRefuses(t *testing.T) {
 	if err := p.data.Resize(region); err != nil {
 		t.Fatal(err)
 	}
-	flip(t, p.side, 0) // the copy is there
+	flip(t, p.side, 0) // the second copy of the header is intact
 	d, err := Open(bg, p.data, p.side, Options{UUID: id, Tick: -1})
 	if err != nil {
 		t.Fatal(err)
@@ -412,9 +413,9 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// TestFailures: checksums that cannot be made durable fail the store; an intent
-// that cannot be written refuses the write; a write that failed leaves old or
-// new, never an unreadable unit.
+// TestFailures checks three kinds of failure. If checksums cannot be made durable, the store fails.
+// If an intent cannot be written, the write is refused. A failed write leaves old or new data, but
+// never an unreadable unit.
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 3*region)
@@ -472,7 +473,7 @@ func TestFailures(t *testing.T) {
 	_ = e.Close()
 }
 
-// TestIdle: regions lose their bits, by themselves and when there are too many.
+// TestIdle checks that an idle region's intent bit is cleared automatically.
 func TestIdle(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 3*region)
@@ -530,7 +531,7 @@ func TestScrub(t *testing.T) {
 	if s := run(0); s.Bad != 1 {
 		t.Errorf("after healing: %+v", s)
 	}
-	// The rate holds, a second one is refused, and it can be stopped.
+	// The rate limit applies, a second scrub is refused, and a scrub can be stopped.
 	began := time.Now()
 	if s := run(60 << 20); s.State != "done" || time.Since(began) < 150*time.Millisecond {
 		t.Errorf("12 MiB at 60 MiB/s took %v: %+v", time.Since(began), s)
@@ -554,7 +555,7 @@ func TestScrub(t *testing.T) {
 	if err := d.StartScrub(1, nil); err != nil {
 		t.Error(err)
 	}
-	if err := d.Close(); err != nil { // ends it
+	if err := d.Close(); err != nil { // stops the scrub
 		t.Error(err)
 	}
 }

@@ -21,8 +21,8 @@ func (g grows) Close() error          { return nil }
 func (g grows) Resize(n int64) error  { return g.m.Resize(n) }
 func (g grows) faulty() *fault.Device { return g.Device.(*fault.Device) }
 
-// TestResize: a store grows with its data and what is known of them, also over the
-// size at which its intents need another segment, and wherever it is cut off.
+// TestResize checks that a resize preserves the data and its known damage, even if the intents need
+// another segment, and even if the resize is interrupted at any point.
 func TestResize(t *testing.T) {
 	t.Parallel()
 	const far = 8 * perSector * region // intents fill their page: a segment follows
@@ -43,10 +43,10 @@ func TestResize(t *testing.T) {
 			if err := errors.Join(v.WriteAt(bg, last, at, 0), v.WriteAt(bg, last[:4096], rot, 0), v.Flush(bg), v.cool(func(*hot) bool { return true }, 0)); err != nil {
 				t.Fatal(err)
 			}
-			if err := data.WriteAt(bg, append(bytes.Clone(last[:511]), 'x'), rot, 0); err != nil { // it rots
+			if err := data.WriteAt(bg, append(bytes.Clone(last[:511]), 'x'), rot, 0); err != nil { // corrupts it
 				t.Fatal(err)
 			}
-			if cut >= 0 { // the process ends at the write with this number
+			if cut >= 0 { // the process dies at the write with this number
 				s.faulty().Set(fault.Rule{Ops: fault.Write | fault.Zeroes | fault.Flush, Skip: cut, Err: errors.New("cut")})
 			}
 			err := v.Resize(x.to)
@@ -86,7 +86,7 @@ func TestResize(t *testing.T) {
 
 const segmentBytes = pageUnits * unit
 
-// Writes on both sides of a segment's start keep their checksums and intents over a restart.
+// Writes on both sides of a segment boundary keep their checksums and intents across a restart.
 func TestSegments(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, 1<<20)

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestStarted: the suite, where every other read and write is started.
+// TestStarted runs the conformance suite with every second read and write asynchronous.
 func TestStarted(t *testing.T) {
 	t.Parallel()
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
@@ -25,7 +25,7 @@ func TestStarted(t *testing.T) {
 	}})
 }
 
-// onDisk is a file that does direct I/O, with checksums.
+// onDisk returns a device with checksums on a file that uses direct I/O.
 func onDisk(tb testing.TB, size int64) *Device {
 	tb.Helper()
 	testproc.Tier(tb, testproc.System) // not every filesystem supports asynchronous direct I/O
@@ -48,8 +48,8 @@ func onDisk(tb testing.TB, size int64) *Device {
 	return open(tb, f, s, 0)
 }
 
-// TestManyAtOnce: one push writes to every unit, reads them all back, and finds the one that rotted.
-// Some begin twice in one push; the later waits for the earlier, and nothing is stuck.
+// TestManyAtOnce writes every unit in one Push, reads all of them back, and finds the corrupt one.
+// Some requests in one Push need the same lock. The later one must wait without deadlocking.
 func TestManyAtOnce(t *testing.T) {
 	t.Parallel()
 	const n = 2048 // more than there are locks
@@ -79,7 +79,7 @@ func TestManyAtOnce(t *testing.T) {
 	again := blocktest.NewEnd()
 	same := block.Get(unit)
 	copy(same.B, mark(5))
-	d.StartWrite(same.B, 5*unit, block.FUA, again) // holds a unit that is read, too
+	d.StartWrite(same.B, 5*unit, block.FUA, again) // locks a unit that is also read
 	for i := range n {
 		clear(bufs[i].B)
 		ends[i] = blocktest.NewEnd()
@@ -104,7 +104,7 @@ func TestManyAtOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkStarted is 32 random commands of 4 KiB at once, by a thread each and started.
+// BenchmarkStarted runs 32 concurrent random 4 KiB commands, with a thread each and asynchronously.
 func BenchmarkStarted(b *testing.B) {
 	const size, depth = 256 << 20, 32
 	for _, op := range []string{"read", "write"} {

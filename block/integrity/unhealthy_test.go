@@ -18,7 +18,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A bad sector fails a write and every read. After an orderly restart, new rot 2 MiB away must be found.
+// A bad sector fails a write and every read. After a clean restart, new corruption 2 MiB away must
+// be detected.
 func TestBadSectorLeavesNoDoubt(t *testing.T) {
 	p := newPair(t, region)
 	disk := fault.New(kept{p.data})
@@ -62,7 +63,7 @@ func TestScanUnlistsAnIntactBlock(t *testing.T) {
 
 const scattered, stride = 400, 64 << 10
 
-// scatter rots and reads one block in every stride.
+// scatter corrupts and reads one block in every stride.
 func scatter(t *testing.T, p pair, d *Device) {
 	for i := range int64(scattered) {
 		flip(t, p.data, i*stride/sector)
@@ -111,7 +112,8 @@ func TestMergedRunsEndWithTheRepair(t *testing.T) {
 		t.Errorf("all damage is repaired, and 500 plain writes of blocks that never were damaged cost %d flushes", n)
 	}
 
-	// The power fails during a write of one sector: the data have arrived and the entry has not.
+	// The power fails during a write of one sector, after the data has reached the disk but before
+	// the entry has.
 	must(t, errors.Join(d.Flush(bg), p.data.WriteAt(bg, make([]byte, sector), intact, 0), side.Cut(func(int64, int) int { return 0 })))
 	_ = d.Close()
 	d = p.open(t)
@@ -190,7 +192,8 @@ func TestTransientReadErrorInDoubt(t *testing.T) {
 	}
 }
 
-// A replica with more than 8 GiB in doubt has one bad sector. Later rot in the same region must be found.
+// A replica with more than 8 GiB in doubt has one bad sector. Later corruption in the same region
+// must be detected.
 func TestBadSectorOfAReplicaLeavesNoDoubt(t *testing.T) {
 	const size = (2*maxHot + 1) * region
 	data, err := file.Create(t.TempDir()+"/img", size, file.Options{Cache: file.Buffered})
@@ -241,7 +244,8 @@ func TestRepairInAFullListIsNotForgotten(t *testing.T) {
 	}
 }
 
-// After a crash, a write fails on a replica. A torn block next to it must still not be vouched for.
+// After a crash, a write fails on a replica. A torn block in the same region must still fail a
+// block.Vouched read.
 func TestFailedWriteSettlesNoDoubtOfAReplica(t *testing.T) {
 	p := newPair(t, region)
 	d := p.open(t)

@@ -12,9 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// FuzzReply: whatever a server sends, the decoder ends, keeps to the buffers of
-// the calls, and a read that it calls done has had each of its bytes from the
-// server.
+// FuzzReply checks that for any server input, the decoder terminates and stays within the calls'
+// buffers, and that every byte of a completed read came from the server.
 func FuzzReply(f *testing.F) {
 	chunk := func(fl, typ uint16, cookie uint64, p ...byte) []byte {
 		b := binary.BigEndian.AppendUint32(nil, magicChunk)
@@ -39,7 +38,7 @@ func FuzzReply(f *testing.F) {
 			0: {cmd: cmdRead, off: 512, n: 1024}, 1: {cmd: cmdWrite, off: 0, n: 512},
 			2: {cmd: cmdFlush}, 3: {cmd: cmdBlockStatus, off: 0, n: 4096},
 		}
-		// Bytes around the buffer of the read, and what it held before.
+		// Fill the read buffer and guard bytes around it with a pattern.
 		room := bytes.Repeat([]byte{0xEE}, 1024+64)
 		calls[0].p = room[32 : 32+1024]
 		d := &decoder{r: bytes.NewReader(data), structured: structured, context: 7, find: func(id uint64) *call { return calls[id] }}
@@ -73,7 +72,7 @@ func FuzzReply(f *testing.F) {
 	})
 }
 
-// FuzzHandshake: whatever a server sends, the handshake ends and allocates little.
+// FuzzHandshake checks that for any server input, the handshake terminates and allocates little.
 func FuzzHandshake(f *testing.F) {
 	f.Add([]byte("NBDMAGICIHAVEOPT\x00\x03"))
 	f.Add([]byte("NBDMAGIC\x00\x00\x42\x02\x81\x86\x12\x53\x00\x00"))
@@ -88,9 +87,9 @@ func FuzzHandshake(f *testing.F) {
 	})
 }
 
-// script is a connection whose peer says what stands in it, and hangs up.
+// script is a connection whose peer sends fixed data and then disconnects.
 type script struct {
-	net.Conn // nil: nothing else is called
+	net.Conn // nil, because no other method is called
 	r        io.Reader
 }
 
@@ -99,7 +98,7 @@ func (s *script) Write(p []byte) (int, error)     { return len(p), nil }
 func (s *script) Close() error                    { return nil }
 func (s *script) SetReadDeadline(time.Time) error { return nil }
 
-// FuzzServe: whatever a client sends, the server ends, and has nothing left to do.
+// FuzzServe checks that for any client input, the server finishes and leaves no connection behind.
 func FuzzServe(f *testing.F) {
 	option := func(opt uint32, data string) string {
 		b := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, magicOption), opt)

@@ -54,7 +54,7 @@ func open(tb rapid.TB, o Options) *Client {
 	return c
 }
 
-// TestConformance: the suite of all stores against other people's servers.
+// TestConformance runs the conformance suite against third-party servers.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for name, x := range map[string]struct {
@@ -81,7 +81,7 @@ func TestConformance(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir, err := os.MkdirTemp("", "nbd") // the path of a socket is short
+			dir, err := os.MkdirTemp("", "nbd") // a socket path must be short
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -103,7 +103,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// TestFeatures: what a full server offers is used, and an unaligned one refused.
+// TestFeatures checks that the client uses the features of a full server, and rejects an export
+// whose minimum block size is too large.
 func TestFeatures(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -120,7 +121,7 @@ func TestFeatures(t *testing.T) {
 	if i := c.Info(); !i.Caps.Thin || !i.Caps.UnmapZeroes || i.Caps.Fences || i.Size != 64<<20 {
 		t.Errorf("%+v", i)
 	}
-	// Larger than the server takes at once.
+	// This is larger than the server's maximum payload.
 	p := bytes.Repeat([]byte{3}, 1<<20)
 	got := make([]byte, len(p))
 	if err := errors.Join(c.WriteAt(t.Context(), p, 4096, block.FUA), c.ReadAt(t.Context(), got, 4096)); err != nil || !bytes.Equal(got, p) {
@@ -131,7 +132,7 @@ func TestFeatures(t *testing.T) {
 	if err != nil || len(es) != 2 || !es[0].Mapped || es[1].Mapped || es[0].Len >= 2<<20 {
 		t.Errorf("extents %v, %v", es, err)
 	}
-	// Many in flight at once.
+	// Keep many requests in flight.
 	var wg sync.WaitGroup
 	for k := range 64 {
 		wg.Go(func() {
@@ -188,7 +189,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// TestReconnect: a lost connection is made anew where that hides nothing.
+// TestReconnect checks that the client reconnects if that cannot hide data loss.
 func TestReconnect(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -212,7 +213,7 @@ func TestReconnect(t *testing.T) {
 		t.Fatalf("a read whose connection broke: %v", err)
 	}
 	s.down()
-	for connected := true; connected; { // a write on the old connection would be one in flight
+	for connected := true; connected; { // a write on the old connection would count as in flight
 		c.mu.Lock()
 		connected = c.mu.conn != nil
 		c.mu.Unlock()
@@ -229,8 +230,8 @@ func TestReconnect(t *testing.T) {
 	}
 }
 
-// TestLargerExport: an export that its owner makes larger is taken when that is asked for,
-// and a server that comes back with a larger one has the same export.
+// TestLargerExport checks that Resize picks up an externally enlarged export, and that a server
+// that returns with a larger export is accepted.
 func TestLargerExport(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -270,8 +271,8 @@ func TestLargerExport(t *testing.T) {
 	}
 }
 
-// TestLossIsNotHidden: with an acknowledged write not flushed, or a write in
-// flight, a lost connection fails the store for good.
+// TestLossIsNotHidden checks that a lost connection fails the store permanently if a write is in
+// flight, or acknowledged but not flushed.
 func TestLossIsNotHidden(t *testing.T) {
 	t.Parallel()
 	p := make([]byte, 512)
@@ -344,8 +345,8 @@ func TestLossIsNotHidden(t *testing.T) {
 	}
 }
 
-// TestUnreachable: a call waits for Reconnect and no longer; the store is not
-// failed by that.
+// TestUnreachable checks that a call waits no longer than Reconnect, and that the timeout does not
+// fail the store.
 func TestUnreachable(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, 1<<20)
@@ -371,7 +372,7 @@ func TestUnreachable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Without reconnection the first loss is the last.
+	// Without Reconnect, the first lost connection fails the store.
 	d := open(t, Options{Addr: s.sock})
 	s.down()
 	if err := d.ReadAt(t.Context(), p, 0); !errors.Is(err, block.ErrFlushFailed) {
@@ -382,7 +383,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// TestPoison: a request at which the server always hangs up ends.
+// TestPoison checks that the client gives up a request on which the server always disconnects.
 func TestPoison(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, 1<<20)
@@ -402,7 +403,7 @@ func TestPoison(t *testing.T) {
 	}
 }
 
-// TestErrors: the protocol's errors are ours.
+// TestErrors checks the mapping of NBD error values to block errors.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, 1<<20)

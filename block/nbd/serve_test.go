@@ -33,7 +33,7 @@ func memory(t *testing.T, size int64, bs int) *mem.Mem {
 	return m
 }
 
-// offered serves d as "vol" until the test ends, and gives the socket.
+// offered exports d as "vol" until the test ends, and returns the server and its socket.
 func offered(t *testing.T, d block.Device) (*Server, string) {
 	t.Helper()
 	return offeredAs(t, ServerOptions{Device: bytewise.New(d), Name: "vol"})
@@ -41,7 +41,7 @@ func offered(t *testing.T, d block.Device) (*Server, string) {
 
 func offeredAs(t *testing.T, o ServerOptions) (*Server, string) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "nbd") // the path of a socket is short
+	dir, err := os.MkdirTemp("", "nbd") // a socket path must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func offeredAs(t *testing.T, o ServerOptions) (*Server, string) {
 	return s, sock
 }
 
-// TestServeConformance: behind our own server and client a store is still one.
+// TestServeConformance runs the conformance suite through this package's server and client.
 func TestServeConformance(t *testing.T) {
 	t.Parallel()
 	for _, bs := range []int{512, 4096} {
@@ -84,7 +84,7 @@ func TestServeConformance(t *testing.T) {
 	}
 }
 
-// tool runs a program of somebody else.
+// tool runs an external program.
 func tool(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	testproc.Need(t, program)
@@ -99,7 +99,7 @@ func tool(t *testing.T, program string, args ...string) string {
 	return string(out)
 }
 
-// TestServeLibnbd: nbdinfo, nbdcopy and nbdsh find what there is, and all of it works.
+// TestServeLibnbd checks that nbdinfo, nbdcopy and nbdsh detect and can use all features.
 func TestServeLibnbd(t *testing.T) {
 	t.Parallel()
 	d := memory(t, 8<<20, 4096)
@@ -167,7 +167,7 @@ h.block_status(size, 0, lambda m, o, e, err: seen.append((m, o, list(e))), nbd.C
 assert len(seen) == 1 and len(seen[0][2]) == 2, seen
 h.pread(512, 0)                                  # and it is still in step
 `)
-	// Old clients, and those that ask for nothing.
+	// Test old clients and clients that request no features.
 	tool(t, "nbdsh", "-c", fmt.Sprintf(`
 h.set_request_structured_replies(False)
 h.set_handshake_flags(0)
@@ -185,12 +185,12 @@ except nbd.Error as e: print(e.string)
 	}
 }
 
-// TestServeQEMU: qemu-img and qemu-io work on the export as on a file.
+// TestServeQEMU checks that qemu-img and qemu-io work on the export as on a file.
 func TestServeQEMU(t *testing.T) {
 	t.Parallel()
 	_, sock := offered(t, memory(t, 8<<20, 512))
 	uri, dir := "nbd+unix:///vol?socket="+sock, t.TempDir()
-	io := func(cmds ...string) { // fails, too, if it reads another pattern
+	io := func(cmds ...string) { // also fails if a read finds the wrong pattern
 		args := []string{"-f", "raw"}
 		for _, c := range cmds {
 			args = append(args, "-c", c)
@@ -210,7 +210,7 @@ func TestServeQEMU(t *testing.T) {
 	}
 }
 
-// TestServeReadOnly: nothing writes, whoever asks.
+// TestServeReadOnly checks that a read-only export rejects every kind of write.
 func TestServeReadOnly(t *testing.T) {
 	t.Parallel()
 	_, sock := offeredAs(t, ServerOptions{Device: bytewise.New(memory(t, 1<<20, 512)), Name: "vol", ReadOnly: true})
@@ -228,7 +228,7 @@ assert h.pread(512, 0) == bytes(512)
 `)
 }
 
-// TestServeErrors: what befalls the device reaches the client as the error that it is.
+// TestServeErrors checks that device errors reach the client as the matching errors.
 func TestServeErrors(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct{ err, want error }{
@@ -248,7 +248,8 @@ func TestServeErrors(t *testing.T) {
 	}
 }
 
-// TestServeFlush: what one connection flushes is durable, whichever wrote it, and FUA is, too.
+// TestServeFlush checks that a flush covers the writes of all connections, and that FUA writes are
+// durable.
 func TestServeFlush(t *testing.T) {
 	t.Parallel()
 	m := memory(t, 1<<20, 512)
@@ -273,7 +274,7 @@ func TestServeFlush(t *testing.T) {
 	_, _ = a.Close(), b.Close()
 }
 
-// TestServeGrowth: connections made after a volume grew tell its new size; older ones may use it.
+// TestServeGrowth checks that a client can use the added space after the volume has grown.
 func TestServeGrowth(t *testing.T) {
 	t.Parallel()
 	d := memory(t, 1<<20, 512)
@@ -291,7 +292,8 @@ func TestServeGrowth(t *testing.T) {
 	}
 }
 
-// TestServeShutdown: what is under way is answered, and what hangs is given up with an error.
+// TestServeShutdown checks that requests in progress are answered, and that hung requests are
+// abandoned with an error.
 func TestServeShutdown(t *testing.T) {
 	t.Parallel()
 	t.Run("answered", func(t *testing.T) {
@@ -337,7 +339,7 @@ func TestServeShutdown(t *testing.T) {
 	})
 }
 
-// gated holds writes until it is opened, or their context ends.
+// gated blocks writes until open is closed or their context is done.
 type gated struct {
 	block.Device
 	began, open chan struct{}
@@ -353,8 +355,8 @@ func (g *gated) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags
 	}
 }
 
-// TestServeHandshake: options in any order and shape get the answer of the protocol, and the
-// connection stays in step.
+// TestServeHandshake checks that valid and malformed options in any order get the reply that the
+// protocol specifies, and that the connection stays in sync.
 func TestServeHandshake(t *testing.T) {
 	t.Parallel()
 	_, sock := offered(t, memory(t, 1<<20, 512))
@@ -428,7 +430,7 @@ func TestServeHandshake(t *testing.T) {
 			}
 		}
 	}
-	// A request that is none ends the connection, and only that.
+	// An invalid request closes only its own connection.
 	if _, err := c.Write(make([]byte, requestLen)); err != nil {
 		t.Fatal(err)
 	}

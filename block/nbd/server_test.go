@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// server is an NBD server that does what a test wants: it hangs up, fails and
-// forgets on command. nbdkit and qemu-nbd are the peers that judge the protocol.
+// server is a scriptable NBD server that disconnects, fails and loses data on demand. Protocol
+// conformance is tested against nbdkit and qemu-nbd instead.
 type server struct {
 	t    *testing.T
 	sock string
@@ -23,14 +23,14 @@ type server struct {
 	data  []byte
 	flags uint16
 	noGo  bool
-	most  uint32 // bytes of a command without data; 0 = any
-	// holes: the server has structured replies and tells of holes. What is written, zeroes too,
-	// is one no more until it is trimmed.
+	most  uint32 // maximum length of a command without data; 0 = any
+	// holes enables structured replies and block status. A written page, even of zeroes, is not a
+	// hole until it is trimmed.
 	holes   bool
-	context uint32 // id of base:allocation, another one for each connection
+	context uint32 // ID of base:allocation, different for each connection
 	held    map[uint64]bool
-	// on is asked before a command is done: an errno, or hang up instead of
-	// answering (the command is then not done), or hang up after it was done.
+	// on is called before each command. It can fail the command with an errno, or make the server
+	// disconnect without executing it.
 	on func(cmd uint16, off uint64) (errno uint32, hangUp bool)
 	n  map[uint16]int // commands seen
 }
@@ -74,7 +74,7 @@ func (s *server) up() {
 	})
 }
 
-// down stops listening and hangs up.
+// down stops listening and closes all connections.
 func (s *server) down() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,9 +204,9 @@ func (s *server) transmission(c net.Conn, context uint32) error {
 	}
 }
 
-const page = 4096 // what the server's store has or has not
+const page = 4096 // the allocation unit of the server's store
 
-// done does a command and completes its reply, of which the head is there.
+// done executes a command and completes its reply, whose header is already in r.
 func (s *server) done(r []byte, cmd uint16, off uint64, n uint32, p []byte, context uint32) []byte {
 	hold := func(on bool) {
 		for k := off / page; k <= (off+uint64(n)-1)/page; k++ {
@@ -249,7 +249,7 @@ func (s *server) done(r []byte, cmd uint16, off uint64, n uint32, p []byte, cont
 	return r
 }
 
-// pages is how many the store has.
+// pages returns the number of allocated pages.
 func (s *server) pages() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,8 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestUnmapFrees: on other people's servers what is unmapped is free again, and what was free
-// stays it.
+// TestUnmapFrees checks on third-party servers that Unmap frees space and never allocates any.
 func TestUnmapFrees(t *testing.T) {
 	t.Parallel()
 	const size, written = 64 << 20, 4 << 20
@@ -27,7 +26,7 @@ func TestUnmapFrees(t *testing.T) {
 		export  string
 		frees   bool
 	}{
-		// Its WRITE_ZEROES writes every block, and it does not tell of holes.
+		// Its WRITE_ZEROES writes every block, and it does not report holes.
 		"nbd-server": {"nbd-server", func(dir, disk, sock string) []string {
 			conf := filepath.Join(dir, "conf")
 			text := fmt.Sprintf("[generic]\nunixsock = %s\nlistenaddr = 127.0.0.1\nport = %d\n"+
@@ -53,7 +52,7 @@ func TestUnmapFrees(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			testproc.Need(t, x.program)
-			dir, err := os.MkdirTemp("", "nbd") // the path of a socket is short
+			dir, err := os.MkdirTemp("", "nbd") // a socket path must be short
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -64,7 +63,7 @@ func TestUnmapFrees(t *testing.T) {
 			}
 			testproc.Start(t, testproc.Spec{Name: x.program, Args: append([]string{x.program}, x.args(dir, disk, sock)...)})
 			var c *Client
-			for k := 0; c == nil; k++ { // the first connection is the only one that nbd-server -d serves
+			for k := 0; c == nil; k++ { // nbd-server -d serves only the first connection
 				if c, err = Open(t.Context(), Options{Network: "unix", Addr: sock, Export: x.export}); err != nil {
 					if c = nil; k == 6000 || !errors.Is(err, block.ErrUnreachable) {
 						t.Fatal(err)
@@ -99,7 +98,7 @@ func TestUnmapFrees(t *testing.T) {
 	}
 }
 
-// TestUnmapFillsNoHoles: zeroes go only where the server kept something.
+// TestUnmapFillsNoHoles checks that Unmap writes zeroes only where the server has kept data.
 func TestUnmapFillsNoHoles(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, 1<<20)
@@ -120,7 +119,7 @@ func TestUnmapFillsNoHoles(t *testing.T) {
 		t.Errorf("%d pages in use, want the one that was unmapped in part", n)
 	}
 
-	// A server that cannot trim is not asked to, and nobody is told that it can.
+	// If the server does not support TRIM, the client does not send it and the store is not thin.
 	s = newServer(t, 1<<20)
 	s.flags &^= xTrim
 	d := open(t, Options{Addr: s.sock})
@@ -130,7 +129,8 @@ func TestUnmapFillsNoHoles(t *testing.T) {
 	}
 }
 
-// TestLimits: a server takes as much at a time as it wants, and refuses what it does not do.
+// TestLimits checks that the client copes with a server that limits request sizes or rejects
+// commands.
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	const size = 80 << 20
@@ -153,7 +153,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestServerUpgraded: a server that comes back says other things of the same export.
+// TestServerUpgraded checks a server that returns with different features for the same export.
 func TestServerUpgraded(t *testing.T) {
 	t.Parallel()
 	const more = 1 << 11 // a flag that this client does not know

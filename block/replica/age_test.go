@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// image is a node's disk as it is now: its copy and what it remembers.
+// image returns a snapshot of a node's disk: its replica's data and metadata.
 func (l *lab) image(node string) map[string][]byte {
 	l.t.Helper()
 	out := map[string][]byte{}
@@ -27,7 +27,7 @@ func (l *lab) image(node string) map[string][]byte {
 	return out
 }
 
-// putBack makes a stopped node's disk an earlier one.
+// putBack rolls a stopped node's disk back to a snapshot.
 func (l *lab) putBack(files map[string][]byte) {
 	l.t.Helper()
 	for path, b := range files {
@@ -46,7 +46,7 @@ func (n *labNode) put(b byte, extent int64) {
 	}
 }
 
-// holds tells whether a host reads from this node what was written last.
+// holds checks that a read from this node returns the byte b in an extent.
 func (n *labNode) holds(b byte, extent int64) {
 	n.l.t.Helper()
 	got := make([]byte, 64<<10)
@@ -55,8 +55,8 @@ func (n *labNode) holds(b byte, extent int64) {
 	}
 }
 
-// A copy whose disk was put back to an older state lacks what was written while it was in
-// sync, and no map says so.
+// A rolled-back replica is missing writes from a time when it was in sync, and no dirty map records
+// them.
 func TestOldDisk(t *testing.T) {
 	begin := func(t *testing.T) (*lab, *labNode) {
 		l := newLab(t, 24<<20, "a", "b", "c")
@@ -109,13 +109,13 @@ func TestOldDisk(t *testing.T) {
 			age := a.last().Age
 			return l.nodes["b"].last().Ages["a"] == age && l.nodes["c"].last().Ages["a"] == age
 		})
-		l.reachable(false) // all at once: nobody is taken out of the set
+		l.reachable(false) // stop all at once, so that none is removed from the set
 		for _, n := range []string{"c", "b", "a"} {
 			l.nodes[n].stop()
 		}
 		l.reachable(true)
 		l.putBack(old)
-		for _, n := range []string{"a", "b", "c"} { // a is the primary, as far as anybody knows
+		for _, n := range []string{"a", "b", "c"} { // a is still the primary in the record
 			l.start(n, false)
 		}
 		l.serving().holds(3, 2)
@@ -135,7 +135,7 @@ func TestOldDisk(t *testing.T) {
 		a.stop()
 		l.putBack(old)
 		l.start("a", false)
-		l.serving().holds(0, 2) // it is what there is
+		l.serving().holds(0, 2) // this is the only data available
 		l.start("b", false)
 		l.start("c", false)
 		l.inSync(3)
@@ -149,7 +149,7 @@ func (n *labNode) last() *core.Persist {
 	return n.v.mu.m.Last()
 }
 
-// reachable lets control answer, or not.
+// reachable sets whether the control process responds.
 func (l *lab) reachable(yes bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

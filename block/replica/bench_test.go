@@ -17,7 +17,7 @@ import (
 
 const benchSize = 256 << 20
 
-// benchStore is a file whose blocks are allocated, on the disk of TMPDIR, with direct I/O.
+// benchStore returns a fully allocated file with direct I/O on the disk of TMPDIR.
 func benchStore(tb testing.TB, path string) block.Device {
 	f, err := file.Create(path, benchSize, file.Options{BlockSize: 512})
 	if err != nil {
@@ -44,7 +44,7 @@ func cpu() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// load writes 4 KiB at random places with a queue of depth, b.N times.
+// load issues b.N random 4 KiB writes at the given queue depth.
 func load(b *testing.B, d block.Device, depth int) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -67,9 +67,9 @@ func load(b *testing.B, d block.Device, depth int) {
 	b.ReportMetric(float64(cpu()-began)/1e3/float64(b.N), "cpu-us/op")
 }
 
-// BenchmarkWrite: the same writes to a store, to a volume with one copy, and to one with
-// two whose stores are separate files. BLOCKHOUSE_BENCH_DIRS names a folder for each
-// copy ("/a:/b"), to have them on separate disks.
+// BenchmarkWrite runs the same writes on a bare store, on a volume with one replica, and on a
+// volume with two replicas in separate files. To use separate disks, set BLOCKHOUSE_BENCH_DIRS to a
+// directory for each replica ("/a:/b").
 func BenchmarkWrite(b *testing.B) {
 	dirs := filepath.SplitList(os.Getenv("BLOCKHOUSE_BENCH_DIRS"))
 	for len(dirs) < 2 {

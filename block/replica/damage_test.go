@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// leap is a clock that can be put forward, so that no test waits for what is idle.
+// leap is a clock that can be advanced, so that tests need not wait for idle timeouts.
 type leap struct {
 	env.Clock
 	ahead atomic.Int64
@@ -27,9 +27,8 @@ type leap struct {
 
 func (c *leap) Now() env.Boot { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
 
-// fragile makes the stores of a lab files with checksums whose power can be cut.
-// The cut keeps nothing that was not flushed, or all of it: then only the order in which it
-// was written is lost.
+// fragile makes the lab's stores files with checksums whose power can be cut. The cut keeps either
+// none of the unflushed writes or all of them. In the latter case only their order is lost.
 func (l *lab) fragile() (cut func(node string, all bool)) {
 	cuts := map[string][]*fault.PowerCut{}
 	l.mk = func(node string) block.Device {
@@ -76,18 +75,18 @@ func (l *lab) fragile() (cut func(node string, all bool)) {
 	}
 }
 
-// lost ends a node whose power was cut.
+// lost stops a node whose power was cut.
 func (n *labNode) lost() {
 	n.l.mu.Lock()
 	delete(n.l.nodes, n.name)
 	delete(n.l.addrs, n.name)
 	n.l.mu.Unlock()
-	_ = errors.Join(n.v.Close(), n.mesh.Close()) // nothing of it is durable any more
+	_ = errors.Join(n.v.Close(), n.mesh.Close()) // nothing that Close writes is durable
 	n.l.died(n.name)
 }
 
-// A block that was mended from another copy stays so when the power goes before the next
-// flush. Nothing else tells that somebody has to look there again.
+// A block that was repaired from another replica stays repaired if the power fails before the next
+// flush. Nothing else would cause the block to be checked again.
 func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
@@ -102,7 +101,7 @@ func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
 	if err := errors.Join(d.WriteAt(ctx, want, at, 0), d.Flush(ctx)); err != nil {
 		t.Fatal(err)
 	}
-	// Nothing is in the activity log or in doubt any more.
+	// Advance the clock until nothing is in the activity log or in doubt.
 	clock.ahead.Add(int64(20 * time.Second))
 	if err := clock.Sleep(ctx, time.Second); err != nil {
 		t.Fatal(err)
@@ -132,9 +131,9 @@ func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
 	}
 }
 
-// Power is lost everywhere. A block that had rotted in a region that was being written has
-// no checksum to prove it there; it is not believed: the other copy is sure of its own,
-// whichever of them serves.
+// All nodes lose power. A corrupt block in a region that was being written cannot be proven corrupt
+// by its checksum. It must still not be trusted, because the other replica can verify its own
+// version, regardless of which replica serves.
 func TestRotUnderACrash(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
@@ -154,7 +153,7 @@ func TestRotUnderACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	l.control(false) // else one is promoted before the other is lost
+	l.control(false) // otherwise one is promoted before the other is lost
 	boot = "boot2"
 	var both []*labNode
 	for _, n := range []string{"a", "b"} {
@@ -184,15 +183,15 @@ func TestRotUnderACrash(t *testing.T) {
 	}
 }
 
-// control answers, or does not.
+// control sets whether the control process responds.
 func (l *lab) control(on bool) {
 	l.mu.Lock()
 	l.cut = !on
 	l.mu.Unlock()
 }
 
-// The primary's disk dies while it is read: each read ends, with the data of another copy
-// or with an error, and so does the volume.
+// The primary's disk fails during reads. Each read completes, with another replica's data or with
+// an error, and the volume can still be closed.
 func TestReadsOfADyingDisk(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
@@ -218,7 +217,7 @@ func TestReadsOfADyingDisk(t *testing.T) {
 	a.store.Set() // so that it can be closed without an error
 }
 
-// hasByte tells which copies have b at off, with everybody's store as it is on the disk.
+// hasByte returns the nodes whose backing file has the byte b at off.
 func (l *lab) hasByte(b byte, off int64, nodes ...string) (has []string) {
 	l.t.Helper()
 	for _, n := range nodes {
@@ -238,18 +237,19 @@ func (l *lab) hasByte(b byte, off int64, nodes ...string) (has []string) {
 	return has
 }
 
-// Copies without checksums differ: what more than half of them have is right, whoever is
-// the primary. Where there is no such majority nothing is overwritten but on somebody's word.
+// When replicas without checksums differ, the data held by more than half of them wins, regardless
+// of which is the primary. Without such a majority, nothing is overwritten unless an operator
+// chooses a replica.
 func TestCopiesThatDiffer(t *testing.T) {
 	t.Parallel()
 	const at = 1 << 20
 	for _, tc := range []struct {
 		name    string
 		copies  []string
-		primary bool   // its copy has rotted, else another one's
-		word    string // "", "good", "bad": whose data an operator calls right
+		primary bool   // the primary's replica is the corrupt one
+		word    string // "", "good" or "bad": the replica that the operator chooses
 		open    int64
-		right   int // copies, after the comparison
+		right   int // correct replicas after the verification
 	}{
 		{"two of three against the primary", []string{"a", "b", "c"}, true, "", 0, 3},
 		{"two of three against another", []string{"a", "b", "c"}, false, "", 0, 3},

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Initiators may ask for the capacity as soon as a volume is open, and be told of a change
-// of it: what they hear first has to be right.
+// Initiators may query the capacity as soon as a volume is open, and are notified when it changes,
+// so the first value must be correct.
 func TestSizeBeforeTheFirstRecord(t *testing.T) {
 	const size = 1 << 20
 	store, err := mem.New(2*size, 512)

@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 )
 
-// The disk of the only copy stands still, and another copy is added. The node's other volumes
-// do not wait for that disk: what is asked of all volumes at once has its answer.
+// The only replica's disk hangs while another replica is added. Queries that cover all volumes must
+// still return, so that the node's other volumes do not wait for that disk.
 func TestSecondCopyBesideADeadDisk(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	n := l.start("a", true)
@@ -49,8 +49,8 @@ func TestSecondCopyBesideADeadDisk(t *testing.T) {
 	}
 }
 
-// A copy is added and taken away while commands of a volume with one copy are started, pushed and
-// not pushed. All of them end, and both copies have what was written.
+// A replica is added and removed while asynchronous commands are in progress, both pushed and not
+// yet pushed. All of them complete, and both replicas have the written data.
 func TestModeChangesUnderStartedCommands(t *testing.T) {
 	l := newLab(t, 1<<20, "a", "b")
 	l.opts = func(o *Options) { o.Store = fault.Starts(o.Store) }
@@ -109,8 +109,8 @@ func TestModeChangesUnderStartedCommands(t *testing.T) {
 	l.same("a", "b")
 }
 
-// Stores that start writes: what hosts write together, through a store that fails too, is on both
-// copies or was refused.
+// With asynchronous stores, every write of a batch either reaches both replicas or is refused, even
+// if a store fails.
 func TestStoresThatStartWrites(t *testing.T) {
 	l := newLab(t, 8<<20, "a", "b")
 	l.opts = func(o *Options) { o.Store = fault.Starts(o.Store) }
@@ -153,7 +153,7 @@ func TestStoresThatStartWrites(t *testing.T) {
 	l.same("a", "b")
 }
 
-// counted is a store that counts what it starts.
+// counted is a store that counts its asynchronous writes.
 type counted struct {
 	*fault.Starter
 	n atomic.Int64
@@ -164,7 +164,8 @@ func (c *counted) StartWrite(p []byte, off int64, fl block.Flags, end block.Ende
 	c.Starter.StartWrite(p, off, fl, end)
 }
 
-// A store that was slow for a while does writes that come alone in place again: to start them takes longer.
+// After a store has been slow for a while, lone writes return to the synchronous path, which is
+// faster for them.
 func TestStoreThatWasSlow(t *testing.T) {
 	l := newLab(t, 8<<20, "a", "b")
 	stores := map[string]*counted{}
@@ -202,7 +203,7 @@ func TestStoreThatWasSlow(t *testing.T) {
 	t.Error("writes that come alone are started for ever")
 }
 
-// doubted is a store that vouches for nothing.
+// doubted is a store that cannot verify any of its data.
 type doubted struct{ block.Device }
 
 func (d doubted) ReadAt(ctx context.Context, p []byte, off int64) error {
@@ -212,7 +213,7 @@ func (d doubted) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return d.Device.ReadAt(ctx, p, off)
 }
 
-// started reads many blocks at once, and checks what they are.
+// started reads many blocks asynchronously and checks their contents.
 func started(t *testing.T, d block.ReadStarter, mark byte) {
 	t.Helper()
 	const n = 100
@@ -230,7 +231,7 @@ func started(t *testing.T, d block.ReadStarter, mark byte) {
 	}
 }
 
-// What only the store of the only copy could vouch for, after a crash, is read as it is.
+// With a single replica, data that is in doubt after a crash is returned as it is.
 func TestStartedReadsOfWhatIsInDoubt(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	l.opts = func(o *Options) { o.Store = fault.Starts(doubted{o.Store}) }
@@ -243,7 +244,8 @@ func TestStartedReadsOfWhatIsInDoubt(t *testing.T) {
 	started(t, n.v.Device().(block.ReadStarter), 3)
 }
 
-// Reads of a volume with two copies are started, too, and what one cannot read comes from the other.
+// Reads are asynchronous on a volume with two replicas too, and data that one replica cannot read
+// comes from the other.
 func TestStartedReadsAreRepaired(t *testing.T) {
 	l := newLab(t, 1<<20, "a", "b")
 	l.opts = func(o *Options) { o.Store = fault.Starts(o.Store) }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A volume moves as often as it is asked to: who handed it over once does so again when it
-// is back there.
+// A volume moves as often as requested. A replica that has handed it over once does so again after
+// it has become the primary again.
 func TestHandoverThereAndBack(t *testing.T) {
 	l := newLab(t, 1<<20, "a", "b")
 	l.start("a", true)
@@ -25,7 +25,7 @@ func TestHandoverThereAndBack(t *testing.T) {
 	}
 }
 
-// Who waits for the one that tries a way goes on at once when it is open again.
+// All goroutines that wait while one of them probes a route continue as soon as the route is up.
 func TestRouteOpensForAll(t *testing.T) {
 	r := &route{}
 	r.tried(false)

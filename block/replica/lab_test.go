@@ -33,8 +33,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// lab is a cluster's record, and storage workers in one process whose volumes talk over
-// TLS on the loopback.
+// lab simulates a volume record and storage workers in one process. The replicas communicate over
+// TLS on the loopback interface.
 type lab struct {
 	t     testing.TB
 	dir   string
@@ -47,7 +47,7 @@ type lab struct {
 
 	mu    sync.Mutex
 	cfg   Config
-	cut   bool // control answers nobody
+	cut   bool // the control process does not respond
 	alive map[string]string
 	nodes map[string]*labNode
 	addrs map[string]string
@@ -103,14 +103,14 @@ func memoryDir(t testing.TB) string {
 	return dir
 }
 
-// awakeClock is the machine's clock without the time in which this process was stalled.
-// A stall therefore expires no lease and no timeout, but a fault that a test injects does.
+// awakeClock is the system clock minus the time during which this process was stalled. A stall
+// therefore expires no lease or timeout, but a fault that a test injects does.
 type awakeClock struct {
 	env.Real
 	span atomic.Pointer[awakeSpan]
 }
 
-// awakeSpan lets the clock run up to the real time until, behind the real clock by skipped.
+// awakeSpan lets the clock run until the real time until, lagging the real clock by skipped.
 type awakeSpan struct {
 	until   env.Boot
 	skipped time.Duration
@@ -239,7 +239,7 @@ func cloneWith(m map[string]string, k, v string) map[string]string {
 	return out
 }
 
-// publish tells everybody the record.
+// publish sends the record to all replicas.
 func (l *lab) publish() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -276,7 +276,7 @@ func (l *lab) read(n *labNode) error {
 	return nil
 }
 
-// change is a change that an operator makes.
+// change changes the record on behalf of an operator.
 func (l *lab) change(f func(*Config)) {
 	l.mu.Lock()
 	f(&l.cfg)
@@ -300,7 +300,7 @@ func (n *labNode) stop() {
 	}
 }
 
-// died tells the cluster that a node's worker is dead.
+// died reports to the cluster that a node's worker is dead.
 func (l *lab) died(name string) {
 	l.mu.Lock()
 	l.alive = cloneWith(l.alive, name, "")
@@ -317,7 +317,7 @@ func wait(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// serving waits for the one that serves.
+// serving waits until a node serves, and returns it.
 func (l *lab) serving() *labNode {
 	l.t.Helper()
 	var is *labNode
@@ -335,7 +335,7 @@ func (l *lab) serving() *labNode {
 	return is
 }
 
-// inSync waits until the record has n members in sync, and its primary has learned that.
+// inSync waits until the record lists n replicas as in sync and the primary has seen that record.
 func (l *lab) inSync(n int) {
 	l.t.Helper()
 	wait(l.t, "members in sync", func() bool {
@@ -346,7 +346,7 @@ func (l *lab) inSync(n int) {
 	})
 }
 
-// same closes everybody and compares the copies.
+// same stops all nodes and compares their replicas.
 func (l *lab) same(nodes ...string) {
 	l.t.Helper()
 	for _, n := range slices.Collect(func(yield func(*labNode) bool) {

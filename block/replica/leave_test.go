@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 )
 
-// What a volume with one copy has written is in no activity log, so it is durable before there are
-// two, also when somebody asks for the volume's state while the mode changes.
+// The writes of a volume with one replica are in no activity log, so they must be flushed before a
+// second replica is added, even if State is called during the mode change.
 func TestSecondCopyFindsAllDurable(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	a := l.start("a", true)
@@ -19,7 +19,7 @@ func TestSecondCopyFindsAllDurable(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	a.store.Set(fault.Rule{Ops: fault.Flush, Delay: time.Microsecond}) // counts them
+	a.store.Set(fault.Rule{Ops: fault.Flush, Delay: time.Microsecond}) // counts the flushes
 	a.v.mu.Lock()
 	a.v.mu.others = true
 	a.v.look()

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 )
 
-// TestPromiseThatIsNotKept: a copy that cannot remember what it promises has promised nothing,
-// and is not in sync.
+// TestPromiseThatIsNotKept checks that a replica that cannot persist a promise does not make it,
+// and leaves the in-sync set.
 func TestPromiseThatIsNotKept(t *testing.T) {
 	l := newLab(t, 4<<20, "a", "b")
 	var full atomic.Bool
@@ -40,8 +40,8 @@ func TestPromiseThatIsNotKept(t *testing.T) {
 	}
 }
 
-// TestCloseRemembersTheFlush: only a store that was flushed at the end is one that a loss of
-// power takes nothing from.
+// TestCloseRemembersTheFlush checks that Close records a clean shutdown only if the final flush
+// succeeded.
 func TestCloseRemembersTheFlush(t *testing.T) {
 	for _, ok := range []bool{true, false} {
 		l := newLab(t, 4<<20, "a", "b")
@@ -76,7 +76,8 @@ func TestCloseRemembersTheFlush(t *testing.T) {
 	}
 }
 
-// TestStalledPrimary: the primary's disk stands still and says nothing. Another copy takes over.
+// TestStalledPrimary checks that another replica takes over when the primary's disk hangs without
+// an error.
 func TestStalledPrimary(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
@@ -101,8 +102,8 @@ func TestStalledPrimary(t *testing.T) {
 	}
 }
 
-// TestFailedFlushIsRemembered: what the last copy lost with a flush is not there because the
-// next flush succeeds, also when the volume has no other copies any more.
+// TestFailedFlushIsRemembered checks that flushes keep failing after the last replica has failed
+// one, even when the other replicas are removed. A later success would not restore the lost data.
 func TestFailedFlushIsRemembered(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
@@ -129,8 +130,7 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 	}
 }
 
-// TestFailedFlushOfASingleCopy: a volume gets a second copy, and what the first one holds
-// cannot be made durable then.
+// TestFailedFlushOfASingleCopy checks a flush that fails while a second replica is being added.
 func TestFailedFlushOfASingleCopy(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a")
@@ -148,7 +148,8 @@ func TestFailedFlushOfASingleCopy(t *testing.T) {
 	}
 }
 
-// A copy whose store failed stays out until somebody acts, and says so in one line.
+// A replica whose store has failed stays out of sync until an operator acts, and reports the reason
+// in one line.
 func TestFailedStoreOfACopy(t *testing.T) {
 	l := newLab(t, 4<<20, "a", "b")
 	b := l.start("b", true)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A record is whole when all of it was read ahead, whatever pieces it came in.
+// whole reports a record once all of it has been read ahead, however it was fragmented.
 func TestPushReadsRecords(t *testing.T) {
 	c, peer := pushPair(t)
 	record := func(n int) []byte {
@@ -60,7 +60,7 @@ func TestPushReadsRecords(t *testing.T) {
 	}
 }
 
-// pushPair is a connection and its peer.
+// pushPair returns a connection and its peer.
 func pushPair(t *testing.T) (*push, net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -84,8 +84,8 @@ func pushPair(t *testing.T) (*push, net.Conn) {
 	return c, peer
 }
 
-// Nobody reads: Write returns all the same. What the kernel did not take goes out later, before
-// everything else.
+// Write returns even if the peer does not read. Data that the kernel did not accept is sent later,
+// before any newer data.
 func TestPushNeverWaits(t *testing.T) {
 	c, peer := pushPair(t)
 	var want bytes.Buffer
@@ -101,7 +101,7 @@ func TestPushNeverWaits(t *testing.T) {
 	}
 	c.begin(false)
 	k := 0
-	for ; !c.behind(); k++ { // the kernel takes a few megabytes
+	for ; !c.behind(); k++ { // the kernel buffers a few megabytes
 		put(k)
 	}
 	put(k)

@@ -28,14 +28,14 @@ const (
 	piece  = 4096
 )
 
-// sparse is a store of 4 TiB that keeps one number for each extent: the first bytes of the
-// only block in it that is ever written. All else is zeroes.
+// sparse is a 4 TiB store that keeps one number per extent, which is the first bytes of the only
+// block in that extent that is ever written. Everything else reads as zeroes.
 type sparse struct {
 	numbers []atomic.Uint32
 	read    atomic.Int64 // bytes
 }
 
-// place is where the block of an extent lies.
+// place returns the offset of an extent's block.
 func place(extent int64) int64 {
 	return extent*core.ExtentSize + extent*7919%(core.ExtentSize/piece)*piece
 }
@@ -66,7 +66,7 @@ func (s *sparse) WriteAt(_ context.Context, p []byte, off int64, _ block.Flags) 
 	return nil
 }
 
-// Flush takes as long as that of a busy disk: extents leave the log behind one.
+// Flush takes as long as on a busy disk, which slows evictions from the activity log.
 func (*sparse) Flush(context.Context) error {
 	time.Sleep(200 * time.Millisecond)
 	return nil
@@ -84,7 +84,7 @@ func (*sparse) Extents(_ context.Context, off, n int64) ([]block.Extent, error) 
 
 func (*sparse) Close() error { return nil }
 
-// live is the memory that the last collection found in use.
+// live runs the garbage collector and returns the size of the live heap.
 func live() int64 {
 	runtime.GC()
 	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
@@ -92,7 +92,7 @@ func live() int64 {
 	return int64(s[0].Value.Uint64())
 }
 
-// logged is how many extents the activity log in a file has, while its member runs
+// logged returns the number of extents in the activity log of a running replica's metadata file
 // (docs/formats/replica.md).
 func logged(t *testing.T, path string) (extents int, size int64) {
 	t.Helper()
@@ -119,16 +119,16 @@ func logged(t *testing.T, path string) (extents int, size int64) {
 	return extents, st.Size()
 }
 
-// TestRandomWritesOverALargeVolume: nearly every write meets an extent that is not in the
-// activity log. The copies keep up with that for as long as it lasts, with bounded memory
-// and files, and a restart compares what the log names and nothing else.
+// TestRandomWritesOverALargeVolume issues writes that nearly all need a new extent in the activity
+// log. The replicas must keep up indefinitely with bounded memory and file sizes, and a restart
+// must compare only the extents in the log.
 //
-// `make prove N=600 PKG=./block/replica RUN=TestRandomWrites` writes for 600 s, with a log
-// as long as the product's. A short run has a shorter one, which it fills many times.
+// `make prove N=600 PKG=./block/replica RUN=TestRandomWrites` writes for 600 s with the production
+// log size. A short run uses a smaller log and fills it many times.
 func TestRandomWritesOverALargeVolume(t *testing.T) {
 	const depth = 256
 	if _, err := os.Stat("/dev/shm"); err == nil {
-		t.Setenv("TMPDIR", "/dev/shm") // a quick disk for the logs: more writes
+		t.Setenv("TMPDIR", "/dev/shm") // fast storage for the logs allows more writes
 	}
 	during := time.Duration(testproc.Count(t, 5)) * time.Second
 	var o core.Options
@@ -153,15 +153,14 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	epoch := l.cfg.Epoch
 	l.mu.Unlock()
 
-	// Writes wait for room in the log at MaxExtents on the primary, and at twice as many on
-	// the others, where those under way come on top.
+	// Writes wait for space in the log at MaxExtents on the primary, and at twice that on the
+	// secondaries, where the writes in flight come on top.
 	others := 2*o.MaxExtents + depth
 	most := map[string]int{"a": o.MaxExtents, "b": others, "c": others}
-	// An extent is an entry in two maps, of core and of meta, with less than 512 bytes. A
-	// write under way is held by each member, and by the primary's streams to the two
-	// others, with as much again for what describes it.
+	// An extent takes less than 512 bytes for its entries in core and meta. A write in flight is
+	// held by each replica and by the primary's two streams, with as much again for bookkeeping.
 	room := int64(len(names)*others*512 + depth*(len(names)+2)*2*piece)
-	// Each end of a stream has buffers, and so have the pools.
+	// Add the buffers at each end of a stream and in the pools.
 	room += 6 * 4 * outBuf
 
 	want := make([]uint32, places)
@@ -170,7 +169,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	var wg sync.WaitGroup
 	before := live()
 	began := time.Now()
-	// A slow machine writes for longer: the log has to be full a few times.
+	// A slow machine writes for longer, because the log must fill a few times.
 	over := func() bool {
 		return failed.Load() != nil || time.Since(began) > during && done.Load() > int64(4*o.MaxExtents)
 	}
@@ -179,7 +178,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(w), 1))
 			p := block.Alloc(piece)
 			for n := uint32(1); !over(); n++ {
-				e := r.Int64N(places/depth)*depth + int64(w) // nobody else's
+				e := r.Int64N(places/depth)*depth + int64(w) // no other writer uses this extent
 				binary.BigEndian.PutUint32(p, n)
 				if err := d.WriteAt(context.Background(), p, place(e), 0); err != nil {
 					failed.CompareAndSwap(nil, &err)
@@ -210,7 +209,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 			t.Errorf("the activity log of %s had %d extents, want %d at most", n, k, most[n])
 		}
 	}
-	if size > 1<<20 { // four states, and no map: nobody was absent
+	if size > 1<<20 { // four state slots and no map, because no replica was absent
 		t.Errorf("what a copy remembers takes %d bytes, want 1 MiB at most", size)
 	}
 	if memory > room {
@@ -238,7 +237,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		})
 	})
 
-	// The primary ends first, or it would go on without the others.
+	// Stop the primary first, or it would continue without the others.
 	active := map[uint32]bool{}
 	for _, n := range names {
 		nodes[n].stop()
@@ -254,8 +253,8 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		}
 		stores[n].read.Store(0)
 	}
-	// And it is the primary again before the others are back: one of them would take its place,
-	// and compare more.
+	// Let a become the primary again before the others return. Otherwise one of them would take
+	// over and compare more.
 	l.mu.Lock()
 	epoch = l.cfg.Epoch
 	l.mu.Unlock()
@@ -270,7 +269,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	l.start("c", false)
 	serves := func(n string) bool { return l.nodes[n].v.State().Role == core.Serving }
 	for !slices.ContainsFunc(names, serves) && time.Since(began) < 5*time.Minute {
-		time.Sleep(10 * time.Millisecond) // much is compared behind a long log
+		time.Sleep(10 * time.Millisecond) // a long log takes a while to compare
 	}
 	l.serving()
 	t.Logf("PROOF a copy serves %v after the restart", time.Since(began).Round(time.Millisecond))
@@ -280,8 +279,8 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 	for n, s := range stores {
 		read[n] = s.read.Load()
 	}
-	// One change of the record makes a the primary. If a copy is late, or takes over, there are
-	// more, and each may have the log compared again.
+	// One change of the record makes a the primary. If a replica is late or takes over, there are
+	// more changes, and each may cause the log to be compared again.
 	l.mu.Lock()
 	changes := int64(l.cfg.Epoch - epoch)
 	l.mu.Unlock()

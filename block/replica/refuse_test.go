@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// A storage node is heard about the volumes that it has a copy of, and in its own name.
+// A storage node is accepted only for volumes of which it has a replica, and only under its own
+// name.
 func TestMeshRefusesOthers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, 1<<20, "a", "b")

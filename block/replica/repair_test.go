@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// summed makes the stores of a lab files with checksums.
+// summed makes the lab's stores files with checksums.
 func (l *lab) summed() {
 	l.mk = func(node string) block.Device {
 		open := func(path string, size int64) (*file.File, bool) {
@@ -51,7 +51,7 @@ func (l *lab) summed() {
 	}
 }
 
-// flip changes a byte of a copy behind everybody's back.
+// flip corrupts a byte directly in a replica's backing file.
 func (l *lab) flip(node string, off int64) {
 	l.t.Helper()
 	f, err := os.OpenFile(filepath.Join(l.dir, node+".img"), os.O_RDWR, 0)
@@ -68,8 +68,8 @@ func (l *lab) flip(node string, off int64) {
 	}
 }
 
-// TestBitFlips: what rots on one copy is found and made good from the other: on the
-// primary by the read that meets it, everywhere by a comparison.
+// TestBitFlips checks that corruption on one replica is detected and repaired from the other. A
+// read repairs the primary, and a verification repairs any replica.
 func TestBitFlips(t *testing.T) {
 	ctx := context.Background()
 	const size = 4 << 20
@@ -89,7 +89,7 @@ func TestBitFlips(t *testing.T) {
 	}
 	for range 8 {
 		off := r.Int64N(size)
-		l.inSync(2) // else nobody has what is flipped
+		l.inSync(2) // otherwise no replica has the correct data
 		l.flip(n.name, off)
 		got := make([]byte, 8192)
 		at := min(off/512*512, size-int64(len(got)))
@@ -114,7 +114,7 @@ func TestBitFlips(t *testing.T) {
 	if st := n.v.State(); st.Repaired-read != 8 || st.Mended-read != 4 || st.Peers[0].Mended != 4 {
 		t.Fatalf("4 blocks of each copy are mended: %d, of them %d here and %d there", st.Repaired-read, st.Mended-read, st.Peers[0].Mended)
 	}
-	// Again, under load: nothing differs, and nobody says so.
+	// Verify again under load. No differences may be reported.
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -142,8 +142,8 @@ func TestBitFlips(t *testing.T) {
 	l.same("a", "b")
 }
 
-// TestStalledDisk: a member whose disk stands still is removed, then the write is
-// answered; when the disk runs again, the member comes back.
+// TestStalledDisk checks that a replica whose disk hangs is removed before the write is
+// acknowledged, and rejoins when the disk recovers.
 func TestStalledDisk(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
@@ -169,8 +169,8 @@ func TestStalledDisk(t *testing.T) {
 	l.same("a", "b")
 }
 
-// TestNoControl: without control a member that is gone cannot be removed, so writes are
-// held until the lease ends; nobody serves then. With control again, somebody does.
+// TestNoControl checks that a lost replica cannot be removed without the control process. Writes
+// are then held until the lease expires, and no replica serves until control returns.
 func TestNoControl(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")
@@ -181,7 +181,7 @@ func TestNoControl(t *testing.T) {
 	if err := n.v.Valid(lease, l.clock.Now()); err != nil {
 		t.Fatal(err)
 	}
-	// A process that stood still looks at the clock before anybody has told it.
+	// A process that was paused must detect the expiry from the clock, before any event arrives.
 	if err := n.v.Valid(lease, n.v.State().LeaseEnd.Add(time.Second)); !errors.Is(err, ErrReset) {
 		t.Fatalf("a status is valid behind the end of its lease: %v", err)
 	}
@@ -207,8 +207,7 @@ func TestNoControl(t *testing.T) {
 	l.same("a", "b")
 }
 
-// TestAddCopy: a volume with one copy gets a second one while it is written to, and
-// loses it again.
+// TestAddCopy adds a second replica to a volume during writes, and then removes it.
 func TestAddCopy(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 16<<20, "a")
@@ -253,7 +252,7 @@ func TestAddCopy(t *testing.T) {
 	l.same("a", "b")
 }
 
-// TestGrow: every copy grows with its checksums, then the volume is larger.
+// TestGrow checks that every replica grows, with its checksums, before the volume does.
 func TestGrow(t *testing.T) {
 	ctx := context.Background()
 	for _, nodes := range [][]string{{"a"}, {"a", "b"}} {

@@ -9,16 +9,16 @@ import (
 	"testing"
 )
 
-// sealed is a block that ends with the checksum of what is before it, as the directories of
-// ext4 do. All such blocks have the same crc32c.
+// sealed returns a block that ends with the checksum of its preceding bytes, as ext4 directory
+// blocks do. All such blocks have the same crc32c.
 func sealed(v byte) []byte {
 	b := bytes.Repeat([]byte{v}, 4096)
 	binary.LittleEndian.PutUint32(b[4092:], crc32.Checksum(b[:4092], castagnoli))
 	return b
 }
 
-// A copy that was away gets every block that was written meanwhile, also one whose crc32c is
-// that of the block before.
+// A returning replica receives every block that was written in its absence, even one whose old and
+// new contents have the same crc32c.
 func TestBlocksWithTheirOwnSum(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a", "b")

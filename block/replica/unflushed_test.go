@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// The last flush of a copy fails while its process ends. The next process does not serve it as
-// long as another copy has everything.
+// A replica's final flush fails during shutdown. The next process must not serve from it as long as
+// another replica has all the data.
 func TestLastFlushFails(t *testing.T) {
 	l := newLab(t, 4<<20, "a", "b")
 	a := l.start("a", true)
@@ -24,7 +24,7 @@ func TestLastFlushFails(t *testing.T) {
 	}
 
 	l.mu.Lock()
-	l.cut = true // nobody is taken out of the in-sync set
+	l.cut = true // so that no replica is removed from the in-sync set
 	l.mu.Unlock()
 	b.stop()
 	a.store.Set(fault.Rule{Ops: fault.Flush, Err: block.ErrFlushFailed})
@@ -42,7 +42,7 @@ func TestLastFlushFails(t *testing.T) {
 	l.died("b")
 
 	a = l.start("a", false)
-	time.Sleep(time.Second) // to promote itself takes much less
+	time.Sleep(time.Second) // a promotion would take much less time
 	if s := a.v.State(); s.Role == core.Serving || !s.Suspect {
 		t.Errorf("a serves what it has not flushed: %+v", s)
 	}
@@ -53,8 +53,8 @@ func TestLastFlushFails(t *testing.T) {
 	l.inSync(2)
 }
 
-// The sync of a write with FUA fails, which is a flush that failed. The next process knows it, also if
-// no other flush has failed since.
+// A failed sync of a FUA write counts as a failed flush. The next process must know about it, even
+// if no other flush has failed since.
 func TestSyncOfAWriteFails(t *testing.T) {
 	for _, starts := range []bool{false, true} {
 		t.Run(fmt.Sprint("the store starts writes: ", starts), func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestSyncOfAWriteFails(t *testing.T) {
 				defer l.mu.Unlock()
 				l.cut = on
 			}
-			cut(true) // nobody is taken out of the in-sync set
+			cut(true) // so that no replica is removed from the in-sync set
 			n.store.Set(fault.Rule{Ops: fault.Write, Err: block.ErrFlushFailed})
 			if err := write(block.FUA); err == nil {
 				t.Fatal("a failed sync is no error")

@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestSolo: a volume with one copy is a store like any other.
+// TestSolo runs the conformance suite on a volume with one replica.
 func TestSolo(t *testing.T) {
 	dir := t.TempDir()
 	for name, store := range map[string]func(id string) (block.Device, error){
@@ -67,9 +67,9 @@ func solo(t *testing.T, dir string, store func(id string) (block.Device, error))
 	}})
 }
 
-// TestReplicated: a volume with two copies passes the same suite.
+// TestReplicated runs the same suite on a volume with two replicas.
 func TestReplicated(t *testing.T) {
-	// Each check is a cluster of its own.
+	// Each check starts its own cluster, so run fewer of them.
 	n := flag.Lookup("rapid.checks").Value
 	old := n.String()
 	defer func() { _ = n.Set(old) }()
@@ -91,7 +91,7 @@ func TestReplicated(t *testing.T) {
 	}})
 }
 
-// whole is a device whose Close ends the cluster under it.
+// whole is a device whose Close stops its entire cluster.
 type whole struct {
 	block.Device
 	l *lab
@@ -114,7 +114,7 @@ func (w *whole) Close() error {
 
 func fill(b byte, n int) []byte { return bytes.Repeat([]byte{b}, n) }
 
-// Many writes that were started together are on both copies when they have ended.
+// Writes that were started together are on both replicas when they complete.
 func TestStartedTogether(t *testing.T) {
 	l := newLab(t, 8<<20, "a", "b")
 	a := l.start("a", true)
@@ -143,11 +143,11 @@ func TestStartedTogether(t *testing.T) {
 	if err := a.v.Device().Flush(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	l.inSync(2) // a busy machine may have cost b its place for a while
+	l.inSync(2) // on a busy machine, b may have been dropped temporarily
 	l.same("a", "b")
 }
 
-// What was started and never pushed ends with the volume.
+// A write that was started but never pushed completes when the volume is closed.
 func TestStartedAndClosed(t *testing.T) {
 	l := newLab(t, 8<<20, "a", "b")
 	a := l.start("a", true)
@@ -180,7 +180,7 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Its process ends; the others hear of it.
+	// The primary's process exits, and the others are notified.
 	a.stop()
 	l.died("a")
 	n = l.serving()
@@ -194,7 +194,7 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// It comes back, while there are writes.
+	// The old primary returns during writes.
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {

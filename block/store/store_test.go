@@ -35,7 +35,7 @@ func open(tb rapid.TB, s string, o Options) (block.Device, error) {
 	return Open(context.Background(), u, o)
 }
 
-// TestEveryScheme: what can be named can be opened.
+// TestEveryScheme checks that every scheme of package storeurl can be opened.
 func TestEveryScheme(t *testing.T) {
 	t.Parallel()
 	var have []string
@@ -58,8 +58,8 @@ func image(tb rapid.TB, dir string) string {
 	return f.Name()
 }
 
-// TestConformance: the suite through the registry; nbd and block: have theirs
-// beside the stores.
+// TestConformance runs the conformance suite through Open. NBD and block devices are tested in
+// their own packages.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	for _, pattern := range []string{"file:PATH", "file:PATH?cache=sync", "file:PATH?cache=buffered", "mem:", "fault:file:PATH?cache=buffered", "powercut:mem:",
@@ -114,8 +114,8 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestWrappers: the faults are those of the URL, and an unflushed write is in no
-// file before it is flushed.
+// TestWrappers checks that the injected faults match the URL, and that powercut: keeps a write out
+// of the file until it is flushed.
 func TestWrappers(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -88,7 +88,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// FuzzParse: what is accepted is written in one form, which means the same.
+// FuzzParse checks that every accepted URL has a canonical form with the same meaning.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{"file:/a?cache=sync", "nbd://h/x", "nbd+unix:///x?socket=/a", "fault:on=read@mem:", "powercut:block:/dev/x"} {
 		f.Add(s)

@@ -8,11 +8,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// logged is how many extents the activity log of a member has on disk.
+// logged returns the number of extents in a replica's durable activity log.
 func (n *node) logged() int { return len(n.meta.Durable().Active) }
 
-// Writes all over a large volume reach a cold extent each. However slowly extents leave the
-// log, it stays small: the writes wait, and all of them are done.
+// Each write needs a new extent. However slowly extents are evicted, the log stays small, because
+// the writes wait. All of them complete eventually.
 func TestLogIsBounded(t *testing.T) {
 	for _, slow := range []string{"a", "b"} {
 		t.Run("the store of "+slow+" is slow", func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestLogIsBounded(t *testing.T) {
 	}
 }
 
-// Every extent in the log is written to again and again. One more gets in all the same.
+// A new extent enters the log even if every extent in it is written continuously.
 func TestColdWriteAmongHotOnes(t *testing.T) {
 	l := newLab(t, 16*core.ExtentSize, core.Options{Extents: 4, MaxExtents: 4}, "a", "b")
 	a := l.node("a")
@@ -71,7 +71,7 @@ func TestColdWriteAmongHotOnes(t *testing.T) {
 	l.good(cold)
 }
 
-// What is in doubt stays in the log, however full it is, and holds no write back.
+// Ranges in doubt stay in the log however full it is, and do not delay any write.
 func TestWritesBesideDoubts(t *testing.T) {
 	l := newLab(t, 20*core.ExtentSize, core.Options{Extents: 2, MaxExtents: 4}, "a", "b", "c")
 	b := l.node("b")
@@ -96,8 +96,8 @@ func TestWritesBesideDoubts(t *testing.T) {
 	l.equal()
 }
 
-// The last copy goes on when its store fails a flush. No extent can leave the log from then
-// on, and no write waits.
+// The last replica continues when its store fails a flush. No extent can be evicted from then on,
+// and no write waits.
 func TestLogOfABrokenCopy(t *testing.T) {
 	l := newLab(t, 16*core.ExtentSize, core.Options{Extents: 2, MaxExtents: 4}, "a", "b")
 	a := l.node("a")
@@ -112,7 +112,7 @@ func TestLogOfABrokenCopy(t *testing.T) {
 	for i := range int64(16) {
 		l.write(i*core.ExtentSize, 1)
 	}
-	// What was lost is not said by the next flush, which may well succeed.
+	// The next flush must fail, even though the store might report success.
 	l.fails = nil
 	id := l.submit(a, core.Op{Kind: core.Flush})
 	if err, ok := l.ended[id]; !ok || err == nil {
@@ -120,7 +120,7 @@ func TestLogOfABrokenCopy(t *testing.T) {
 	}
 }
 
-// The durable part of the last copy fails. Whoever writes is told.
+// When the last replica cannot write its metadata, the client's write fails.
 func TestLogCannotBeWritten(t *testing.T) {
 	for _, others := range []bool{false, true} {
 		t.Run(fmt.Sprint("others in sync: ", others), func(t *testing.T) {
@@ -155,8 +155,8 @@ func TestLogCannotBeWritten(t *testing.T) {
 	}
 }
 
-// A store that is full fails a flush: of what it had taken before anything may be gone. When
-// there is room again, its member has to be compared where it was written to.
+// When a full store fails a flush, any earlier write may be lost. Once it has space again, the
+// replica must be compared wherever it was written.
 func TestFullStoreLosesAFlush(t *testing.T) {
 	l := newLab(t, 6*core.ExtentSize, core.Options{}, "a", "b")
 	b := l.node("b")
@@ -165,7 +165,7 @@ func TestFullStoreLosesAFlush(t *testing.T) {
 	l.pass(time.Second)
 	l.fails = func(n *node, act *core.Action) error {
 		if n == b && act.Kind == core.Flush && act.Persist == nil {
-			clear(b.data[8<<20:][:4096]) // it was in the cache only
+			clear(b.data[8<<20:][:4096]) // it was only in the cache
 			return fmt.Errorf("thin pool: %w", core.ErrNoSpace)
 		}
 		return nil

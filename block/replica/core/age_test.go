@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// image is a machine's disk as it is now.
+// image is a snapshot of a node's disk.
 type image struct{ data, meta []byte }
 
 func (l *lab) image(n *node) image {
@@ -21,7 +21,7 @@ func (l *lab) image(n *node) image {
 	return image{bytes.Clone(n.data), b}
 }
 
-// putBack makes the disk of a member without a process an earlier one.
+// putBack rolls the disk of a stopped replica back to a snapshot.
 func (l *lab) putBack(n *node, i image) {
 	l.t.Helper()
 	copy(n.data, i.data)
@@ -30,7 +30,7 @@ func (l *lab) putBack(n *node, i image) {
 	}
 }
 
-// meet lets time pass in which members connect again after a stream has ended.
+// meet advances time and keeps reconnecting closed streams.
 func (l *lab) meet() {
 	for range 10 {
 		l.pass(2 * time.Second)
@@ -40,7 +40,7 @@ func (l *lab) meet() {
 	}
 }
 
-// busy writes to one block again and again for a while.
+// busy writes to one block repeatedly for the duration d.
 func (l *lab) busy(d time.Duration, v byte) {
 	l.t.Helper()
 	for end := l.now.Add(d); l.now < end; l.pass(time.Second) {
@@ -48,8 +48,8 @@ func (l *lab) busy(d time.Duration, v byte) {
 	}
 }
 
-// A disk is put back to an older state, and its copy is the only one that starts. All that
-// is left of the writes since is what the record remembers.
+// A disk is rolled back, and its replica is the only one that starts. The age in the record is the
+// only evidence of the later writes.
 func TestOldDiskStartsAlone(t *testing.T) {
 	const size = 4 * core.ExtentSize
 	for name, since := range map[string]func(l *lab){
@@ -103,7 +103,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	}
 }
 
-// An old copy may be all that is left: it serves on an operator's word.
+// If a rolled-back replica is all that is left, it serves after an operator force-promotes it.
 func TestOldDiskByForce(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		l := newLab(t, 4*core.ExtentSize, core.Options{}, "a", "b")
@@ -136,8 +136,8 @@ func TestOldDiskByForce(t *testing.T) {
 	}
 }
 
-// A copy that nobody put back serves alone, whenever all processes ended: its disk is never
-// behind what the record remembers.
+// A replica that was not rolled back can serve alone, no matter when all processes stopped, because
+// the age on its disk is never below the age in the record.
 func TestRecordIsNeverAhead(t *testing.T) {
 	for step := range 20 {
 		l := newLab(t, 4*core.ExtentSize, core.Options{AgeEvery: 300 * time.Millisecond}, "a", "b")
@@ -160,8 +160,8 @@ func TestRecordIsNeverAhead(t *testing.T) {
 	}
 }
 
-// What the last copy has to remember is gone, and its data are not. It waits for an operator,
-// and serves on that word, also after the next start.
+// The last replica has lost its metadata but not its data. It waits until an operator
+// force-promotes it, and then serves, even after another restart.
 func TestForgetfulCopyByForce(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	b := l.node("b")

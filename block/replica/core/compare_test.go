@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A comparison changes the primary's own copy while a third one is being brought up to date
-// from it. What that one has got before is not taken for equal.
+// A verification changes the primary's replica while a third replica is being resynced from it. The
+// ranges that the third replica has already received must be compared again.
 func TestComparedWhileOneComesBack(t *testing.T) {
 	for name, k := range map[string]core.Kind{"while blocks are compared": core.Sum, "while it is counted in": core.Flush} {
 		t.Run(name, func(t *testing.T) {
@@ -19,7 +19,7 @@ func TestComparedWhileOneComesBack(t *testing.T) {
 			l.cut(c)
 			l.pass(3 * time.Second)
 			l.write(4096, 1)
-			a.data[0], c.data[0] = 2, 2 // the operator finds that b is right
+			a.data[0], c.data[0] = 2, 2 // the operator decides that b is correct
 			l.hold = func(from, _ string, m *core.Message) bool {
 				return from == "c" && m.Type == core.MsgTell && m.Kind == k
 			}

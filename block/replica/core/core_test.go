@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// pair is a primary with one other in-sync member, both doing at once what they want.
+// pair is a primary and one in-sync secondary, whose pending work is carried out immediately.
 type pair struct {
 	m       [2]*Member
 	now     env.Boot
@@ -57,8 +57,8 @@ func (p *pair) settle() {
 	}
 }
 
-// Who has handed a volume over leaves it to the other for a while, but not longer than the
-// other lives.
+// After a handover, the old primary leaves the volume to the new one for a while, but takes it back
+// promptly if the new one dies.
 func TestHandoverToOneThatDies(t *testing.T) {
 	p := newPair(t)
 	a, b := p.m[0], p.m[1]
@@ -85,7 +85,7 @@ func TestHandoverToOneThatDies(t *testing.T) {
 	}
 	a.Disconnected("b", p.now)
 	a.Attest(map[string]string{"a": "a1", "b": ""}, p.now)
-	for range 20 { // a tenth of the time that a lease lasts
+	for range 20 { // a tenth of the lease duration
 		p.now = p.now.Add(10 * time.Millisecond)
 		a.Tick(p.now)
 		for busy := true; busy; {
@@ -104,7 +104,7 @@ func TestHandoverToOneThatDies(t *testing.T) {
 	}
 }
 
-// The path of a write runs for every write in production.
+// The write path must not allocate, because it runs for every write in production.
 func TestWriteAllocatesNothing(t *testing.T) {
 	p := newPair(t)
 	data := make([]byte, 4096)
@@ -139,8 +139,8 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// Overlapping tasks have their range one after the other in the order in which they
-// came, readers together; nobody is forgotten.
+// Overlapping tasks acquire their ranges in arrival order, readers share them, and no task is left
+// waiting.
 func TestLocks(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A write that a lost member lacks is acknowledged only when every member that is left has
-// promised the epoch without it: each of them has to know who lacks the write.
+// A write that a dropped replica is missing is acknowledged only after every remaining replica has
+// promised the new epoch, because each of them must know which replica is missing the write.
 func TestNoAckBeforeThePromise(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b", "c")
 	l.hold = func(from, _ string, m *core.Message) bool {
@@ -29,11 +29,11 @@ func TestNoAckBeforeThePromise(t *testing.T) {
 	l.good(id)
 }
 
-// After a loss of power that hit every member the copy of the highest epoch goes on, and of
-// these the one that has most.
+// After a power loss on every replica, the one with the highest epoch serves. The highest commit
+// breaks a tie.
 func TestBestCopyAfterPowerLoss(t *testing.T) {
 	for _, c := range []struct {
-		mine, its core.LSN // Epoch: also that of the configuration
+		mine, its core.LSN // Epoch is also that of the configuration
 		want      bool
 	}{
 		{mine: core.LSN{Epoch: 5, N: 1}, its: core.LSN{Epoch: 4, N: 9}, want: true},
@@ -71,7 +71,7 @@ func TestBestCopyAfterPowerLoss(t *testing.T) {
 	}
 }
 
-// A member that granted a lease waits until it is over on the slowest clock that is allowed.
+// A replica that granted a lease waits until it has expired even on the slowest allowed clock.
 func TestGrantIsWaitedFor(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{TTL: 2 * time.Second}, "a", "b")
 	granted := l.now
@@ -82,7 +82,7 @@ func TestGrantIsWaitedFor(t *testing.T) {
 		return false
 	}
 	l.pass(time.Second)
-	l.apart = l.node("a") // it lives on, and nobody can tell
+	l.apart = l.node("a") // still alive, but unreachable
 	l.cut(l.apart)
 	for range 200 {
 		if l.rec.Primary == "b" {
@@ -98,7 +98,7 @@ func TestGrantIsWaitedFor(t *testing.T) {
 	}
 }
 
-// No copy has space for a write: it fails, and no copy is worse than the others.
+// If no replica has space for a write, the write fails and no replica is dropped.
 func TestNobodyHasSpace(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	l.fails = func(_ *node, act *core.Action) error {

@@ -7,9 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// The only copy in sync fails an operation while another one is being counted in. Its user is
-// told, whatever becomes of the other one; and what that one has got of the failed write does
-// not stay there.
+// The only in-sync replica fails an operation while another replica is joining. The client gets the
+// error regardless of what happens to the joining replica, which must not keep the failed write.
 func TestFailureWhileCountedIn(t *testing.T) {
 	for _, k := range []core.Kind{core.Flush, core.Write} {
 		t.Run(map[core.Kind]string{core.Flush: "flush", core.Write: "write"}[k], func(t *testing.T) {
@@ -46,7 +45,7 @@ func TestFailureWhileCountedIn(t *testing.T) {
 				}
 				l.join(b)
 				l.pass(5 * time.Second)
-				if k == core.Flush { // what its store says now proves nothing: only a new process takes it for good
+				if k == core.Flush { // the store is no longer trusted until a new process starts
 					l.serves("b")
 					l.kill(a)
 					l.restart(a)
@@ -58,21 +57,21 @@ func TestFailureWhileCountedIn(t *testing.T) {
 	}
 }
 
-// The store of a member that only follows fails a flush that nobody asked for. Its primary
-// hears of it at once: else the copy would be promoted by its next process, which knows
-// nothing.
+// A secondary's store fails a flush that the primary did not request. The primary must be notified
+// immediately. Otherwise the secondary's next process, which does not know about the failure, could
+// promote the replica.
 func TestMemberTellsThatItIsBroken(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 1)
 	l.fails = func(n *node, act *core.Action) error {
 		if n == b && act.Kind == core.Flush && act.Persist == nil {
-			clear(b.data[:4096]) // it was in the cache only
+			clear(b.data[:4096]) // it was only in the cache
 			return errStore
 		}
 		return nil
 	}
-	l.pass(11 * time.Second) // until the extent is to leave b's activity log
+	l.pass(11 * time.Second) // until b evicts the extent from its activity log
 	if l.rec.InSync("b") {
 		t.Fatal("b is still in sync")
 	}
@@ -89,8 +88,9 @@ func TestMemberTellsThatItIsBroken(t *testing.T) {
 	l.equal()
 }
 
-// One of two copies is lost, and before the record says so the other one fails a write. It is
-// the last copy then, and goes on: its user gets the error and keeps the rest.
+// One of two replicas is lost, and the other fails a write before the record is updated. That
+// replica is then the last one and continues to serve. The client gets the error and keeps the rest
+// of the data.
 func TestLastCopyGoesOn(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
@@ -101,7 +101,7 @@ func TestLastCopyGoesOn(t *testing.T) {
 		}
 		return nil
 	}
-	l.apart = a // the change without b takes a moment
+	l.apart = a // the change that removes b is delayed
 	l.cut(b)
 	l.submit(a, put(4096, 2))
 	l.apart = nil
@@ -117,8 +117,8 @@ func TestLastCopyGoesOn(t *testing.T) {
 	}
 }
 
-// The primary's disk stands still and says nothing. Another copy takes over; what hangs in the
-// disk lands before the copy is made equal again.
+// The primary's disk hangs without an error, and another replica takes over. The hung I/O must
+// complete before the old primary is resynced.
 func TestPrimaryWithADeadDisk(t *testing.T) {
 	for _, k := range []core.Kind{core.Read, core.Write, core.Flush} {
 		t.Run(map[core.Kind]string{core.Read: "read", core.Write: "write", core.Flush: "flush"}[k], func(t *testing.T) {

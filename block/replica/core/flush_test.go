@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A member is lost with the question for a flush, and is back in sync before that flush
-// has ended: it is asked again.
+// A replica is dropped while a flush request to it is outstanding, and is in sync again before that
+// flush completes. The request must be resent.
 func TestFlushAsksWhoCameBack(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
@@ -39,7 +39,7 @@ func TestFlushAsksWhoCameBack(t *testing.T) {
 	l.good(id)
 }
 
-// A flush that fails after its term has ended has lost as much as any other.
+// A flush that fails after its term has ended counts like any other failed flush.
 func TestFlushFailsAfterItsTerm(t *testing.T) {
 	for _, anew := range []bool{false, true} {
 		t.Run(fmt.Sprint("its process starts anew: ", anew), func(t *testing.T) {

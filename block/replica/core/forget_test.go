@@ -7,9 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// The store of a copy fails a flush while nobody can be told. The next process of the copy has
-// a store that says nothing of it, and must not serve what is left as long as another copy has
-// all of it.
+// A replica's store fails a flush while no other node can be notified. The store reports no error
+// to the next process, which still must not serve as long as another replica has all the data.
 func TestFailedFlushIsRemembered(t *testing.T) {
 	for _, who := range []string{"a", "b"} {
 		t.Run(who, func(t *testing.T) {
@@ -20,11 +19,11 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 			}
 			l.write(0, 1)
 			l.write(4<<20, 1)
-			l.kill(other) // and with it everybody who could be told
+			l.kill(other) // so no peer can be notified
 			l.apart = n
 			l.fails = func(x *node, act *core.Action) error {
 				if x == n && act.Kind == core.Flush && act.Persist == nil {
-					clear(n.data[:4096]) // it was in the cache only
+					clear(n.data[:4096]) // it was only in the cache
 					return errStore
 				}
 				return nil
@@ -39,7 +38,7 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 			}
 			l.restart(other)
 			l.pass(5 * time.Second)
-			l.join(n) // its stream was ended
+			l.join(n) // its stream was closed
 			l.pass(5 * time.Second)
 			l.equal()
 			if got := n.data[0]; got != 1 {
@@ -49,8 +48,7 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 	}
 }
 
-// The disk of the next primary stands still while it makes the copies equal. Another one
-// takes over from it, too.
+// The new primary's disk hangs during reconciliation. Another replica takes over from it too.
 func TestPromotedWithADeadDisk(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b", "c")
 	b := l.node("b")

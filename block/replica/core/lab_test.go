@@ -15,31 +15,30 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// lab runs the members of a volume in one goroutine, with stores in memory and real durable
-// parts. Whatever a member wants is done at once, unless the test holds it back or has it
-// fail.
+// lab runs the replicas of a volume in one goroutine, with in-memory stores and real metadata
+// files. Pending work is carried out immediately, unless the test delays or fails it.
 type lab struct {
 	t     *testing.T
 	size  int64
 	now   env.Boot
 	rec   core.Config
-	ages  map[string]uint64 // that the record remembers
+	ages  map[string]uint64 // as stored in the record
 	nodes []*node
-	opts  core.Options // of every member
+	opts  core.Options // for every replica
 
-	held map[[2]string][]core.Message // streams that carry nothing, and what is in them
+	held map[[2]string][]core.Message // stalled streams and their queued messages
 
-	// hold stops the stream of a message, which stays in it; see flow.
+	// hold reports whether to stall the stream at this message, which stays queued. See flow.
 	hold func(from, to string, m *core.Message) bool
-	// late keeps an Action of a store, or a Persist, from being done; see finish.
+	// late reports whether to delay a store Action or a Persist. See finish.
 	late func(n *node, a *core.Action) bool
-	// fails is the error of an Action, which then does nothing.
+	// fails returns an error for an Action, which then has no effect.
 	fails func(n *node, a *core.Action) error
-	// apart is a member without a way to the record.
+	// apart is a replica that cannot reach the record.
 	apart *node
-	// lost is a change of the record whose answer does not come.
+	// lost reports whether to drop the response to a CAS.
 	lost func(n *node, c *core.CAS) bool
-	// saw looks at everything that is about to happen.
+	// saw is called before every Action.
 	saw func(n *node, a *core.Action)
 
 	id    uint64
@@ -49,11 +48,11 @@ type lab struct {
 type node struct {
 	name, inc string
 	starts    int
-	forgot    bool // what it has to remember was lost: its copy is not new
+	forgot    bool // its metadata was lost, so the replica is not new
 	boot      string
 	m         *core.Member // nil: its process is dead
 	data      []byte
-	undo      []undo // what a loss of power brings back
+	undo      []undo // old contents that a power loss restores
 	path      string
 	meta      *meta.File
 	pending   []core.Action
@@ -67,7 +66,7 @@ type undo struct {
 
 var errStore = errors.New("input/output error")
 
-// newLab starts a volume whose in-sync set is all of names; the first one serves.
+// newLab starts a volume with all of names in sync. The first one serves.
 func newLab(t *testing.T, size int64, o core.Options, names ...string) *lab {
 	t.Helper()
 	l := &lab{t: t, size: size, now: 1e9, opts: o, ended: map[uint64]error{}, held: map[[2]string][]core.Message{}}
@@ -106,7 +105,7 @@ func (l *lab) node(name string) *node {
 	return nil
 }
 
-// start begins a new process of a member.
+// start starts a new process for a replica.
 func (l *lab) start(n *node) {
 	n.starts++
 	n.inc = n.name + string(rune('0'+n.starts))
@@ -127,7 +126,7 @@ func (l *lab) start(n *node) {
 	n.m = core.New(o, d, l.now)
 }
 
-// kill ends the process of a member: what it has not done it never does.
+// kill kills a replica's process and discards its pending Actions.
 func (l *lab) kill(n *node) {
 	for _, o := range l.nodes {
 		l.unlink(n, o)
@@ -140,7 +139,7 @@ func (l *lab) kill(n *node) {
 	l.tell()
 }
 
-// restart begins a process of a member that has none, with streams to all others.
+// restart starts a process for a stopped replica and connects it to all others.
 func (l *lab) restart(n *node) {
 	l.start(n)
 	for _, o := range l.nodes {
@@ -174,7 +173,7 @@ func (l *lab) unlink(a, b *node) {
 	}
 }
 
-// cut ends the streams of a member until join; time passes, and the others go on without it.
+// cut closes a replica's streams until join is called. The others continue without it.
 func (l *lab) cut(n *node) {
 	for _, o := range l.nodes {
 		l.unlink(n, o)
@@ -189,13 +188,13 @@ func (l *lab) join(n *node) {
 	l.settle()
 }
 
-// commit makes c the record, which remembers the ages of those that stay in sync.
+// commit makes c the record, which keeps the ages of the replicas that stay in sync.
 func (l *lab) commit(c core.Config) {
 	maps.DeleteFunc(l.ages, func(n string, _ uint64) bool { return !l.rec.InSync(n) || !c.InSync(n) })
 	l.rec = c
 }
 
-// tell hands the record to everybody, and who lives.
+// tell passes the record and the live workers to all replicas.
 func (l *lab) tell() {
 	alive := map[string]string{}
 	for _, n := range l.nodes {
@@ -212,7 +211,7 @@ func (l *lab) tell() {
 	}
 }
 
-// settle does everything that the members want, until they want nothing.
+// settle carries out the replicas' work until none is left.
 func (l *lab) settle() {
 	for busy := true; busy; {
 		busy = false
@@ -295,7 +294,7 @@ func (l *lab) step(n *node) (busy bool) {
 	return busy
 }
 
-// flow lets a stream carry again what it held back.
+// flow resumes a stalled stream and delivers its queued messages.
 func (l *lab) flow(from, to string) {
 	k := [2]string{from, to}
 	q := l.held[k]
@@ -308,7 +307,7 @@ func (l *lab) flow(from, to string) {
 	l.settle()
 }
 
-// finish does the Actions that were late.
+// finish runs the delayed Actions.
 func (l *lab) finish(n *node) {
 	as := n.pending
 	n.pending = nil
@@ -357,7 +356,7 @@ func (l *lab) do(n *node, a core.Action) {
 	n.m.Done(a.ID, r, l.now)
 }
 
-// pass lets time pass.
+// pass advances time by d.
 func (l *lab) pass(d time.Duration) {
 	for end := l.now.Add(d); l.now < end; {
 		l.now = l.now.Add(50 * time.Millisecond)
@@ -370,7 +369,7 @@ func (l *lab) pass(d time.Duration) {
 	}
 }
 
-// submit hands an operation to a member; ended has its answer.
+// submit submits an operation to a replica. Its result appears in l.ended.
 func (l *lab) submit(n *node, op core.Op) uint64 {
 	l.id++
 	op.ID = l.id
@@ -381,12 +380,12 @@ func (l *lab) submit(n *node, op core.Op) uint64 {
 
 func fill(v byte) []byte { return bytes.Repeat([]byte{v}, 4096) }
 
-// put writes one block.
+// put returns an operation that writes one block.
 func put(off int64, v byte) core.Op {
 	return core.Op{Kind: core.Write, Off: off, Len: 4096, Data: fill(v)}
 }
 
-// write writes one block through the primary and wants a good answer.
+// write writes one block through the primary and expects success.
 func (l *lab) write(off int64, v byte) {
 	l.t.Helper()
 	l.good(l.submit(l.node(l.rec.Primary), put(off, v)))
@@ -406,7 +405,7 @@ func (l *lab) serves(name string) {
 	}
 }
 
-// equal wants every member in sync, and every copy that is in sync to be that of the primary.
+// equal checks that every replica is in sync and identical to the primary.
 func (l *lab) equal() {
 	l.t.Helper()
 	if len(l.rec.ISR) != len(l.nodes) {

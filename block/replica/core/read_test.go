@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// damaged is a pair whose primary cannot read [0, SumSize) until that was written anew.
+// damaged is a pair whose primary cannot read [0, SumSize) until that range is rewritten.
 type damaged struct {
 	*pair
-	mended  *Action          // the write
-	hold    func(any) bool   // of an Action of the primary or a Message to it: it never ends, or gets lost
+	mended  *Action          // the repairing write
+	hold    func(any) bool   // selects primary Actions that hang and Messages to it that are lost
 	answers map[uint64]error // by Op
 }
 
@@ -60,8 +60,8 @@ func (d *damaged) act(i int, a *Action) (r Result) {
 	return r
 }
 
-// What a read mends is durable before it counts: a loss of power would bring the damage
-// back, and no log says that somebody has to look there.
+// A repair made by a read must be durable before it counts. Otherwise a power loss would bring the
+// damage back in a range that no log marks for comparison.
 func TestMendedDataAreDurable(t *testing.T) {
 	d := newDamaged(t)
 	d.m[0].Submit(Op{ID: 1, Kind: Read, Off: 512, Len: 512, Data: make([]byte, 512)}, d.now)
@@ -76,8 +76,8 @@ func TestMendedDataAreDurable(t *testing.T) {
 	}
 }
 
-// A loss of power while a block is mended may bring the damage back in a form that no longer
-// shows. So its extent is in the activity log before: there the copies are compared.
+// A power loss during a repair may bring the damage back in an undetectable form. The block's
+// extent must therefore enter the activity log first, so that the replicas are compared there.
 func TestMendedExtentsAreLogged(t *testing.T) {
 	for _, kind := range []Kind{Read, Verify} {
 		d := newDamaged(t)
@@ -106,7 +106,7 @@ func TestMendedExtentsAreLogged(t *testing.T) {
 	}
 }
 
-// A read is answered wherever it is when the term ends.
+// A read is answered when the term ends, whichever stage it has reached.
 func TestReadsOutliveNoTerm(t *testing.T) {
 	for what, hold := range map[string]func(any) bool{
 		"the other member does not answer": func(x any) bool { m, ok := x.(*Message); return ok && m.Type == MsgTell },
@@ -119,7 +119,7 @@ func TestReadsOutliveNoTerm(t *testing.T) {
 			d.m[0].Submit(Op{ID: 1, Kind: kind, Len: SumSize, Data: make([]byte, SumSize)}, d.now)
 			d.m[0].Submit(Op{ID: 2, Kind: kind, Len: SumSize, Data: make([]byte, SumSize)}, d.now)
 			held := d.settle()
-			d.now = d.now.Add(time.Minute) // the lease is over
+			d.now = d.now.Add(time.Minute) // the lease has expired
 			d.m[0].Tick(d.now)
 			for _, a := range held {
 				d.m[0].Done(a.ID, Result{Err: ErrMedium}, d.now)

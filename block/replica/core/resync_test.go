@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A member is lost in the middle of a resync, and what it had got until then is written anew
-// without it. The next resync has to bring it that, also when the primary's process dies on
-// the way.
+// A replica is dropped in the middle of a resync, and a range that it had already received is
+// overwritten in its absence. The next resync must copy that range, even if the primary's process
+// dies partway.
 func TestInterruptedResync(t *testing.T) {
 	const x, y = 40 << 20, 50 << 20
 	l := newLab(t, 64<<20, core.Options{Copied: 8}, "a", "b")
@@ -20,7 +20,7 @@ func TestInterruptedResync(t *testing.T) {
 	l.hold = func(from, _ string, m *core.Message) bool {
 		return from == "b" && m.Type == core.MsgTell && m.Off == y
 	}
-	a.m.SetResync(256<<10, l.now) // one after the other
+	a.m.SetResync(256<<10, l.now) // one range at a time
 	l.join(b)
 	l.pass(500 * time.Millisecond)
 	if b.data[x] != 1 || b.data[y] != 0 {
@@ -32,7 +32,7 @@ func TestInterruptedResync(t *testing.T) {
 	for i := range int64(12) {
 		l.write(i*256<<10, 3)
 	}
-	l.pass(15 * time.Second) // by now the activity log is empty: only the map knows
+	l.pass(15 * time.Second) // the activity log is now empty, so only the dirty map remains
 	died := false
 	l.saw = func(n *node, act *core.Action) {
 		if n == a && act.Persist != nil && len(act.Persist.Clear) > 0 {
@@ -53,8 +53,8 @@ func TestInterruptedResync(t *testing.T) {
 	l.equal()
 }
 
-// A copy is removed and added anew while it is about to be counted in: what the old copy had
-// got is not in the new one.
+// A replica is removed and added again just before it joins the in-sync set. The new replica does
+// not have the data that the old one received.
 func TestReplacedWhileCountedIn(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	b := l.node("b")
@@ -80,8 +80,8 @@ func TestReplacedWhileCountedIn(t *testing.T) {
 	l.equal()
 }
 
-// What cannot be read on the only good copy cannot be copied: who lacks it is not in sync, and
-// is when it can be read.
+// A chunk that the only good replica cannot read cannot be copied. A replica that is missing it
+// stays out of sync until the chunk is readable again.
 func TestDamagedChunkIsNotCopied(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	b := l.node("b")
@@ -109,8 +109,8 @@ func TestDamagedChunkIsNotCopied(t *testing.T) {
 	l.equal()
 }
 
-// An acknowledged flush holds on every copy that is in sync, also on one that was copied: it
-// is flushed before the record names it.
+// An acknowledged flush holds on every in-sync replica, so a resynced replica is flushed before it
+// is added to the in-sync set.
 func TestReturningCopyIsFlushed(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	b := l.node("b")
@@ -135,15 +135,15 @@ func TestReturningCopyIsFlushed(t *testing.T) {
 	l.equal()
 }
 
-// The primary's lease ends while a write is on its way to a member that is being brought up
-// to date. The same process serves again, the member comes back, and lacks the write.
+// The primary's lease expires while a write is in flight to a replica that is being resynced. The
+// same process then serves again, and the replica returns without the write.
 func TestWriteUnderWayAtTheEndOfALease(t *testing.T) {
 	const x = core.ExtentSize
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b", "c")
 	a, b := l.node("a"), l.node("b")
 	l.cut(b)
 	l.write(0, 1)
-	a.m.SetResync(0, l.now) // b stays outside
+	a.m.SetResync(0, l.now) // b stays out of sync
 	l.join(b)
 	l.pass(300 * time.Millisecond)
 
@@ -152,7 +152,7 @@ func TestWriteUnderWayAtTheEndOfALease(t *testing.T) {
 		return from == "c" && m.Type == core.MsgGrant || to == "b" && m.Type == core.MsgWrite
 	}
 	l.pass(time.Second)
-	delete(l.held, [2]string{"c", "a"}) // its acks come
+	delete(l.held, [2]string{"c", "a"}) // its acks get through
 	l.write(x, 2)
 	for end := l.now.Add(5 * time.Second); a.m.State().Role == core.Serving && l.now < end; {
 		l.pass(50 * time.Millisecond)

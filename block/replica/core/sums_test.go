@@ -2,8 +2,8 @@ package core
 
 import "testing"
 
-// Blocks with one crc32c are told apart where both copies tell their hashes; a copy of an older
-// version tells none and is compared by what it tells.
+// Blocks with the same crc32c are distinguished if both replicas send hashes. A replica of an older
+// version sends none and is compared by crc32c alone.
 func TestDigests(t *testing.T) {
 	const n = 2*SumSize + 512
 	crcs := []uint32{1, 2, 3}

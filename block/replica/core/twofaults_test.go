@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// powerOff ends a machine: what its store has not flushed is gone.
+// powerOff cuts a node's power, which loses the unflushed writes of its store.
 func (l *lab) powerOff(n *node) {
 	l.t.Helper()
 	l.kill(n)
@@ -16,7 +16,7 @@ func (l *lab) powerOff(n *node) {
 	n.boot += "'"
 }
 
-// forget takes from a store what it has not flushed.
+// forget discards the unflushed writes of a store.
 func (n *node) forget() {
 	for i := len(n.undo) - 1; i >= 0; i-- {
 		copy(n.data[n.undo[i].off:], n.undo[i].old)
@@ -24,20 +24,19 @@ func (n *node) forget() {
 	n.undo = nil
 }
 
-// A copy's disk fails an operation at the moment in which the machine with the other copy loses
-// its power, so that nobody can tell the record. Each of them has a reason not to serve. The one
-// that has every acknowledged write does, once it knows that the other one is no better, and
-// whichever is back first.
+// One replica's disk fails an operation just as the other replica's node loses power, so the record
+// cannot be updated. Both replicas are impaired. The one that has every acknowledged write must
+// serve once it knows that the other is no better, regardless of which returns first.
 func TestDiskAndPowerFailTogether(t *testing.T) {
 	full := fmt.Errorf("thin pool: %w", core.ErrNoSpace)
 	for name, c := range map[string]struct {
 		kind core.Kind
 		err  error
-		want byte // of what was acknowledged and not flushed
+		want byte // expected value of the acknowledged, unflushed write
 	}{
 		"write":               {core.Write, errStore, 2},
 		"write without space": {core.Write, full, 2},
-		"flush":               {core.Flush, errStore, 1}, // no copy is left that has more for sure
+		"flush":               {core.Flush, errStore, 1}, // no remaining replica is certain to have more
 		"flush without space": {core.Flush, full, 1},
 	} {
 		for _, primary := range []bool{true, false} {
@@ -57,7 +56,7 @@ func TestDiskAndPowerFailTogether(t *testing.T) {
 							return nil
 						}
 						if c.kind == core.Flush {
-							n.forget() // it was in the cache only
+							n.forget() // it was only in the cache
 						}
 						return c.err
 					}
@@ -100,8 +99,8 @@ func TestDiskAndPowerFailTogether(t *testing.T) {
 	}
 }
 
-// The disks of both copies fail a write at once. One of them goes on as it is: whoever writes
-// there gets the error, and all else works.
+// The disks of both replicas fail a write at the same time. One of them continues to serve. Writes
+// to the bad range return the error, and everything else works.
 func TestTwoDisksFailTogether(t *testing.T) {
 	for _, k := range []core.Kind{core.Write, core.Flush} {
 		t.Run(fmt.Sprint("kind ", k), func(t *testing.T) {
@@ -125,8 +124,8 @@ func TestTwoDisksFailTogether(t *testing.T) {
 	}
 }
 
-// Of three copies one has a failing disk, one lost power and one is away: that one may be good, and
-// is waited for.
+// Of three replicas, one has a failing disk, one lost power, and one is absent. The others wait for
+// the absent one, because it may be healthy.
 func TestThirdCopyIsWaitedFor(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b", "c")
 	a, b, c := l.node("a"), l.node("b"), l.node("c")
@@ -158,8 +157,8 @@ func TestThirdCopyIsWaitedFor(t *testing.T) {
 	}
 }
 
-// A copy's disk fails while it is brought up to date, and then its source loses power. The source
-// goes on when it is back; the other one is no candidate, and says that it is a mixture.
+// A replica's disk fails during a resync, and then the source loses power. The source serves when
+// it returns. The other replica is not a candidate and reports itself as Partial.
 func TestDiskFailsInAResync(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{Copied: 1}, "a", "b")
 	a, b := l.node("a"), l.node("b")
@@ -202,8 +201,8 @@ func TestDiskFailsInAResync(t *testing.T) {
 	}
 }
 
-// The only copy in sync has a block that cannot be read, and another one comes back that needs it.
-// Which part that is can be seen, and it goes when somebody writes there.
+// The only in-sync replica has an unreadable block that a returning replica needs. The status shows
+// the range, and a write to it resolves the problem.
 func TestSourceCannotBeRead(t *testing.T) {
 	const bad = 5 << 20
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
@@ -214,7 +213,7 @@ func TestSourceCannotBeRead(t *testing.T) {
 			return core.ErrMedium
 		}
 		if n == a && act.Kind == core.Write && act.Off <= bad && bad < act.Off+act.Len {
-			l.fails = nil // the disk has found another place for it
+			l.fails = nil // the disk has remapped the sector
 		}
 		return nil
 	}
@@ -234,8 +233,8 @@ func TestSourceCannotBeRead(t *testing.T) {
 	}
 }
 
-// A copy's disk fails, the other one goes on alone, and then its machine loses power. Whoever comes
-// back first, the copy that has less does not serve.
+// One replica's disk fails, the other replica continues alone, and then its node loses power. The
+// outdated replica must not serve, regardless of which returns first.
 func TestDiskFailsThenPower(t *testing.T) {
 	for _, primary := range []bool{true, false} {
 		t.Run(fmt.Sprint("the disk is the primary's: ", primary), func(t *testing.T) {
@@ -276,8 +275,8 @@ func TestDiskFailsThenPower(t *testing.T) {
 	}
 }
 
-// The disk that fails does not even take a promise. Its copy has everything, so the other one, which
-// lost power, waits; a new process on the disk that was mended ends that.
+// The failing disk cannot even persist a promise. Its replica has all the data, so the other
+// replica, which lost power, waits until a new process starts on the repaired disk.
 func TestDiskTakesNoPromise(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
@@ -315,8 +314,9 @@ func TestDiskTakesNoPromise(t *testing.T) {
 	}
 }
 
-// The primary's flush fails while the other copy is at a write, which makes that one older than it has
-// said. It is the good one all the same, however long it takes to get to the record.
+// The primary's flush fails while the other replica is processing a write, which raises that
+// replica's age above the one it has reported. It is still the healthy replica, however long it
+// takes to reach the record.
 func TestCopyThatAgesIsWaitedFor(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")

@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// replace takes a member's copy away for good and gives its node an empty one.
+// replace permanently removes a node's replica and gives the node an empty one.
 func (l *lab) replace(n *node) {
 	l.t.Helper()
 	l.kill(n)
@@ -29,8 +29,8 @@ func (l *lab) replace(n *node) {
 	l.restart(n)
 }
 
-// countIn does something after which a copy has to come back, and waits for the moment in
-// which the record calls it in sync. The primary has not heard of it, and ends.
+// countIn calls back, which makes the replica n rejoin, and waits until the record lists n as in
+// sync. It then kills the primary, which has not learned of the change.
 func (l *lab) countIn(n *node, back func()) {
 	l.t.Helper()
 	p, in := l.node(l.rec.Primary), false
@@ -51,8 +51,8 @@ func (l *lab) countIn(n *node, back func()) {
 	l.kill(p)
 }
 
-// A copy has everything, and the record has just called it in sync. It serves, whatever it
-// was before, when the other one does not come back, or comes back with an older disk.
+// A replica is complete and has just been added to the in-sync set. Regardless of its earlier
+// state, it must serve if the other replica stays away or returns rolled back.
 func TestWholeCopyServes(t *testing.T) {
 	for name, spoil := range map[string]func(l *lab, n *node, before image){
 		"it is new": func(l *lab, n *node, _ image) { l.replace(n) },
@@ -104,8 +104,8 @@ func TestWholeCopyServes(t *testing.T) {
 	}
 }
 
-// A member gets a new copy on an empty disk. In the middle of its resync the machine is put
-// back to a time when it had the former one: nothing that was copied since is there.
+// A node gets a new replica on an empty disk. In the middle of the resync, the node is rolled back
+// to a time when it had its previous replica, so everything copied since then is missing.
 func TestFormerCopyReturns(t *testing.T) {
 	const last = 6 << 20
 	l := newLab(t, 2*core.ExtentSize, core.Options{Copied: 1}, "a", "b")
@@ -119,7 +119,7 @@ func TestFormerCopyReturns(t *testing.T) {
 	l.hold = func(from, _ string, m *core.Message) bool {
 		return from == "b" && m.Type == core.MsgTell && m.Off == last
 	}
-	a.m.SetResync(256<<10, l.now) // one range after the other
+	a.m.SetResync(256<<10, l.now) // one range at a time
 	l.replace(b)
 	l.pass(500 * time.Millisecond)
 	if b.data[0] != 2 || l.rec.InSync("b") {

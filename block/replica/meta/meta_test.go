@@ -22,14 +22,14 @@ import (
 
 const id = "4f9c2a1e-0000-4000-8000-000000000001"
 
-// platter is a disk that remembers in what order it was written.
+// platter is a disk that records the order of its writes.
 type platter struct {
 	now  []byte
 	log  []event
-	full int64 // nothing is written from here on; 0: there is room
+	full int64 // writes at or past this offset fail; 0 = no limit
 }
 
-// event is a write, or a sync (data nil), or a new length.
+// event is a write, a sync (data is nil), or a change of length.
 type event struct {
 	off  int64
 	data []byte
@@ -75,7 +75,7 @@ func (p *platter) Close() error { return nil }
 
 const size = 1 << 30 // five sectors of a map
 
-// change makes the n-th change; its commit tells its number.
+// change returns the n-th update, whose commit holds n.
 func change(r *rand.Rand, n uint64) *core.Persist {
 	p := &core.Persist{Commit: core.LSN{Epoch: 1, N: n}, Sync: r.IntN(3) == 0}
 	if n == 1 {
@@ -128,14 +128,14 @@ func run(t *testing.T, seed uint64) *history {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(h.state[len(h.state)-1], f.Durable()); d != "" || f.Unreadable != 0 { // and no bit too many
+	if d := cmp.Diff(h.state[len(h.state)-1], f.Durable()); d != "" || f.Unreadable != 0 { // and no extra bits
 		t.Fatal(f.Unreadable, d)
 	}
 	return h
 }
 
-// check judges what a crash left: a state as a whole that is no older than the change
-// oldest, and maps without a missing bit.
+// check validates the file after a crash. It must hold a complete state that is no older than
+// update oldest, and no map may be missing a bit.
 func (h *history) check(t *testing.T, what string, disk []byte, oldest, newest int) {
 	t.Helper()
 	f, err := open(&platter{now: disk}, "x", id, int64(len(disk)))
@@ -153,7 +153,7 @@ func (h *history) check(t *testing.T, what string, disk []byte, oldest, newest i
 	if d := cmp.Diff(want, got); d != "" {
 		t.Fatalf("%s: change %d: %s", what, n, d)
 	}
-	// Bits that were there at the oldest change and that nothing since then cleared.
+	// Every bit that was set at update oldest and not cleared since must still be set.
 	for _, m := range h.state[oldest].Dirty {
 		var have []uint64
 		for _, g := range bits {
@@ -182,7 +182,7 @@ func (h *history) check(t *testing.T, what string, disk []byte, oldest, newest i
 	}
 }
 
-// replay brings the events onto a disk.
+// replay applies the events to a disk image.
 func replay(d []byte, log []event) []byte {
 	for _, e := range log {
 		if e.trim > 0 {
@@ -195,13 +195,13 @@ func replay(d []byte, log []event) []byte {
 	return d
 }
 
-// TestCrash: the process dies in the middle of any write. What was done is there.
+// TestCrash kills the process in the middle of each write. All completed updates must survive.
 func TestCrash(t *testing.T) {
 	for seed := range uint64(testproc.Count(t, 1)) {
 		h := run(t, seed)
 		d := replay(nil, h.disk.log[:h.done[0]])
 		for n := h.done[0]; n < len(h.disk.log); n++ {
-			k := 0 // changes that were done
+			k := 0 // number of completed updates
 			for k+1 < len(h.done) && h.done[k+1] <= n {
 				k++
 			}
@@ -216,7 +216,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestPowerLoss: of what was not synced any sector may be there or not, and one torn.
+// TestPowerLoss lets each unsynced sector be written, lost or torn.
 func TestPowerLoss(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for seed := range uint64(testproc.Count(t, 3)) {
@@ -229,7 +229,7 @@ func TestPowerLoss(t *testing.T) {
 					base, synced = replay(base, h.disk.log[synced:i]), i
 				}
 			}
-			oldest, newest := 0, 0 // the last change whose Sync is over, the last that began
+			oldest, newest := 0, 0 // the last completed update with Sync, and the last started update
 			for k := range h.done {
 				if h.done[k] <= n && h.ps[k] != nil && h.ps[k].Sync {
 					oldest = k
@@ -258,8 +258,8 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// TestDropWaitsForMarks: an extent leaves the activity log on the disk only behind the
-// bits that were set before: else a loss of power forgets both.
+// TestDropWaitsForMarks checks that an extent leaves the on-disk activity log only after earlier
+// map bits are durable. Otherwise a power loss could lose both.
 func TestDropWaitsForMarks(t *testing.T) {
 	d := &platter{}
 	f, err := create(d, "x", id)
@@ -279,14 +279,14 @@ func TestDropWaitsForMarks(t *testing.T) {
 	}
 }
 
-// TestDamage: one damaged sector anywhere changes nothing that counts, and a file that
-// was cut short is refused or all dirty behind the cut.
+// TestDamage checks that no single damaged sector loses anything, and that a truncated file is
+// either rejected or treated as dirty past its end.
 func TestDamage(t *testing.T) {
 	h := run(t, 5)
 	last := len(h.done) - 1
 	for at := 100; at < len(h.disk.now); at += sector {
 		if at > 4<<10 && at < slotSize || at > slotSize+4<<10 && at < mapsAt && at%slotSize > 4<<10 {
-			continue // nothing lies there
+			continue // unused area
 		}
 		d := bytes.Clone(h.disk.now)
 		for i := range 64 {
@@ -323,7 +323,7 @@ func TestFile(t *testing.T) {
 	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: size}, Boot: "boot"}, &core.Persist{Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: all}}}); err != nil {
 		t.Fatal(err)
 	}
-	// The volume grows: the map moves and keeps its bits.
+	// When the volume grows, the map moves and keeps its bits.
 	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: 64 * size}, Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: []core.Range{{Off: 63 * size, Len: 1}}}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -353,8 +353,8 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// TestLongLog: an activity log that does not fit is written with some extents too many, never
-// with one too few, and never is it an error.
+// TestLongLog checks that an activity log that does not fit is written without an error. It may
+// gain extents, but must never lose one.
 func TestLongLog(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for _, n := range []int{1, 400, 900, 5000} {
@@ -368,7 +368,7 @@ func TestLongLog(t *testing.T) {
 		p := &core.Persist{Config: &core.Config{UUID: id, Size: 1 << 40}, Sync: true}
 		for len(want) < n {
 			e := uint32(r.IntN(1 << 18))
-			if len(want) > 0 && r.IntN(3) > 0 { // some are neighbours
+			if len(want) > 0 && r.IntN(3) > 0 { // some are adjacent
 				e = p.Add[len(p.Add)-1] + 1
 			}
 			if !want[e] {
@@ -392,7 +392,7 @@ func TestLongLog(t *testing.T) {
 		if n <= 900 && len(got) != n || len(got) > 60*n {
 			t.Errorf("%d extents came back as %d", n, len(got))
 		}
-		// They can leave one by one, and what is left is exact again.
+		// The extents can still be dropped individually, and the remaining log is exact again.
 		if err := f.Apply(&core.Persist{Drop: p.Add[1:], Sync: true}); err != nil {
 			t.Fatal(err)
 		}
@@ -402,8 +402,8 @@ func TestLongLog(t *testing.T) {
 	}
 }
 
-// left is what of a disk a loss of power leaves: everything up to the last sync, and of the
-// writes behind it what keep says.
+// left returns the disk after a power loss. It has everything up to the last sync, and the parts of
+// later writes that keep returns.
 func (p *platter) left(keep func(e event) []byte) *platter {
 	synced := 0
 	for i, e := range p.log {
@@ -418,8 +418,8 @@ func (p *platter) left(keep func(e event) []byte) *platter {
 	return &platter{now: d}
 }
 
-// TestPowerLossAfterReopen: a process dies, and the next one finds a state that is in the page
-// cache only. When the power goes while it writes its own, one of the two has to be there.
+// TestPowerLossAfterReopen lets a new process find a state that is only in the page cache. If the
+// power fails while that process writes its own state, one of the two must survive.
 func TestPowerLossAfterReopen(t *testing.T) {
 	d := &platter{}
 	f, err := create(d, "x", id)
@@ -435,7 +435,7 @@ func TestPowerLossAfterReopen(t *testing.T) {
 	if err := f.Apply(&core.Persist{Promised: 3}); err != nil {
 		t.Fatal(err)
 	}
-	p := d.left(func(e event) []byte { return e.data[:min(len(e.data), 12)] }) // a new sum, and the rest is old
+	p := d.left(func(e event) []byte { return e.data[:min(len(e.data), 12)] }) // a new checksum with the old contents
 	if f, err = open(p, "x", id, int64(len(p.now))); err != nil {
 		t.Fatal(err)
 	}
@@ -444,7 +444,8 @@ func TestPowerLossAfterReopen(t *testing.T) {
 	}
 }
 
-// TestMapOutlivesItsSuccessor: the room of a map that is no longer needed is not used before that is durable.
+// TestMapOutlivesItsSuccessor checks that the space of a deleted map is not reused until the
+// deletion is durable.
 func TestMapOutlivesItsSuccessor(t *testing.T) {
 	d := &platter{}
 	f, err := create(d, "x", id)
@@ -472,8 +473,8 @@ func TestMapOutlivesItsSuccessor(t *testing.T) {
 	}
 }
 
-// TestFullFilesystem: a copy goes on when there is no room for the map of a member that is
-// lost. Until there is, all of the volume is dirty for that member.
+// TestFullFilesystem checks that a replica continues when there is no space for the map of a
+// dropped peer. Until there is space, the whole volume is dirty for that peer.
 func TestFullFilesystem(t *testing.T) {
 	d := &platter{}
 	f, err := create(d, "x", id)

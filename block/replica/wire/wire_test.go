@@ -70,7 +70,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// TestDamage: no bit of a frame can change, and no end be lost, without notice.
+// TestDamage checks that every bit flip and every truncation of a frame is detected.
 func TestDamage(t *testing.T) {
 	m := &core.Message{Type: core.MsgWrite, Kind: core.Write, Epoch: 3, LSN: core.LSN{Epoch: 3, N: 9}, Off: 4096, Len: 8, Data: []byte("12345678"), Err: "x"}
 	good := frame(t, m)
@@ -118,8 +118,8 @@ func TestHello(t *testing.T) {
 	}
 }
 
-// FuzzFrame: whatever a peer sends, the reader ends, allocates no more than came, and
-// what it takes is what would be sent.
+// FuzzFrame checks that for any input, the reader terminates and allocates no more than it
+// received, and that every accepted frame can be encoded and read again.
 func FuzzFrame(f *testing.F) {
 	for _, m := range []*core.Message{
 		{Type: core.MsgWrite, Kind: core.Write, Epoch: 1, LSN: core.LSN{Epoch: 1, N: 1}, Len: 512, Data: make([]byte, 512)},

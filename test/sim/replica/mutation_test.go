@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutations are the rules of SAFETY §1, each of which is switched off once. from is the
-// seed to begin with: the first that misses the rule, or the search takes minutes.
+// mutations lists the rules of SAFETY §1, each of which is disabled in turn. from is the first seed
+// that detects the rule's absence. Without it the search would take minutes.
 var mutations = []struct {
 	off  fault.Rule
 	from int
@@ -18,7 +18,7 @@ var mutations = []struct {
 }{
 	{off: fault.ReplicaDropsFirst},
 	{off: fault.ReplicaSeedsMaps, from: 7},
-	{off: fault.ReplicaFillsNew + "," + fault.ReplicaAges}, // a new copy is younger than what the node had before
+	{off: fault.ReplicaFillsNew + "," + fault.ReplicaAges}, // the age check alone would also detect a new replica
 	{off: fault.ReplicaCopiesBits, from: 10},
 	{off: fault.ReplicaCountsDoubt, from: 5},
 	{off: fault.ReplicaDrains, from: 54},
@@ -50,9 +50,8 @@ var mutations = []struct {
 	{off: fault.ReplicaMarksSyncs, from: 40, with: "late"},
 }
 
-// TestMutations switches off one rule after the other: each must be missed. The rules
-// can be switched off only in a build with the tag mutations, so the test builds itself
-// anew.
+// TestMutations disables each rule in turn and checks that the simulation then fails. Rules can be
+// disabled only in a build with the tag mutations, so the test rebuilds itself.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
@@ -65,7 +64,7 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks for the first seed that misses the rule which is off.
+// TestOneMutation searches for the first seed that fails without the disabled rule.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	from := testproc.Number(t, "SIM_FROM", 0)

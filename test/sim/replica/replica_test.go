@@ -11,13 +11,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestReplica runs members through random faults; no seed may break anything.
+// TestReplica runs the replicas through random faults. No seed may violate an invariant.
 func TestReplica(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n, Shape)
 }
 
-// TestForced has machines that stay away after a loss of power, and an operator who gives them up.
+// TestForced simulates nodes that stay down after a power loss, and an operator who abandons them.
 func TestForced(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n/3, func(seed uint64) Options {
@@ -27,7 +27,7 @@ func TestForced(t *testing.T) {
 	})
 }
 
-// TestTogether has a disk and the power of the other machines fail at the same moment.
+// TestTogether fails a disk and the power of the other nodes at the same time.
 func TestTogether(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n/3, func(seed uint64) Options {
@@ -37,7 +37,7 @@ func TestTogether(t *testing.T) {
 	})
 }
 
-// TestLateFlush has flushes that hang while other things happen, and then fail.
+// TestLateFlush simulates flushes that hang during other events and then fail.
 func TestLateFlush(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n, func(seed uint64) Options {
@@ -47,7 +47,8 @@ func TestLateFlush(t *testing.T) {
 	})
 }
 
-// TestOldDiskAfterARejoin puts the primary's disk back when an empty replica has just come into the in-sync set.
+// TestOldDiskAfterARejoin rolls the primary's disk back just after an empty replica has joined the
+// in-sync set.
 func TestOldDiskAfterARejoin(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n/6, func(seed uint64) Options {

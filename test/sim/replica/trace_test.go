@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestTrace prints the run of SIM_TRACE, with each write to the block SIM_WATCH.
+// TestTrace prints the run of seed SIM_TRACE, including each write to block SIM_WATCH.
 func TestTrace(t *testing.T) {
 	testproc.OnlyIf(t, os.Getenv("SIM_TRACE") != "", "debugging aid: SIM_TRACE=seed prints that run")
 	o := Shape(uint64(testproc.Number(t, "SIM_TRACE", 0)))
@@ -23,7 +23,7 @@ func TestTrace(t *testing.T) {
 	fmt.Println(r.Broken)
 }
 
-// TestSurvey prints what breaks in each of SIM_SEEDS runs, where TestReplica stops at the
+// TestSurvey prints the violation of each of SIM_SEEDS runs, whereas TestReplica stops at the
 // first.
 func TestSurvey(t *testing.T) {
 	testproc.OnlyIf(t, os.Getenv("SIM_SURVEY") != "", "debugging aid: SIM_SURVEY=1 prints every seed that breaks")
