@@ -10,9 +10,10 @@ import (
 	"go.uber.org/zap"
 )
 
-// advertiseIP makes listen.advertise an address, once, at the start: the kernel's lock manager and
-// gossip take no names, and without a network nobody could look them up. "" leaves the choice to
-// ownHost, which is right where a host knows its own name as 127.0.1.1, as Debian writes it.
+// advertiseIP resolves listen.advertise to an IP address. It runs once at startup, because the
+// kernel's lock manager and gossip do not accept host names, and names cannot be resolved during a
+// network outage. A result of "" leaves the choice to whereabouts.OwnHost. That is correct on a
+// host whose own name resolves to 127.0.1.1, as on Debian.
 func (d *Daemon) advertiseIP(ctx context.Context, look func(ctx context.Context, network, host string) ([]netip.Addr, error)) string {
 	name := d.cfg.Listen.Advertise
 	if name == "" || net.ParseIP(name) != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// workersAnew ends the workers that obeyed a log which is set aside. They have seen indexes,
-// epochs and views of it, and would refuse those of the cluster as older until it has made
-// as many. The next ones begin with what the cluster says.
+// workersAnew kills the workers that followed a Raft log which has been set aside. They have seen
+// indexes, epochs and views of that log, and would reject those of the cluster as stale until the
+// cluster reached the same values. The new workers start from the current cluster state.
 func (d *Daemon) workersAnew() error {
 	if err := durable.WriteFile(link.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
 		return fmt.Errorf("have the workers begin anew: %w", err)

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/selffence"
 )
 
-// newAgents runs the fence agents of this node.
+// newAgents returns the runner for this node's fence agents.
 func newAgents(d *Daemon, id identity.Identity) (*agent.Runner, error) {
 	builtin, err := builtinAgents(d, id)
 	if err != nil {
@@ -16,7 +16,7 @@ func newAgents(d *Daemon, id identity.Identity) (*agent.Runner, error) {
 	return agent.New(agent.Config{Node: id.Node, Dirs: d.cfg.Fence.AgentDirs, Clock: d.clock, Builtin: builtin}), nil
 }
 
-// builtinAgents are the fence agents that are no programs, by the names in
+// builtinAgents returns the fence agents that are built into clusterd, keyed by the names in
 // fencing.Builtin.
 func builtinAgents(d *Daemon, id identity.Identity) (map[string]agent.Builtin, error) {
 	scsi, err := reservation.New(reservation.Config{Cluster: id.Cluster, Node: id.Node, Initiator: d.newNode().InitiatorName})

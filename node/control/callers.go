@@ -22,22 +22,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Only members act, and only as themselves. letIn decides it for every request, at the
-// node that it comes to; who passes a request on does so as itself, and is judged again.
+// Only members may act, and only under their own identity. letIn checks this for every request on
+// the node that receives it. A node that forwards a request uses its own identity, and the request
+// is checked again.
 
-// rank is what a node that calls is to the cluster. It may do what those before it may.
+// rank is the membership level of a calling node. Each rank includes the rights of the lower ranks.
 type rank int
 
 const (
 	rankGone    rank = iota // removed, or never joined
 	rankFormer              // an earlier incarnation of a node
-	rankWaiting             // in its present incarnation, and evicted, or on its way in or out
+	rankWaiting             // the current incarnation, but evicted, joining or leaving
 	rankMember
-	rankNone // more than any node is
+	rankNone // higher than the rank of any node
 )
 
-// rankOf judges a node that says that it is incarnation inc. A later one than this node
-// has heard of was admitted meanwhile.
+// rankOf returns the rank of a node that claims incarnation inc. An incarnation newer than the one
+// in rec must have been admitted in the meantime, so it counts as a member.
 func rankOf(rec *members.Record, known bool, inc uint64) rank {
 	switch {
 	case !known:
@@ -50,11 +51,11 @@ func rankOf(rec *members.Record, known bool, inc uint64) rank {
 	return rankMember
 }
 
-// votesOnly tells of a node that it is there for its vote alone.
+// votesOnly reports whether a node exists only to vote, with neither the storage nor the host role.
 func votesOnly(r members.Roles) bool { return !r.Storage && !r.Host }
 
-// refusal is a request that was refused before it was read. The reason is the value of a
-// metric's label.
+// refusal describes why a request was refused before its body was read. The reason is used as a
+// metric label value.
 type refusal struct {
 	reason string
 	err    *api.Error
@@ -64,8 +65,8 @@ func refuse(reason, next, format string, a ...any) *refusal {
 	return &refusal{reason, api.Errorf(api.CodeDenied, next, "refused: "+format, a...)}
 }
 
-// letIn tells who calls, if that one may call a route that is for who. The request that it
-// gives has the caller in it, and says truly by whom it was passed on.
+// letIn authenticates the caller and checks that it may call a route of the class who. The returned
+// request carries the caller, and its Forwarded header names the node that really forwarded it.
 func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 	if who == api.ForAnyone {
 		return r, nil
@@ -81,7 +82,7 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 	r = web.WithCaller(r, c)
 	if no != nil {
 		if c.ID.Role != pki.Node && c.Principal.Kind == "" && c.Certificate.Authority == "" {
-			c = web.Caller{} // the client has chosen this name itself, and each name would get a line in the log
+			c = web.Caller{} // the client chose this name, and each new name would produce a log line
 		}
 		m.refused.WithLabelValues("api", no.reason).Inc()
 		m.guard.Log.Warn(fmt.Sprintf("refused an API request (%v, %s)", c, no.reason),
@@ -93,7 +94,7 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 	switch {
 	case c.ID.Role == pki.Node:
 		r.Header.Set(web.Forwarded, c.ID.Name)
-	case r.Method != http.MethodGet: // anybody may ask a node for its own view
+	case r.Method != http.MethodGet: // any caller may request a node's local view
 		r.Header.Del(web.Forwarded)
 	}
 	return r, nil
@@ -105,7 +106,8 @@ func asksForHistory(r *http.Request, id pki.Identity) bool {
 	return r.URL.Path == halves.PathLog && id.Role == pki.Node && !fault.Off(fault.HistoriesAnswerAll)
 }
 
-// identify reads who calls from the connection, and from what only its own node can say.
+// identify determines the caller from the connection and from the headers that only the calling
+// node can supply.
 func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 	if c := web.CallerOf(r); c.Local {
 		return c, nil
@@ -114,7 +116,8 @@ func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 	if r.TLS != nil {
 		chain = r.TLS.PeerCertificates
 	}
-	again := r.URL.Path == keyring.PathCertificate // who was off for long comes with an old one, and an old log
+	// A node that was down for a long time has an expired certificate and an old Raft log.
+	again := r.URL.Path == keyring.PathCertificate
 	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == halves.PathLog})
 	if cert, ok := m.clientCertificate(chain, id, err); ok {
 		return web.Caller{ID: id, Certificate: cert}, nil
@@ -149,7 +152,7 @@ func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 	return c, no
 }
 
-// mayCall is allows for who wants to tell the caller.
+// mayCall is like allows, but returns an error that can be sent to the caller.
 func (m *member) mayCall(c web.Caller, who api.Who) error {
 	if no := m.allows(c, who); no != nil {
 		return no.err
@@ -216,13 +219,14 @@ func (m *member) allowsNode(c web.Caller, who api.Who, least rank) *refusal {
 	return nil
 }
 
-// onlyVotes refuses what is no affair of a witness.
+// onlyVotes returns the refusal for a request that a witness may not make.
 func (m *member) onlyVotes(node string) *refusal {
 	return refuse("votes-only", m.elsewhere(node),
 		"%s is a witness: it votes, and the cluster is not administered from there", node)
 }
 
-// elsewhere says where a command can be given instead of on node.
+// elsewhere returns a hint that names another node on which the command can be run, or "" if there
+// is none.
 func (m *member) elsewhere(node string) string {
 	var on string
 	m.cluster.Read(func(v machines.View) {
@@ -238,7 +242,7 @@ func (m *member) elsewhere(node string) string {
 	return "the same command, on " + on
 }
 
-// asLocal admits root and our own user.
+// asLocal wraps h so that it accepts only root and the user that runs clusterd.
 func (d *Daemon) asLocal(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cred, ok := r.Context().Value(web.KeyCred).(*unix.Ucred)

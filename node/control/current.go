@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// current returns when the state here has everything that was acknowledged before the
-// call, by any leader. It is asked before anybody is told "no" or "nothing": who was
-// elected a moment ago may not have applied the last entries yet.
+// current waits until the local state includes every change that any leader acknowledged before the
+// call. Call it before returning a refusal or an empty result, because a newly elected leader may
+// not have applied the last entries yet.
 func (m *member) current(ctx context.Context) error {
 	return host.NoLeader(m.proofs.wait(ctx, &m.wg, func() error {
 		pctx, cancel := context.WithTimeout(m.ctx, m.d.cfg.Times().TTL)
@@ -22,12 +22,12 @@ func (m *member) current(ctx context.Context) error {
 	}))
 }
 
-// proofs shares what costs a question to every node: all who ask while one proof is being
-// made get the next one. No proof is older than the call that it answers. The zero value
-// is ready.
+// proofs batches a check that costs a round trip to every node. All callers that arrive while one
+// check is running share the next one, so a result is never older than the call that receives it.
+// The zero value is ready to use.
 type proofs struct {
 	mu   sync.Mutex
-	next *proven // that has not begun; nil: nobody waits for it
+	next *proven // not started yet; nil if no caller is waiting
 	busy bool
 }
 
@@ -36,7 +36,7 @@ type proven struct {
 	err  error
 }
 
-// wait has prove called, in a goroutine of wg, and gives what came of it.
+// wait arranges for prove to run in a goroutine of wg and returns its result.
 func (p *proofs) wait(ctx context.Context, wg *sync.WaitGroup, prove func() error) error {
 	p.mu.Lock()
 	if p.next == nil {

@@ -37,8 +37,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/whereabouts"
 )
 
-// Daemon is the control process. It answers on its local socket from the first
-// moment, also before the node is a member, and owns the member once it is one.
+// Daemon is the control process. It serves its local socket from the start, even before the node
+// has joined a cluster, and owns the member once there is one.
 type Daemon struct {
 	cfg         config.Config
 	cfgPath     string
@@ -52,38 +52,41 @@ type Daemon struct {
 	events      *events
 	standing    *quorum.File
 	suspended   *suspendedStop
-	wasStopped  bool // the process before this one was stopped in order
-	cleared     bool // the arbiter confirmed that this node may go on alone; guarded by mu
+	wasStopped  bool // the previous control process was stopped cleanly
+	// cleared is set once the arbiter has confirmed that this node may continue alone. It is
+	// guarded by mu.
+	cleared bool
 
-	known chan struct{} // closed once it is told from the disk whether this node is a member
+	known chan struct{} // closed once the on-disk state has shown whether this node is a member
 
 	audit access.AuditQueue
 
-	mu      sync.Mutex // guards member; held over opening and closing it
+	mu      sync.Mutex // guards m; held while the member is opened or closed
 	m       *member
 	ended   bool          // shutdown has closed the member
-	changed chan struct{} // the member was opened or closed
+	changed chan struct{} // signaled when the member was opened or closed
 }
 
-// Tell is how the service manager learns of us. Each function may be nil.
+// Tell holds the callbacks that notify the service manager. Each function may be nil.
 type Tell struct {
-	Ready func() // the local API answers
-	// Alive is called every second while the daemon's loop turns and the state
-	// machine can be read: a process that only breathes is not alive.
+	Ready func() // called once the local API is being served
+	// Alive is called every second, as long as the daemon's main loop runs and the state machine
+	// can be read. A process that is running but stuck does not count as alive.
 	Alive func()
-	// Stopping is called every second while a planned stop waits for the node's services or for another node.
+	// Stopping is called every second while a planned stop waits for the node's services or for
+	// another node.
 	Stopping func()
 }
 
-// ErrRestart is the cause with which Run's context ends when this process is to be
-// replaced: the workers go on, and the node keeps its lease meanwhile.
+// ErrRestart is the cause with which Run's context is canceled when this process is about to be
+// replaced. The workers keep running, and the node keeps its lease in the meantime.
 var ErrRestart = errors.New("control restarts")
 
-// Run is the control process: it returns when ctx ends, or with an error that the
-// process cannot live with. A planned stop takes the workers down; one whose cause is
-// ErrRestart leaves them to the next process.
+// Run runs the control process until ctx is canceled or a fatal error occurs. A planned stop also
+// stops the workers. If the cause of the cancellation is ErrRestart, they keep running for the next
+// process.
 func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, tell Tell) error {
-	// 1. Of two controls of one node the second must not get far.
+	//  1. Take the node's lock first, so that a second control process fails early.
 	for _, dir := range []string{cfg.DataDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("make %s: %w", dir, err)
@@ -113,7 +116,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if d.standing, err = quorum.Load(cfg.DataDir); err != nil {
 		return err
 	}
-	// 2. Before anything is timed: run when all else is busy.
+	//  2. Raise the priority before any timing starts, so that control runs even under load.
 	raise(cfg.Priority, log)
 	if d.bootID, err = env.BootID(); err != nil {
 		return err
@@ -126,7 +129,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if err := d.metrics(); err != nil {
 		return err
 	}
-	// 3. People and scripts can ask from here on.
+	//  3. The local API is available from here on.
 	stopLocal, err := d.serveLocal()
 	if err != nil {
 		return err
@@ -135,7 +138,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if err := keys.DestroyLeft(cfg.DataDir); err != nil {
 		log.Warn("keys of a former cluster are left", zap.Error(err))
 	}
-	// 4. A member opens what it has; the founder and the joiner come through the API.
+	//  4. An existing member opens its state. Creating or joining a cluster goes through the API.
 	id, known, err := identity.Load(cfg.DataDir)
 	if err != nil {
 		return err
@@ -149,7 +152,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 			return err
 		}
 	} else {
-		if err := keys.Destroy(cfg.DataDir); err != nil { // a leave or a join that was cut short
+		if err := keys.Destroy(cfg.DataDir); err != nil { // left by an interrupted leave or join
 			log.Warn("keys of a former cluster are left", zap.Error(err))
 		}
 		log.Info("this node belongs to no cluster", zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
@@ -165,7 +168,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		m.prepareStop(tell.Stopping)
 		m.awaitDeferredStops(tell.Stopping)
 	}
-	// Shutdown mirrors start: leadership away, workers drained, member closed.
+	// Shutdown reverses startup: transfer leadership, drain the workers, close the member.
 	return errors.Join(err, d.shutdown(restart))
 }
 
@@ -246,8 +249,9 @@ func (d *Daemon) member() *member {
 	return d.m
 }
 
-// asked is the member for somebody who asks this node, nil if it is none. Who asks while clusterd starts or ends
-// must not hear that the node belongs to no cluster: the advice would be to make one.
+// asked returns the member for an API request, or nil if this node belongs to no cluster. It waits
+// during startup and fails after shutdown. A client must not be told at those times that the node
+// belongs to no cluster, because the hint would be to create one.
 func (d *Daemon) asked(ctx context.Context) (*member, error) {
 	select {
 	case <-d.known:
@@ -277,7 +281,8 @@ func (d *Daemon) open(id identity.Identity) error {
 	return nil
 }
 
-// watch waits for the end, and takes a member down that the cluster has let go.
+// watch is the daemon's main loop and runs until ctx is canceled. It reopens the member on request,
+// and closes it when the node is no longer part of the cluster.
 func (d *Daemon) watch(ctx context.Context, alive func()) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -287,7 +292,7 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 		m := d.member()
 		if m != nil {
 			gone, again = m.gone, m.again
-			if !reported { // once is enough; the channel stays closed
+			if !reported { // log it only once; the channel stays closed
 				stopped = m.cluster.Stopped()
 			}
 		}
@@ -336,8 +341,9 @@ func (d *Daemon) closeMember() error {
 	return errors.Join(err, m.close())
 }
 
-// forget closes a member that is none any more, and puts its state aside, without the
-// cluster's keys: it may be looked at, but it must never speak again.
+// forget closes the member of a node that no longer belongs to the cluster, and moves its state
+// aside without the cluster's keys. The state can be inspected, but must never be used to contact
+// the cluster again.
 func (d *Daemon) forget() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -356,14 +362,14 @@ func (d *Daemon) forget() error {
 			err = errors.Join(err, e)
 		}
 	}
-	// It has no part in the cluster any more: what opens it must not lie about.
+	// The node no longer belongs to the cluster, so it must not keep keys that grant access to it.
 	err = errors.Join(err, keys.Destroy(aside))
 	d.standing.Forget()
 	return err
 }
 
-// shutdown is a planned stop. The leadership goes to another first, so that no
-// election is needed. Workers drain and end, or go on under a longer lease.
+// shutdown performs a planned stop. It first transfers leadership, so that no election is needed.
+// The workers then drain and exit or, for a restart, keep running under a longer lease.
 func (d *Daemon) shutdown(restart bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -401,9 +407,9 @@ func (d *Daemon) shutdown(restart bool) error {
 			d.log.Info("what this node held is not free before it is fenced, or back", zap.Error(serr))
 		}
 	}
-	// Raft restores the last snapshot at start and applies the rest only when a
-	// leader says so: with a fresh one a node without quorum still shows what it
-	// knew (RH bz 143487).
+	// At startup Raft restores the last snapshot, and applies later entries only when a leader
+	// confirms them. With a fresh snapshot, a node without quorum can still show its last known
+	// state (RH bz 143487).
 	if serr := d.m.raft.Snapshot(ctx); serr != nil {
 		d.log.Warn("no snapshot at the end", zap.Error(serr))
 	}
@@ -417,20 +423,21 @@ func (d *Daemon) shutdown(restart bool) error {
 }
 
 func (d *Daemon) startedAt(ticks uint64) time.Time {
-	const hz = 100 // USER_HZ, fixed in the kernel's ABI on every architecture that Go runs on but alpha
+	// hz is USER_HZ, which the kernel ABI fixes at 100 on every architecture except alpha.
+	const hz = 100
 	return d.bootTime.Add(time.Duration(ticks) * time.Second / hz)
 }
 
 func (d *Daemon) event(kind, text string, data map[string]any) {
 	var idx uint64
-	if m := d.m; m != nil { // called from the member's own goroutines, which live only while it does
+	if m := d.m; m != nil { // the callers are the member's goroutines, which do not outlive it
 		idx = m.cluster.Index()
 	}
 	d.events.add(api.Event{Time: d.clock.Wall(), Index: idx, Kind: kind, Text: text, Data: data})
 }
 
-// advertised is where others reach this node. known is the address that they have of it,
-// if any.
+// advertised returns the addresses at which other nodes reach this node. The argument known is the
+// address that they already have for it, if any.
 func (d *Daemon) advertised(known string) members.Addresses {
 	own := d.cfg.Listen.Advertise
 	if own == "" {
@@ -477,7 +484,8 @@ func (d *Daemon) newNode() members.NewNode {
 	return n
 }
 
-// serveLocal opens the socket. Without a member only what makes one is served.
+// serveLocal starts serving the local socket and returns a function that stops it. Until the node
+// is a member, the socket mainly serves the requests that create, join or restore a cluster.
 func (d *Daemon) serveLocal() (func(), error) {
 	path := d.cfg.Socket()
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -503,7 +511,7 @@ func (d *Daemon) serveLocal() (func(), error) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if srv.Shutdown(ctx) != nil {
-			_ = srv.Close() // streams do not end by themselves
+			_ = srv.Close() // streaming responses never finish on their own
 		}
 		<-done
 	}, nil
@@ -553,7 +561,8 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	mux.ServeHTTP(w, r)
 }
 
-// readyz: ready is who has caught up, holds a lease and may use the storage.
+// readyz serves the readiness probe. A node is ready when it has caught up with the leader, holds a
+// lease and has been unfenced.
 func (d *Daemon) readyz(w http.ResponseWriter) {
 	select {
 	case <-d.known:
@@ -591,11 +600,12 @@ func (m *member) listenAPI() error {
 		func(w http.ResponseWriter, err error) { web.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err)) })
 	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: strangers.Patience,
 		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		// Whoever comes is asked for a certificate; the router judges it, so that the
-		// refusal can say why.
+		// TLS requests a certificate from every client, but the router validates it, so that a
+		// refusal can state the reason.
 		TLSConfig: m.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols),
 		ConnContext: m.guard.Context, ErrorLog: stdlog.New(m.guard.Log, "", 0)}
-	m.apiSrv.Protocols.SetHTTP1(true) // no client of ours speaks HTTP/2, and a stranger needs no certificate to begin it
+	// Blockhouse clients do not use HTTP/2, and a client could start it without a certificate.
+	m.apiSrv.Protocols.SetHTTP1(true)
 	m.wg.Go(func() {
 		if err := m.apiSrv.ServeTLS(m.guard.Listen(ln), "", ""); !errors.Is(err, http.ErrServerClosed) {
 			m.log.Error("API ended", zap.Error(err))

@@ -1,12 +1,12 @@
-// Package control is the control process of a node. It opens a member over the node's
-// identity and log, closes it again, and answers the API. It has no data path, so that busy
-// disks and networks cannot starve the vote (measured: docs/design/decisions.md).
+// Package control implements the control process of a node. It opens and closes the node's cluster
+// membership, based on its identity and Raft log, and serves the API. It has no data path, so busy
+// disks and networks cannot starve Raft (see the measurements in docs/design/decisions.md).
 //
-//	Daemon     owns everything; the local API answers even before the node is a member
-//	member     a node that belongs to a cluster, and host.Host to its parts
-//	parts      one row a noun: its handlers, duties of the leader, answers to workers
+//	Daemon  owns everything; serves the local API even before the node is a member
+//	member  a node that belongs to a cluster; provides host.Host to the parts
+//	parts   one entry per feature: its handlers, leader tasks and worker request handlers
 //
-// Its parts are in the packages beside this one, and ARCHITECTURE.md has their order.
+// The features ("parts") are in the sibling packages. ARCHITECTURE.md shows their layering.
 //
-// Lock order: member.mu before those of its parts; none is held over I/O.
+// Lock order: member.mu is taken before the locks of the parts. No lock is held during I/O.
 package control

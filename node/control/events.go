@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// events keeps the last events and hands new ones to who listens. They are for
-// people and tests; nothing is decided by them.
+// events keeps the most recent events and delivers new ones to subscribers. Events are for
+// operators and tests only, and no decision depends on them.
 type events struct {
 	mu   sync.Mutex
 	ring []api.Event // the last keepEvents
@@ -32,7 +32,7 @@ func (e *events) add(ev api.Event) {
 	for c := range e.subs {
 		select {
 		case c <- ev:
-		default: // a listener that does not read loses events, not the daemon its time
+		default: // a slow subscriber loses events instead of blocking the daemon
 		}
 	}
 }
@@ -49,8 +49,8 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 	}
 }
 
-// serve streams server-sent events: first the remembered ones, then, unless
-// follow=0, new ones until the client goes.
+// serve streams server-sent events. It sends the stored events first and then, unless follow=0, new
+// events until the client disconnects.
 func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 	f, ok := w.(http.Flusher)
 	if !ok {

@@ -14,12 +14,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// pathWorker is where a node's control says which storage worker lives there.
+// pathWorker is the route on which a control process reports which storage worker runs on its node.
 const pathWorker = "/v1/cluster/worker"
 
-// testify keeps the record of this node's storage worker true. It compares what the log
-// says with what is, so that a lost answer, a new leader or a new incarnation of the node
-// need nothing of their own.
+// testify keeps the cluster's record of this node's storage worker up to date. It compares the
+// cluster state with the actual worker, so a lost response, a new leader or a new incarnation of
+// the node needs no special handling.
 func (m *member) testify(ctx context.Context) {
 	for {
 		_, _, next := m.cluster.Changed()
@@ -36,7 +36,7 @@ func (m *member) testify(ctx context.Context) {
 			} else if ctx.Err() == nil {
 				m.log.Debug("cannot tell yet which storage worker lives here", zap.Error(err))
 			}
-			// A success comes back as state. What does not is said again.
+			// A successful report shows up in the cluster state. If it does not, it is sent again.
 			again = time.After(50 * time.Millisecond)
 			if err == nil {
 				again = time.After(m.d.cfg.Times().TTL / 4)
@@ -52,8 +52,9 @@ func (m *member) testify(ctx context.Context) {
 	}
 }
 
-// testimony is what is to be said of this node's storage worker, if anything is. soon: this node
-// was admitted anew and has not written that down yet; nothing in the log need change after it.
+// testimony returns the report about this node's storage worker, and whether it is due. The result
+// soon is true if the node has been readmitted but has not yet saved its new incarnation. The
+// caller must then poll, because no change of the cluster state may follow.
 func (m *member) testimony() (q storage.WorkerSet, due, soon bool) {
 	id := m.identity()
 	living, seq, known := m.workers.Living()
@@ -62,14 +63,15 @@ func (m *member) testimony() (q storage.WorkerSet, due, soon bool) {
 		r, ok := v.Members.Get(id.Node)
 		w, said := v.Storage.Worker(id.Node)
 		soon = ok && r.Active() && r.Incarnation > id.Incarnation
-		// Who was evicted waits for its next incarnation: what it says of this one is void.
+		// An evicted node waits for its next incarnation, because reports about the current one are
+		// void.
 		due = known && ok && r.Active() && r.Incarnation == id.Incarnation && r.Status != members.Left &&
 			(!said || w.Incarnation != living || w.Node != id.Incarnation) && (!said || w.Node < id.Incarnation || w.Before(id.Incarnation, q.Control, q.Seq))
 	})
 	return q, due, soon
 }
 
-// workerSet is the leader's part.
+// workerSet handles a report about a storage worker on the leader.
 func (m *member) workerSet(r *http.Request) (any, error) {
 	q, err := web.Decode[storage.WorkerSet](r)
 	if err != nil {

@@ -10,15 +10,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// forwarder takes the requests of this node's workers to the leader. A lost node makes
-// hundreds of volumes ask for a change at once: what comes while some are on their way
-// goes together after them, or each would open a connection of its own.
+// forwarder sends the requests of this node's workers to the leader. When a node is lost, hundreds
+// of volumes request a change at once. Requests that arrive while a batch is in flight are
+// therefore sent together as the next batch, instead of each opening its own connection.
 type forwarder struct {
 	m *member
 
 	mu      sync.Mutex
 	waiting []*forwarded
-	busy    bool // somebody takes what waits
+	busy    bool // a goroutine is sending the waiting requests
 }
 
 type forwarded struct {
@@ -28,14 +28,14 @@ type forwarded struct {
 	err   error
 }
 
-// forward returns the log index of a request's change. After an error, unless the leader
-// refused, it may have been made or not.
+// forward submits a request and returns the Raft log index of its change. After any error other
+// than a refusal by the leader, the change may or may not have been applied.
 func (f *forwarder) forward(ctx context.Context, r link.Request) (uint64, error) {
 	if _, us := f.m.leaderPeer(); us {
 		return f.m.applyWorkerRequest(ctx, f.m.identity().Node, r)
 	}
 	q := &forwarded{Request: r, done: make(chan struct{})}
-	if r.Kind != link.VolumeCAS { // others may wait at the leader for what takes long
+	if r.Kind != link.VolumeCAS { // not batched, because other kinds may block on the leader for long
 		f.send(ctx, []*forwarded{q})
 	} else {
 		f.mu.Lock()
@@ -58,7 +58,7 @@ func (f *forwarder) forward(ctx context.Context, r link.Request) (uint64, error)
 	return q.reply.Index, q.err
 }
 
-// run sends until nothing waits.
+// run sends batches until no request is waiting.
 func (f *forwarder) run() {
 	for {
 		f.mu.Lock()
@@ -90,8 +90,8 @@ func (f *forwarder) send(ctx context.Context, list []*forwarded) {
 	}
 }
 
-// post asks the leader, for as long as it is the one: a leader that has lost its power
-// never answers, and the next one can.
+// post sends a batch to the leader. It gives up when the leadership changes, because a leader that
+// has lost power never responds and its successor can.
 func (f *forwarder) post(ctx context.Context, body []link.Request) ([]link.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -110,7 +110,7 @@ func (f *forwarder) post(ctx context.Context, body []link.Request) ([]link.Reply
 	return api.Post[[]link.Reply](ctx, f.m.client(p), pathWorkerRequest, body)
 }
 
-// workerRequested makes the changes that another node's workers ask for, all at a time.
+// workerRequested applies the requests of another node's workers concurrently.
 func (m *member) workerRequested(r *http.Request) (any, error) {
 	list, err := web.Decode[[]link.Request](r)
 	if err != nil {
@@ -133,7 +133,7 @@ func (m *member) workerRequested(r *http.Request) (any, error) {
 	return replies, nil
 }
 
-// mayAsk is nil if the workers of a node may ask for a change of that kind.
+// mayAsk returns an error unless the workers of node may make a request of the given kind.
 func (m *member) mayAsk(node, kind string) error {
 	q, ok := link.FindRequest(kind)
 	if !ok {
@@ -147,14 +147,14 @@ func (m *member) mayAsk(node, kind string) error {
 		return api.Errorf(api.CodeDenied, "", "%s asks for %s and is no member", node, kind)
 	case !role[q.Worker]:
 		return api.Errorf(api.CodeDenied, "", "%s asks for %s, and its roles need no %s worker", node, kind, q.Worker)
-	case !rec.Active() && !q.Evicted: // its control repeats this one until it is in
+	case !rec.Active() && !q.Evicted: // its control process retries on this code until readmission
 		return api.Errorf(api.CodeTimeout, "", "%s is %s: its workers ask again when it is a member", node, rec.Status)
 	}
 	return nil
 }
 
-// applyWorkerRequest is the leader's answer to a node's worker: the part does it that knows
-// the kind.
+// applyWorkerRequest handles a worker's request on the leader by passing it to the part that is
+// registered for its kind.
 func (m *member) applyWorkerRequest(ctx context.Context, from string, q link.Request) (uint64, error) {
 	if err := m.mayAsk(from, q.Kind); err != nil {
 		return 0, err

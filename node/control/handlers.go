@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// routes are the handlers of /v1 on a member: those of its parts, and of the node itself.
+// routes returns the /v1 router of a member, with the handlers of all parts and of the node itself.
 func (m *member) routes() *web.Router {
 	mux := web.NewRouter(m.letIn)
 	mux.OnLeader, mux.Guard = m.onLeader, m.access
@@ -25,12 +25,12 @@ func (m *member) routes() *web.Router {
 	mux.Handle("POST "+api.PathInit, web.Handler(m.alreadyMember))
 	mux.Handle("POST "+api.PathJoin, web.Handler(m.alreadyMember))
 
-	// Between nodes.
+	// Routes between nodes.
 	mux.Change("GET "+pathReadIndex, m.readIndexHandler)
 	mux.Change("POST "+pathWorkerRequest, m.workerRequested)
 	mux.Change("POST "+pathWorker, m.workerSet)
 
-	// The local socket has these also before the node is a member.
+	// The local socket also serves these routes before the node is a member.
 	mux.Handle("GET /healthz", web.Handler(healthz))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(m.d.reg, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { m.d.readyz(w) })
@@ -42,14 +42,15 @@ func (m *member) routes() *web.Router {
 
 func healthz(*http.Request) (any, error) { return map[string]string{"status": "ok"}, nil }
 
-// Paths between nodes; not for users.
+// These paths are used between nodes, not by users.
 const (
 	pathReadIndex     = "/v1/cluster/read-index"
 	pathWorkerRequest = "/v1/cluster/worker-request"
 )
 
-// notFoundIn is the answer for a thing that the picture does not have. Without a quorum
-// that proves nothing: a node that has just started knows no more than its last snapshot.
+// notFoundIn returns the error for an object that is missing from the cluster view p. Without
+// quorum the object may still exist, because a node that has just started knows only its last
+// snapshot.
 func notFoundIn(p status.Picture, err error) error {
 	if !p.Stale {
 		return err

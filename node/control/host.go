@@ -10,10 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// hosted is a member as its parts see it.
+// hosted adapts a member to the host.Host interface that its parts use.
 type hosted struct{ m *member }
 
-// newBase is what a part of m is made with.
+// newBase returns the host.Base from which the parts of m are built.
 func newBase(m *member) host.Base {
 	return host.Base{Host: hosted{m}, Config: m.d.cfg, Clock: m.d.clock, Log: m.log}
 }

@@ -15,11 +15,13 @@ import (
 
 type peer = host.Peer
 
-// nextIncarnation numbers this control process. The caller holds the node's lock
-// file, so that of two controls the later one has the higher number, and it is
-// taken before Raft opens (SAFETY §2). The time of day is part of it, in seconds: data_dir may
-// be put back to an older state, and what the cluster has heard from the controls of then
-// would overrule this one for years (SAFETY §1.26).
+// nextIncarnation allocates and saves the incarnation number of this control process. The caller
+// holds the node's lock file, so a later process always gets a higher number. The number is
+// allocated before Raft is opened (SAFETY §2).
+//
+// The number is at least the Unix time in seconds, because data_dir may be restored to an older
+// state. Otherwise the reports of earlier control processes would overrule those of this one for
+// years (SAFETY §1.26).
 func nextIncarnation(dataDir string, now time.Time) (uint64, error) {
 	n, err := peekIncarnation(dataDir, now)
 	if err != nil {
@@ -32,7 +34,7 @@ func nextIncarnation(dataDir string, now time.Time) (uint64, error) {
 	return n, nil
 }
 
-// peekIncarnation is the number that nextIncarnation takes.
+// peekIncarnation returns the number that nextIncarnation would allocate.
 func peekIncarnation(dataDir string, now time.Time) (uint64, error) {
 	path := filepath.Join(dataDir, "control.incarnation")
 	last := uint64(0)

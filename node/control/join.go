@@ -26,11 +26,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// clusterRE is what may stand before the colon of a lock table (mkfs.gfs2 3.5.0)
-// and is also a node name's alphabet, since names stand in certificates.
+// clusterRE matches a valid cluster name. The name must be valid before the colon of a lock table
+// name (mkfs.gfs2 3.5.0). It uses the same characters as a node name, because names appear in
+// certificates.
 var clusterRE = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,31}$`)
 
-// init founds a cluster on this node.
+// init creates a new cluster with this node as its first member.
 func (d *Daemon) init(r *http.Request) (any, error) {
 	q, err := web.Decode[api.Init](r)
 	if err != nil {
@@ -69,8 +70,8 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 	if err := errors.Join(ca.Save(pkiDir(d.cfg)), pki.SaveFiles(pkiDir(d.cfg), cert, certKey, caPEM)); err != nil {
 		return nil, err
 	}
-	// The identity is last: without it the next start finds an unfinished
-	// founding and begins anew.
+	// The identity is saved last. Without it, the next start treats the setup as unfinished and
+	// starts over.
 	if err := id.Save(d.cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -84,7 +85,7 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 	return d.firstLease(r.Context(), m, "cluster "+q.Cluster+" is created; this node is its first member")
 }
 
-// firstLease waits until this node holds a lease: then it is a member for good.
+// firstLease waits until this node holds a lease, which shows that its membership is established.
 func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, web.Timeout)
 	defer cancel()
@@ -92,7 +93,7 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 		m.mu.Lock()
 		ok := m.mu.caughtUp && m.mu.lease > d.clock.Now()
 		m.mu.Unlock()
-		if ok && !m.identity().Founding { // found has ended
+		if ok && !m.identity().Founding { // member.found has finished
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
@@ -101,12 +102,13 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 	}
 }
 
-// clusterFiles are what a node keeps in data_dir of the cluster that it is a member of,
-// beside its identity: it counts for no other one. Volumes stay, with their data.
+// clusterFiles lists the entries of data_dir, other than the identity, that belong to the node's
+// current cluster and are invalid in any other. Volumes and their data are not included, so they
+// are kept.
 var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased"}
 
-// clearLeftovers removes what a founding or a joining left that did not finish:
-// without an identity nothing of it was ever used.
+// clearLeftovers removes the files of an unfinished init or join. That is safe because they were
+// never used if there is no identity. It returns an error if the node has an identity.
 func (d *Daemon) clearLeftovers() error {
 	if _, known, err := identity.Load(d.cfg.DataDir); err != nil || known {
 		return errors.Join(err, api.Errorf(api.CodeExists, "clusteradm status", "this node already belongs to a cluster"))
@@ -140,7 +142,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	defer cancel()
 	var ca *x509.Certificate
 	req := joins.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr), Node: d.newNode()}
-	// Which targets are the cluster's is not known yet: their disks say so.
+	// The cluster's targets are not known yet, so they are recognized by their disks.
 	if req.Clean, err = kernel.ProveGone(d.cfg, d.bootID, nil); err != nil {
 		d.log.Info("cannot prove that nothing of an earlier membership is left", zap.Error(err))
 		req.Clean = kernel.Proof{}
@@ -150,14 +152,14 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	rep, err := api.Post[joins.Reply](ctx, c, joins.PathJoin, req)
 	for broken := 0; err != nil; {
 		again := joins.Retryable(err)
-		if ca != nil && api.AsError(err).Code == api.CodeUnreachable { // a member was there, and has many callers
+		if ca != nil && api.AsError(err).Code == api.CodeUnreachable { // a member was reached, but is overloaded
 			broken++
 			again = broken < 5
 		}
 		if !again || d.clock.Sleep(ctx, 300*time.Millisecond) != nil {
 			break
 		}
-		rep, err = api.Post[joins.Reply](ctx, c, joins.PathJoin, req) // the same request id: it is one join
+		rep, err = api.Post[joins.Reply](ctx, c, joins.PathJoin, req) // the same request ID makes it the same join
 	}
 	if err != nil {
 		return nil, err

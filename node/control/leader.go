@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/identity"
 )
 
-// found records the first member, once, also when the founder died between
-// making the log and this.
+// found records the first member of a new cluster exactly once, even if that node crashed between
+// creating the Raft log and this step.
 func (m *member) found(ctx context.Context) error {
 	id := m.identity()
 	if !id.Founding {
@@ -24,7 +24,7 @@ func (m *member) found(ctx context.Context) error {
 	if err != nil && !errors.Is(err, fsm.ErrExists) {
 		return err
 	}
-	// A cluster that begins has the newest format.
+	// A new cluster starts with the newest format.
 	if _, err := m.apply(ctx, settings.Activate{Format: machines.Format}); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (m *member) found(ctx context.Context) error {
 	})
 }
 
-// beginToLead is what this node does first when it leads.
+// beginToLead runs first whenever this node becomes the leader.
 func (m *member) beginToLead(ctx context.Context) {
 	m.halves.EvictRivals(ctx)
 	if err := m.found(ctx); err != nil && ctx.Err() == nil {

@@ -62,8 +62,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// member is a node that belongs to a cluster: everything that stands on its
-// identity. It is opened once, and closed before the node leaves or ends.
+// member holds everything that depends on the node's identity in a cluster. It is opened once, and
+// closed before the node leaves the cluster or the process exits.
 type member struct {
 	d         *Daemon
 	log       *zap.Logger
@@ -77,7 +77,7 @@ type member struct {
 	room      atomic.Pointer[lease.Room]
 	granter   *lease.Granter
 	fencer    *fencer.Fencer
-	end       *selffence.Fence // of this machine
+	end       *selffence.Fence // self-fencing of this node
 	disk      *quorum.Disk
 	table     *lease.Table
 	base      host.Base // for parts
@@ -93,8 +93,8 @@ type member struct {
 	voting    *votes.Votes
 	conf      *cmanconf.Conf
 	restarts  *restarts.Restarts
-	nouns     []part.Part            // that are made of part.Needs alone
-	answers   map[string]part.Answer // to what workers ask
+	nouns     []part.Part            // the parts that depend only on part.Needs
+	answers   map[string]part.Answer // handlers of worker requests, by kind
 	proofs    proofs
 	evicted   evictedLeases
 	restored  verdicts
@@ -102,34 +102,34 @@ type member struct {
 	rules     detect.Config
 	access    *access.Access
 	apiSrv    *http.Server
-	guard     *strangers.Guard // of the API's port
-	handler   http.Handler     // of /v1, for both ports
+	guard     *strangers.Guard // protects the API port
+	handler   http.Handler     // serves /v1 on the socket and the port
 	refused   *prometheus.CounterVec
 	eventKick chan struct{} // a worker has reported something new
-	kick      func()        // renew the lease now
+	kick      func()        // renews the lease immediately
 
 	ctx      context.Context
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	gone     chan struct{} // closed when the cluster says that we are no member any more
+	gone     chan struct{} // closed when this node is no longer a member
 	caughtUp chan struct{} // closed when mu.caughtUp is set
-	again    chan struct{} // closed when the member is to be opened anew, over another log
+	again    chan struct{} // closed to reopen the member on another Raft log
 	newer    halves.News
-	shut     bool // Raft is opened to be read only
+	shut     bool // Raft is opened read-only
 	votes    *quorum.Votes
 	admitMu  sync.Mutex
-	keyGot   chan struct{} // the sealing key came; the workers do not have it
-	ring     chan struct{} // gossip has other keys (Identity.Ring)
-	changes  *forwarder    // of workers
+	keyGot   chan struct{} // the sealing key arrived; the workers need it
+	ring     chan struct{} // the gossip keys changed (Identity.Ring)
+	changes  *forwarder    // forwards worker requests
 
 	mu struct {
 		sync.Mutex
-		lease    env.Boot // end of our node lease
-		asked    env.Boot // when the newest lease that was granted was asked for
-		caughtUp bool     // we have seen a leader's read index since this start
+		lease    env.Boot // when this node's lease expires
+		asked    env.Boot // when the most recently granted lease was requested
+		caughtUp bool     // a leader's read index was reached since this start
 		goneWhy  string
 		turning  bool
-		apart    bool // see standing.Other: nothing is served
+		apart    bool // split brain (Standing.Other): nothing is served
 		clients  map[string]*api.Client
 	}
 }
@@ -137,7 +137,7 @@ type member struct {
 func raftDir(cfg config.Config) string { return filepath.Join(cfg.DataDir, "raft") }
 func pkiDir(cfg config.Config) string  { return filepath.Join(cfg.DataDir, "pki") }
 
-// workersChanged has the leader, and who reads events, hear what a worker reports.
+// workersChanged passes a worker's new report on to the leader and to event subscribers.
 func (m *member) workersChanged() {
 	m.kick()
 	poke(m.eventKick)
@@ -145,14 +145,14 @@ func (m *member) workersChanged() {
 
 func (m *member) identity() identity.Identity { return m.id.Get() }
 
-// incarnation is what we say of ourselves to peers.
+// incarnation returns the node incarnation that this node presents to its peers.
 func (m *member) incarnation() uint64 { return m.identity().Incarnation }
 
-// advertised is where others reach this node.
+// advertised returns the addresses at which other nodes reach this node.
 func (m *member) advertised() members.Addresses { return m.d.advertised(m.identity().Host) }
 
-// record reads a member for the granter. The stamp's index is that of the last
-// change of members or fences: a gate opens only behind it.
+// record returns the record of a member for the lease granter. The stamp's index is that of the
+// last change to members or fences. A gate opens only on a state that has reached this index.
 func (m *member) record(node string) (rec members.Record, stamp link.Stamp, known bool) {
 	idx := max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence))
 	m.cluster.Read(func(v machines.View) {
@@ -163,8 +163,8 @@ func (m *member) record(node string) (rec members.Record, stamp link.Stamp, know
 	return rec, stamp, known
 }
 
-// holder is record for who asks for a lease. Whom the log was recovered without is out
-// before that is committed.
+// holder is like record, for a node that requests a lease. If the Raft log was recovered without
+// that node, holder reports it as evicted even before the eviction is committed.
 func (m *member) holder(node string) (members.Record, link.Stamp, bool) {
 	rec, stamp, known := m.record(node)
 	if m.d.standing.Rival(node) {
@@ -173,8 +173,8 @@ func (m *member) holder(node string) (members.Record, link.Stamp, bool) {
 	return rec, stamp, known
 }
 
-// leaderPeer is who leads as Raft knows it, with addresses from the FSM, and
-// whether it is us.
+// leaderPeer returns the current Raft leader, with its API address from the cluster state, and
+// reports whether this node is the leader.
 func (m *member) leaderPeer() (peer, bool) {
 	l, _ := m.raft.Leadership()
 	if l.ID == "" {
@@ -210,14 +210,14 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 		m.joins.RefusedAsUnknown(p.Name)
 	}
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.RemovedNode {
-		// It stands in the other's log, and nothing will ever be sent to us that says so:
-		// who was removed while nobody reached it gets no more entries.
+		// The removal is in the peer's Raft log, and this refusal is the only notice of it. A node
+		// that was removed while unreachable receives no further entries.
 		m.goneBecause("this node was removed from the cluster while it was out of reach")
 	}
 	return c, err
 }
 
-// poke has the reader of c look again.
+// poke wakes the reader of c without blocking.
 func poke(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -225,7 +225,8 @@ func poke(c chan<- struct{}) {
 	}
 }
 
-// closeClients has the next requests to other nodes open connections of their own.
+// closeClients closes the cached API clients, so that later requests to other nodes open new
+// connections.
 func (m *member) closeClients() {
 	m.mu.Lock()
 	old := m.mu.clients
@@ -236,7 +237,7 @@ func (m *member) closeClients() {
 	}
 }
 
-// client talks to another node's API. Clients are kept, with their connections.
+// client returns a client for another node's API. Clients and their connections are cached.
 func (m *member) client(p peer) *api.Client {
 	inc := m.incarnation()
 	key := fmt.Sprintf("%s %s %d", p.Name, p.API, inc)
@@ -254,11 +255,13 @@ func (m *member) client(p peer) *api.Client {
 	return c
 }
 
-// forward hands a request to the leader and its answer back. It returns false
-// when nothing was sent, or when the other end does not lead: then another try
-// does no harm. So it does while this node waits to be let in again, which the error
-// says if it lasts. A read may be given up sooner: without an answer for two leases the
-// leader is none any more, and this node can answer.
+// forward proxies a request to the leader and reports whether it has written a response. It returns
+// false if nothing was sent or the peer is not the leader, in which case a retry is safe. It also
+// returns false while this node waits for readmission, together with the error to show if that
+// persists.
+//
+// A read is abandoned after two lease periods without a response. By then the peer is no longer the
+// leader, and this node can serve the read itself.
 func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bool) (bool, error) {
 	body, ok := r.Context().Value(web.KeyBody).([]byte)
 	if !ok {
@@ -300,14 +303,14 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 	return true, nil
 }
 
-// apply replicates a command. On a follower it fails; handlers run on the leader.
+// apply replicates a command through Raft. It fails on a follower, so handlers run on the leader.
 func (m *member) apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	res, err := m.raft.Apply(ctx, c)
 	return res, host.NoLeader(err)
 }
 
-// catchUp asks for a read index until the state here has reached one. Only then
-// are workers told anything: what Raft restored at start may be old (SAFETY §2).
+// catchUp requests a read index until the local state has reached one. Only then does it publish
+// state to the workers, because the state that Raft restored at startup may be stale (SAFETY §2).
 func (m *member) catchUp(ctx context.Context) {
 	if fault.Off(fault.ControlCatchesUp) {
 		m.wg.Go(func() { m.publish(ctx) })
@@ -347,7 +350,7 @@ type readIndexReply struct {
 	Index uint64 `json:"index"`
 }
 
-// readIndex gives an index for a linearizable read, from the leader.
+// readIndex returns the leader's index for a linearizable read.
 func (m *member) readIndex(ctx context.Context) (uint64, error) {
 	p, us := m.leaderPeer()
 	if us {
@@ -365,8 +368,8 @@ func (m *member) readIndexHandler(r *http.Request) (any, error) {
 	return readIndexReply{i}, err
 }
 
-// publish hands the workers a new picture whenever what they need of the FSM has
-// changed, until ctx ends.
+// publish sends the workers a new state whenever the parts of the cluster state that they use have
+// changed. It runs until ctx is canceled.
 func (m *member) publish(ctx context.Context) {
 	var last pictureAt
 	var sent link.State
@@ -377,8 +380,8 @@ func (m *member) publish(ctx context.Context) {
 		mod := m.pictureAt(restores)
 		if mod != last {
 			began = m.d.clock.Now()
-			// What has not changed since the last picture is taken from there: a PERSISTENT
-			// RESERVE OUT waits for this.
+			// Reuse the sections that have not changed since the last state, because a PERSISTENT
+			// RESERVE OUT waits for this step.
 			var keepStorage, keepReserved *link.State
 			if len(sent.Storage) > 0 && mod.restores == last.restores && last.storage == mod.storage {
 				keepStorage = &sent
@@ -388,7 +391,7 @@ func (m *member) publish(ctx context.Context) {
 			}
 			s, err := m.workerState(&enc, keepStorage, keepReserved)
 			if _, again, _ := m.cluster.Changed(); err == nil && m.pictureAt(again) != mod {
-				s, err = m.workerState(&enc, nil, nil) // it changed meanwhile
+				s, err = m.workerState(&enc, nil, nil) // the cluster state changed meanwhile
 			}
 			if err != nil {
 				m.log.Error("cannot make the workers' state", zap.Error(err))
@@ -412,7 +415,7 @@ func (m *member) publish(ctx context.Context) {
 	}
 }
 
-// pictureAt says from which changes a picture for the workers was made.
+// pictureAt identifies the version of the cluster state from which a worker state was built.
 type pictureAt struct{ members, storage, reserved, locks, services, settings, nouns, restores uint64 }
 
 func (m *member) pictureAt(restores uint64) pictureAt {
@@ -426,8 +429,9 @@ func (m *member) pictureAt(restores uint64) pictureAt {
 		m.cluster.Modified(fsm.Lockspace), m.cluster.Modified(fsm.Service), m.cluster.Modified(fsm.Config), nouns, restores}
 }
 
-// workerState reads the picture for the workers at one index. A machine that is
-// known to stand as in an earlier picture is taken from there.
+// workerState builds the state for the workers from the cluster state at one index. If storage or
+// reserved is not nil, it is an earlier state in which that section is known to be unchanged, and
+// the section is reused.
 func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.State) (s link.State, err error) {
 	id := m.identity()
 	var st *fsmstorage.State
@@ -435,7 +439,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 		ms := v.Members.State()
 		s = link.State{Stamp: link.Stamp{Index: v.Index, View: ms.View, Epoch: ms.Epoch}, Node: id.Node,
 			Cluster: ms.Name, UUID: ms.UUID, Format: v.Settings.Format(), SealingKey: id.ClusterKey}
-		if id.Next != nil || id.Old != nil { // a change of the keys is under way
+		if id.Next != nil || id.Old != nil { // a key rotation is in progress
 			if k := id.Sealing(keyring.Wanted(v)); len(k) > 0 {
 				s.SealingKey = k
 			}
@@ -446,7 +450,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 				s.Incarnation = 0
 			}
 		}
-		// The workers enforce; tokens are none of their business.
+		// The workers only enforce decisions and have no use for join tokens.
 		ms.Tokens = nil
 		m.evicted.hide(ms, m.d.clock.Now(), v.Fencing.ProvedStop)
 		var e1, e3, e4, e5 error
@@ -474,7 +478,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 			}
 		}
 	})
-	if st != nil && err == nil { // not under the lock of the state: there may be thousands
+	if st != nil && err == nil { // encode outside the state lock: there may be thousands of records
 		x, err := enc.Encode(st)
 		s.Storage, s.Volumes, s.Targets = x.Rest, x.Volumes, x.Targets
 		return s, err
@@ -482,13 +486,14 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.St
 	return s, err
 }
 
-// onGrant takes a lease, once the state here has what the leader asks for.
+// onGrant accepts a granted lease, provided that the local state has reached the index that the
+// leader requires.
 func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	m.d.suspended.cancel(m.log)
 	m.witness.Look(g.Ask)
 	m.raft.Learn(g.Logs)
 	if m.joins.HasStopped() || m.cluster.Index() < g.Stamp.Index && !fault.Off(fault.GateWaitsForState) {
-		return // the next renewal, if there is one, finds it applied
+		return // by the next renewal, if any, the index will have been applied
 	}
 	m.mu.Lock()
 	if m.mu.apart {
@@ -508,13 +513,14 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	}
 }
 
-// follow keeps the identity on disk in step with the FSM, and notices that we
-// are no member any more.
+// follow keeps the identity on disk consistent with the cluster state, and detects when this node
+// is no longer a member.
 func (m *member) follow(ctx context.Context) {
-	var view uint64 // in which the streams were looked at
+	var view uint64 // the view in which the open streams were last checked
 	for {
 		_, _, next := m.cluster.Changed()
-		// Before the state is read: what is read before we have caught up may lack us.
+		// Check this before reading the state, because a state read before catching up may not
+		// include this node.
 		caught := m.isCaughtUp()
 		id := m.identity()
 		var rec members.Record
@@ -536,7 +542,7 @@ func (m *member) follow(ctx context.Context) {
 		})
 		if now != view {
 			view = now
-			m.mux.Recheck() // a machine that was removed may have some open
+			m.mux.Recheck() // a removed node may still have open streams
 		}
 		if known {
 			if err := m.id.Admitted(rec.Incarnation); err != nil {
@@ -574,7 +580,7 @@ func (m *member) follow(ctx context.Context) {
 	}
 }
 
-// goneBecause tells the daemon, once, that we are no member any more.
+// goneBecause notifies the daemon, at most once, that this node is no longer a member.
 func (m *member) goneBecause(why string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -584,36 +590,36 @@ func (m *member) goneBecause(why string) {
 	}
 }
 
-// leaseLeft is how long this node's lease still holds.
+// leaseLeft returns the time until this node's lease expires.
 func (m *member) leaseLeft() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.lease.Sub(m.d.clock.Now())
 }
 
-// stoppedInOrder tells whether this node was away only because it was stopped: in a
-// process that has held a lease since, its eviction has another reason.
+// stoppedInOrder reports whether this node was absent only because of a clean stop. Once this
+// process has held a lease, an eviction must have another cause.
 func (m *member) stoppedInOrder() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.d.wasStopped && m.mu.lease == 0
 }
 
-// asked is when the newest lease that was granted was asked for.
+// asked returns the time at which the most recently granted lease was requested.
 func (m *member) asked() env.Boot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.asked
 }
 
-// leased tells whether this process has held a lease.
+// leased reports whether this process has held a lease.
 func (m *member) leased() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.lease != 0
 }
 
-// hearVoice notes who asks this node for a lease, whether it leads or not.
+// hearVoice records a lease request that this node has received, whether or not it is the leader.
 func (m *member) hearVoice(r lease.Renewal) {
 	m.joins.Heard(r)
 	m.where.Heard(r)
@@ -625,7 +631,7 @@ func (m *member) isCaughtUp() bool {
 	return m.mu.caughtUp
 }
 
-// renewal is what we say with every renewal.
+// renewal returns the report that this node sends with every lease renewal.
 func (m *member) renewal() lease.Renewal {
 	id := m.identity()
 	r := lease.Renewal{Node: id.Node, Arbiter: m.d.standing.Get().Version, Incarnation: id.Incarnation, BootID: m.d.bootID, Applied: m.cluster.Index(),
@@ -659,7 +665,8 @@ func (m *member) renewal() lease.Renewal {
 	return r
 }
 
-// heard is the leader's part in a renewal that it grants.
+// heard processes a renewal that the leader is about to grant. It returns false if the lease must
+// not be granted.
 func (m *member) heard(r lease.Renewal) bool {
 	l, _ := m.raft.Leadership()
 	before, ok := m.table.Heard(r, l.Term, m.raft.Configuration().Voters())
@@ -691,8 +698,8 @@ func (m *member) workerStatus(k link.Kind) api.Worker {
 	return w
 }
 
-// onLeader runs h on the leader. A follower hands the request over; a read that
-// no leader can answer is answered from here, marked stale.
+// onLeader returns a handler that runs h on the leader. A follower forwards the request. If no
+// leader can serve a read, this node serves it and marks the result as stale.
 func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), web.TimeoutOf(r))
@@ -705,7 +712,7 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 		ctx = context.WithValue(ctx, web.KeyBody, body)
 		r = r.WithContext(ctx)
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		var refused error // why the leader does not hear this node
+		var refused error // why the leader rejects this node's requests
 		const pause = 20 * time.Millisecond
 		for waited := time.Duration(0); ; waited += pause {
 			p, us := m.leaderPeer()
@@ -736,7 +743,8 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 				h.ServeHTTP(w, r)
 				return
 			}
-			// An election takes a second or two; the user need not repeat.
+			// An election takes a second or two. Wait for it, so that the user does not have to
+			// retry.
 			if !read && waited > 6*m.d.cfg.Times().Heartbeat {
 				if refused != nil {
 					web.WriteError(w, refused)
@@ -754,7 +762,7 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 	})
 }
 
-// workerRequest answers a worker's wish to change the FSM.
+// workerRequest handles a worker's request to change the cluster state.
 func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request) link.Reply {
 	rep := link.Reply{Seq: r.Seq}
 	if q, ok := link.FindRequest(r.Kind); !ok || q.Worker != k {
@@ -770,8 +778,8 @@ func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request)
 		e := web.Error(err)
 		switch {
 		case slices.Contains([]api.Code{api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable, api.CodeInternal}, e.Code),
-			e.Code == api.CodeDenied && m.leaseLeft() <= 0: // this node is not let in again yet
-			_ = m.d.clock.Sleep(ctx, 100*time.Millisecond) // it is idempotent: repeat
+			e.Code == api.CodeDenied && m.leaseLeft() <= 0: // not readmitted yet
+			_ = m.d.clock.Sleep(ctx, 100*time.Millisecond) // requests are idempotent, so retry
 		default:
 			rep.Error, rep.Code = e.Message, string(e.Code)
 			return rep
@@ -781,11 +789,13 @@ func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request)
 	return rep
 }
 
-// workerCommand is how a worker is started; its output goes where ours does.
+// workerCommand returns the command that starts a worker. The worker writes its output to this
+// process's standard error.
 func (d *Daemon) workerCommand(k link.Kind) *exec.Cmd {
 	cmd := exec.Command(d.exe, "worker", string(k), "--config", d.cfgPath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	// systemd's channel is control's: a worker that outlives it must not speak there.
+	// The systemd notification socket belongs to the control process. A worker may outlive that
+	// process and must not use the socket.
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "NOTIFY_SOCKET=") && !strings.HasPrefix(kv, "WATCHDOG_") {
 			cmd.Env = append(cmd.Env, kv)

@@ -13,20 +13,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// storageMetrics exports the numbers of this node's own storage worker. Each
-// scrape asks the worker, so what is shown is what is: a session or a LUN that is
-// gone is in no later scrape. docs/manual/monitoring.md lists all names, with their
-// cardinality; a test compares.
+// storageMetrics exports the statistics of this node's storage worker. Each scrape queries the
+// worker, so a session or LUN that is gone does not appear in later scrapes.
+// docs/manual/monitoring.md lists all metrics and their cardinality, and a test checks that list.
 type storageMetrics struct {
-	ask func(context.Context) (s api.NodeStats, has bool, err error) // has: this node has the role
+	// ask queries the worker. The result has is false if this node does not have the storage role.
+	ask func(context.Context) (s api.NodeStats, has bool, err error)
 	log *zap.Logger
 }
 
-// scrapeTimeout is well below what Prometheus waits for.
+// scrapeTimeout is well below the scrape timeout of Prometheus.
 const scrapeTimeout = 2 * time.Second
 
-// maxSessionSeries bounds the sessions that are shown one by one: initiators of an
-// open target choose their names.
+// maxSessionSeries limits the number of sessions that get their own series, because the initiators
+// of an open target choose their own names.
 const maxSessionSeries = 256
 
 var (
@@ -82,18 +82,18 @@ func (c *storageMetrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// with is l and one more, in memory of its own.
+// with returns a copy of l with s appended.
 func with(l []string, s string) []string { return append(l[:len(l):len(l)], s) }
 
-// errorKinds are the values of the label kind; each has a series from the start,
-// so that a rate over the first error is not lost.
+// errorKinds lists the values of the label "kind". Each value has a series from the start, so that
+// a rate query does not miss the first error.
 var errorKinds = []string{"not_ready", "medium_error", "hardware_error", "illegal_request", "unit_attention", "data_protect",
 	"aborted_command", "miscompare", "reservation_conflict", "task_set_full", "other"}
 
 var ops = []string{"read", "write", "other"}
 
-// Bounds of the exported buckets: powers of two of a microsecond, which are
-// bounds of internal/latency too. Sessions get every second one.
+// latencyBounds returns the bounds of the exported histogram buckets. They are powers of two in
+// microseconds, which are also bucket bounds in internal/latency. Sessions use every second bound.
 func latencyBounds(step int) (out []time.Duration) {
 	for k := 4; k <= 24; k += step {
 		out = append(out, time.Duration(1<<k)*time.Microsecond)
@@ -162,7 +162,7 @@ func (c *storageMetrics) Collect(ch chan<- prometheus.Metric) {
 	for i := range s.Sessions {
 		x := &s.Sessions[i]
 		id := []string{x.Target, printable.Line(x.Initiator), x.ISID}
-		// While a session is reinstated there may be two of one name.
+		// During session reinstatement, two sessions may have the same labels.
 		if k := [3]string(id); x.Discovery || x.IO == nil || len(shown) == maxSessionSeries || shown[k] {
 			continue
 		} else {

@@ -32,8 +32,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// openMember starts what a member is made of, in the order in which each stands
-// on the one before; close is the mirror image.
+// openMember starts the components of a member in dependency order. member.close stops them in
+// reverse order.
 func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	m := newMember(d, id)
 	var undo []func()
@@ -87,7 +87,7 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	return m, nil
 }
 
-// newMember has what needs nothing else.
+// newMember returns a member with only the components that have no dependencies.
 func newMember(d *Daemon, id identity.Identity) *member {
 	m := &member{d: d, id: identity.Keep(id, d.cfg.DataDir), log: d.log.With(zap.String("node", id.Node)),
 		gone: make(chan struct{}), caughtUp: make(chan struct{}), again: make(chan struct{}), newer: make(halves.News, 1),
@@ -109,7 +109,8 @@ func newWhereabouts(m *member) *whereabouts.Whereabouts {
 		Doubled: func(n string) bool { return m.joins.Doubled(n) }, Renew: func() { m.kick() }}
 }
 
-// openKeys loads the certificate, and renews it before anybody is asked for anything.
+// openKeys loads the node's certificate. If the node holds the CA key, openKeys also renews the
+// certificate as needed, before any peer is contacted.
 func (m *member) openKeys() (err error) {
 	if m.files, err = pki.LoadFiles(pkiDir(m.d.cfg)); err != nil {
 		return fmt.Errorf("load keys: %w", err)
@@ -124,7 +125,8 @@ func (m *member) openKeys() (err error) {
 	return nil
 }
 
-// openMux makes the cluster port. Nobody is heard there before listen.
+// openMux creates the multiplexer of the cluster port. It accepts no connections until listen is
+// called.
 func (m *member) openMux() (err error) {
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: m.d.bootID,
 		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.newer.Hear, Now: m.d.clock.Wall,
@@ -139,7 +141,8 @@ func (m *member) openLog() (err error) {
 	return err
 }
 
-// makeLeases makes both ends of node leases: what grants them, and what asks for this node's own.
+// makeLeases creates both sides of the node lease protocol: the granter, and the renewer of this
+// node's own lease.
 func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
 	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.current, Leader: m.leaderPeer,
@@ -157,7 +160,7 @@ func (m *member) makeLeases() *lease.Renewer {
 	return renew
 }
 
-// makeOwn makes what every part stands on: workers, fencing, votes and the leader.
+// makeOwn creates the components on which all parts depend: workers, fencing, votes and the leader.
 func (m *member) makeOwn(agents *agent.Runner) {
 	d, id := m.d, m.identity()
 	m.changes = &forwarder{m: m}
@@ -173,7 +176,7 @@ func (m *member) makeOwn(agents *agent.Runner) {
 		Begin: []func(context.Context){m.beginToLead}, Beside: []func(context.Context){m.votes.Keep}})
 }
 
-// listen has the other nodes heard, and everybody who asks the API.
+// listen starts accepting connections on the cluster port and the API port.
 func (m *member) listen() error {
 	m.mux.Handle(raftlog.ALPNProbe, func(context.Context, raftlog.Peer, net.Conn) {})
 	m.mux.Handle(raftlog.ALPNLease, func(hctx context.Context, p raftlog.Peer, c net.Conn) {
@@ -188,7 +191,7 @@ func (m *member) listen() error {
 	return m.listenAPI()
 }
 
-// start begins everything that runs until close.
+// start launches the goroutines that run until close.
 func (m *member) start(renew *lease.Renewer) {
 	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.testify, m.measureSpace, m.leader.Run,
 		m.follow, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
@@ -201,14 +204,14 @@ func (m *member) start(renew *lease.Renewer) {
 	m.end.Start(m.ctx)
 }
 
-// newKeys is m's part in the keys of the cluster.
+// newKeys returns the key ring through which m uses and rotates the cluster's keys.
 func newKeys(m *member) *keyring.Ring {
 	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu,
 		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.ring) },
 		NewSeal: func() { poke(m.keyGot) }, Renew: func() { m.kick() }}
 }
 
-// close ends everything of a member but its workers.
+// close stops all components of a member. The worker processes keep running.
 func (m *member) close() error {
 	m.cancel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

@@ -32,10 +32,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/whereabouts"
 )
 
-// nouns are those that are made of part.Needs alone. A new noun is a row here.
+// nouns lists the constructors of the features that depend only on part.Needs. Add a new feature
+// here.
 var nouns = []func(part.Needs) part.Part{upgrades.New, disks.New, lockspaces.New, services.New, nameserver.New}
 
-// parts are all of them.
+// parts returns all parts of the member.
 func (m *member) parts() []part.Part {
 	return append([]part.Part{
 		{Routes: m.joins.Routes, Nodes: joins.NodeRoutes,
@@ -61,7 +62,7 @@ func (m *member) parts() []part.Part {
 
 func loops(l ...func(context.Context)) []func(context.Context) { return l }
 
-// makeParts makes those that have a package of their own and stand on everything else.
+// makeParts creates the parts that have their own package. They depend on all other components.
 func (m *member) makeParts() {
 	needs := part.Needs{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
 		Keys: m.keys, Workers: m.workers, Picture: m.picture, Arbiter: func() *api.Arbiter { return m.votes.Status(true) }}
@@ -114,7 +115,7 @@ func (m *member) prepareStop(progress func()) {
 	}
 }
 
-// seldom is a duty for which nobody waits.
+// seldom returns a leader task that runs infrequently, for work that nothing waits for.
 func (m *member) seldom(name string, run func(context.Context)) []leader.Duty {
 	return []leader.Duty{{Name: name, Every: leader.Seldom, Limit: 5 * m.d.cfg.Times().TTL, Run: run}}
 }
@@ -126,7 +127,7 @@ func (m *member) dutiesOfParts() (out []leader.Duty) {
 	return out
 }
 
-// answersOfParts are those to all that workers ask, by kind.
+// answersOfParts returns the handlers of all worker requests, by kind.
 func (m *member) answersOfParts() map[string]part.Answer {
 	out := map[string]part.Answer{}
 	for _, p := range m.parts() {
@@ -135,7 +136,7 @@ func (m *member) answersOfParts() map[string]part.Answer {
 	return out
 }
 
-// nodeRoutes are what nodes ask of each other, beside api.Routes.
+// nodeRoutes returns the routes between nodes, which are served in addition to api.Routes.
 func (m *member) nodeRoutes() []api.Route {
 	out := slices.Clone(ownRoutes)
 	for _, p := range m.parts() {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/whereabouts"
 )
 
-// status is the document of /v1/status.
+// status returns the document that /v1/status serves.
 func (m *member) status(ctx context.Context) api.Status {
 	var more []func(status.Picture) []api.Problem
 	for _, p := range m.parts() {
@@ -26,11 +26,11 @@ func (m *member) status(ctx context.Context) api.Status {
 	return s
 }
 
-// picture reads everything for status. It is stale unless we lead and can prove
-// it now.
+// picture collects the cluster view from which status is computed. The view is marked stale unless
+// this node is the leader and can verify that now.
 func (m *member) picture(ctx context.Context) status.Picture {
 	p := status.Picture{Node: m.identity().Node, Version: version.String(), Profile: m.d.cfg.Profile, Stale: true}
-	if _, us := m.leaderPeer(); us && !m.isApart() { // a single voter still leads after it has stopped
+	if _, us := m.leaderPeer(); us && !m.isApart() { // a sole voter remains leader after a split-brain stop
 		vctx, cancel := context.WithTimeout(ctx, m.d.cfg.Times().TTL)
 		p.Stale = m.raft.VerifyLeader(vctx) != nil
 		cancel()
@@ -81,7 +81,9 @@ func (m *member) picture(ctx context.Context) status.Picture {
 		for _, r := range p.Members.List() {
 			l := p.Leases[r.Name]
 			dm := host.MemberOf(&r)
-			if r.Active() { // a machine that was evicted, and stopped before that, does not run for as long as its lease
+			// A node that stopped and was then evicted must not appear to be running for the rest
+			// of its lease.
+			if r.Active() {
 				l.Left, l.Renewed = m.table.Left(dm)
 			}
 			p.Disks[r.Name] = m.disk.Sight(r.Name, r.Incarnation)

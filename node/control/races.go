@@ -28,11 +28,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A race of two voters, a quorum by force and a restore end in a member that is opened anew over
-// another log. What is between the two stands on disk (standing.json), so that a crash anywhere
-// goes on where it was.
+// A tiebreak between two voters ("race"), a forced quorum and a restore all end by reopening the
+// member on a different Raft log. The intermediate state is stored in standing.json, so the
+// operation resumes after a crash at any point.
 
-// settleLog ends what a race has decided, before the log is opened.
+// settleLog applies the outcome of a tiebreak or forced quorum to the Raft log before the log is
+// opened.
 func (d *Daemon) settleLog(id identity.Identity) error {
 	st := d.standing.Get()
 	dir := raftDir(d.cfg)
@@ -48,8 +49,8 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 			return err
 		}
 	case race.Rejoin:
-		// It is kept until the next time: nothing acknowledged is only there, but a person
-		// may want to look.
+		// The old log is kept until the next rejoin. No acknowledged entry exists only there, but
+		// an operator may want to inspect it.
 		aside := filepath.Join(d.cfg.DataDir, "raft-aside")
 		if _, err := os.Stat(dir); err == nil {
 			if err := errors.Join(os.RemoveAll(aside), os.Rename(dir, aside)); err != nil {
@@ -67,9 +68,10 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	return d.standing.Update((*quorum.Standing).Settle)
 }
 
-// held tells whether the log may not be opened for work yet: a race is not decided, or
-// it has this node as its only voter and the arbiter has not confirmed that since the
-// start. Another may have been given the cluster while this node was off.
+// held reports whether the Raft log must stay read-only for now. That is the case while a tiebreak
+// is undecided or another history of the cluster is known. It is also the case if this node is the
+// only voter and the arbiter has not confirmed that since startup, because another node may have
+// been given the cluster while this node was down.
 func (d *Daemon) held(id identity.Identity) (bool, error) {
 	st := d.standing.Get()
 	if st.Phase == race.Racing || st.Other != nil || d.standing.Heard() != nil {
@@ -82,12 +84,13 @@ func (d *Daemon) held(id identity.Identity) (bool, error) {
 	return len(v) == 1 && v[0] == id.Node, err
 }
 
-// logConfig is that of a log which is looked at while it is closed.
+// logConfig returns the configuration for accessing the Raft log while it is closed.
 func (d *Daemon) logConfig(id identity.Identity) raftlog.Config {
 	return raftlog.Config{Dir: raftDir(d.cfg), Name: id.Node, Address: d.advertised(id.Host).Raft, Profile: raftlog.Profile(d.cfg.Profile), Log: d.log.Named("raft")}
 }
 
-// reopen closes the member and opens it over what a race has left. Workers stay.
+// reopen closes the member and opens it again on the Raft log that results from a tiebreak or
+// forced quorum. It does not shut down the workers.
 func (d *Daemon) reopen() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,8 +104,8 @@ func (d *Daemon) reopen() error {
 	}
 	old.end.Leave()
 	d.m = nil
-	// What this process has just decided with the arbiter, or by an operator's word, need
-	// not be asked again; after a restart it must.
+	// A decision that this process has just obtained from the arbiter or an operator needs no
+	// second confirmation. After a restart it must be confirmed again.
 	d.cleared = d.cleared || old.halves.Cleared() || d.standing.Get().Phase == race.Won
 	if err := d.settleLog(id); err != nil {
 		return err
@@ -115,7 +118,7 @@ func (d *Daemon) reopen() error {
 	return nil
 }
 
-// turn asks the daemon to open this member anew.
+// turn requests that the daemon reopen this member.
 func (m *member) turn() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -125,10 +128,10 @@ func (m *member) turn() {
 	}
 }
 
-// hearOut asks the others, before this node takes part in its log, whether the cluster has
-// gone on without it: who was called off by an operator and is started again must not
-// make a second cluster where one look around prevents it. It waits for nobody once one
-// of its own cluster says that this has a quorum.
+// hearOut checks with the other nodes whether the cluster has continued without this node, before
+// the node takes part in Raft. A node that an operator declared dead and that is started again must
+// not form a second cluster if one query can prevent it. hearOut returns as soon as a node in the
+// same cluster incarnation reports a quorum.
 func (d *Daemon) hearOut(id identity.Identity) {
 	st := d.standing.Get()
 	peers := slices.Clone(id.Peers)
@@ -142,7 +145,7 @@ func (d *Daemon) hearOut(id identity.Identity) {
 	}
 	files, err := pki.LoadFiles(pkiDir(d.cfg))
 	if err != nil {
-		return // opening the member says so
+		return // openMember reports the error
 	}
 	probe := &halves.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation}
 	defer probe.Close()
@@ -153,7 +156,7 @@ func (d *Daemon) hearOut(id identity.Identity) {
 	answers := make(chan halves.Answer, len(peers))
 	for _, p := range peers {
 		wg.Go(func() {
-			a, _ := probe.AskOne(ctx, p) // no answer has an empty log, like a refusal
+			a, _ := probe.AskOne(ctx, p) // a failure yields an empty log, like a refusal
 			answers <- a
 		})
 	}
@@ -162,7 +165,7 @@ func (d *Daemon) hearOut(id identity.Identity) {
 	for range peers {
 		switch a := <-answers; {
 		case a.Life == st.Incarnation && !a.NewKeys && (a.Quorate || a.Other != nil):
-			return // ours lives, or has met the other half
+			return // this history has quorum, or has already detected the split brain
 		case a.Life > max(st.Incarnation, later.Life) && (!a.NewKeys || a.Index > 0):
 			later = a
 		}
@@ -193,7 +196,8 @@ func (m *member) newProber() *halves.Prober {
 	}}
 }
 
-// forced opens the member anew, which may have happened since the request began, and waits.
+// forced reopens the current member after a forced quorum and waits for the result. The member may
+// already have been reopened since the request began.
 func (d *Daemon) forced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
 	if now := d.member(); now != nil {
 		now.turn()
@@ -201,7 +205,8 @@ func (d *Daemon) forced(ctx context.Context, life uint64, p api.ForcePlan) (any,
 	return d.awaitForced(ctx, life, p)
 }
 
-// awaitForced returns when the node leads the new cluster and the lost ones are out.
+// awaitForced waits until this node leads the new incarnation of the cluster and the lost nodes
+// have been evicted.
 func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, web.Timeout)
 	defer cancel()
@@ -231,8 +236,8 @@ func (m *member) isApart() bool {
 	return m.mu.apart
 }
 
-// shutGates has nothing served any more, at once: the workers get a state in which this node is
-// no member. It tells whether that was so already.
+// shutGates stops all serving immediately by sending the workers a state in which this node is not
+// a member. It reports whether serving had already been stopped.
 func (m *member) shutGates() (was bool) {
 	m.mu.Lock()
 	was = m.mu.apart
@@ -247,7 +252,8 @@ func (m *member) shutGates() (was bool) {
 	return false
 }
 
-// tell hands a state to the workers. One of a half that has to stop shuts them.
+// tell sends a state to the workers. If this partition must stop because of a split brain, the
+// state makes the workers close their gates.
 func (m *member) tell(s link.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -14,20 +14,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// The reserve is room in data_dir that other programs cannot take: a file without content.
-// On a disk that is full clusterd gives it back before it writes anything. So it starts, the
-// node is a member that says what is full, and what fills the disk can be deleted with it. The
-// room that volumes leave (block/file.Room) does not help there: whoever else writes takes it.
+// The reserve is a preallocated file that holds disk space in data_dir, so that other applications
+// cannot use it. When the disk is full, clusterd releases the reserve before it writes anything. It
+// can therefore start, report the full disk as a cluster member, and be used to delete the data
+// that fills the disk. The free space that volumes leave (block/file.Room) does not help here,
+// because any other writer can consume it.
 
-// reserveFile lies in data_dir.
+// reserveFile is the name of the reserve in data_dir.
 const reserveFile = "reserve"
 
-// reserveOf is how much of a file system of size bytes is reserved: the log and its snapshots
-// grow by less, also while nobody looks at the disk for a day.
+// reserveOf returns how many bytes to reserve on a filesystem of size bytes. The Raft log and its
+// snapshots grow by less than that, even if the full disk goes unnoticed for a day.
 func reserveOf(size int64) int64 { return min(32<<20, size/64) }
 
-// keepReserve gives the reserve of a folder back when its disk is full, and makes it when there
-// is room for three. It tells how much it gave back.
+// keepReserve releases the reserve in dir if the disk is full, and creates it if three times its
+// size is free. It returns the number of bytes released.
 func keepReserve(dir string, at api.Space) (given int64, err error) {
 	path, want := filepath.Join(dir, reserveFile), reserveOf(at.Size)
 	have := int64(0)
@@ -48,7 +49,8 @@ func keepReserve(dir string, at api.Space) (given int64, err error) {
 	return 0, nil
 }
 
-// keepReserve does so for data_dir. Whatever fails, the node goes on.
+// keepReserve maintains the reserve in data_dir. Errors are only logged, and the node keeps
+// running.
 func (d *Daemon) keepReserve(at api.Space) {
 	given, err := keepReserve(d.cfg.DataDir, at)
 	if given > 0 {
@@ -60,8 +62,8 @@ func (d *Daemon) keepReserve(at api.Space) {
 	}
 }
 
-// makeReserve takes size bytes of the disk, or nothing. A file system that cannot promise room
-// has no reserve.
+// makeReserve allocates either all size bytes or nothing. A filesystem that does not support
+// preallocation gets no reserve.
 func makeReserve(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

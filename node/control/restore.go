@@ -31,19 +31,19 @@ import (
 // result is the same cluster in a later incarnation, as after a forced quorum, and the same rules
 // hold (docs/design/rollback.md).
 
-// surveyTime is how long the other nodes have to answer before a restore.
+// surveyTime is how long the other nodes have to respond before a restore.
 const surveyTime = 3 * time.Second
 
 // restorePlan is what a restore would do now.
 type restorePlan struct {
 	api.RestorePlan
-	// life is the incarnation of the living cluster, or the highest one that is known.
+	// life is the incarnation of the running cluster, or else the highest known incarnation.
 	life uint64
 	// keys are the keys that this node will use.
 	keys *keySet
 }
 
-// survey asks the other nodes for their history, with one generation of the keys.
+// survey queries the other nodes for their history, using one generation of the keys.
 func (d *Daemon) survey(ctx context.Context, s *saved, k *keySet) map[string]halves.Answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
@@ -105,7 +105,7 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 	return p, nil
 }
 
-// living returns a node that has a quorum under the keys with which it was asked.
+// living returns the response of a node that has a quorum under the keys with which it was queried.
 func living(answers map[string]halves.Answer) (halves.Answer, bool) {
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		if a := answers[node]; a.Quorate && !a.NewKeys {
@@ -148,7 +148,9 @@ func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a halv
 	defer c.Close()
 	c.SetHeader(web.Forwarded, s.me.Name)
 	c.SetHeader(web.Life, fmt.Sprint(a.Life))
-	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62)) // its record of this node may be newer than the file
+	// Use a very high incarnation, because the peer's record of this node may be newer than the
+	// file.
+	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62))
 	if _, err := api.Get[api.Quorum](ctx, c, api.PathQuorum); err == nil || api.AsError(err).Code != api.CodeDenied {
 		return nil
 	}
@@ -161,7 +163,7 @@ func joinAgain(member, me string) string {
 		" there, and clusteradm join " + member + " here"
 }
 
-// maxRestoreBody limits a request to restore. It has room for the largest saved cluster in base64.
+// maxRestoreBody limits the size of a restore request. It fits the largest backup file in base64.
 const maxRestoreBody = api.MaxSaved/3*4 + web.MaxBody
 
 // restoreHandler is a web.Handler that accepts a request of up to maxRestoreBody bytes.
@@ -193,8 +195,8 @@ func (d *Daemon) restorePlan(r *http.Request) (any, error) {
 	return p.RestorePlan, err
 }
 
-// restore restores the cluster of a file, or brings this node back to it if it lives. Nothing on
-// this node changes before every check has passed.
+// restore restores the cluster from a backup file, or rejoins this node to the cluster if that is
+// still running. Nothing on this node changes until every check has passed.
 func (d *Daemon) restore(r *http.Request) (any, error) {
 	q, s, p, err := d.decodeRestore(r)
 	if err != nil {
@@ -256,8 +258,8 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 	return nil
 }
 
-// checkMethods returns a reminder for a node that has fence methods, and another certificate than at the
-// save. Only the operator knows whether it is the same hardware.
+// checkMethods returns a reminder if this node has fence methods and its certificate differs from
+// the one at the time of the backup. Only the operator knows whether the hardware is the same.
 func checkMethods(s *saved) (reminder string) {
 	s.state.Read(func(v machines.View) {
 		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
@@ -267,8 +269,9 @@ func checkMethods(s *saved) (reminder string) {
 	return reminder
 }
 
-// settle makes this node a member of the saved cluster, and opens it. With a state it is the only
-// voter of a Raft log that begins with that state. Without one it gets the log from the others.
+// settle makes this node a member of the saved cluster and opens the member. If state is not nil,
+// the node becomes the only voter of a Raft log that starts with that state. Otherwise it receives
+// the log from the other nodes.
 func (d *Daemon) settle(s *saved, k *keySet, st quorum.Standing, state []byte) error {
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
 		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
@@ -278,7 +281,8 @@ func (d *Daemon) settle(s *saved, k *keySet, st quorum.Standing, state []byte) e
 	if err := d.makeRoom(k); err != nil {
 		return err
 	}
-	// The standing comes before the log: a log with one voter must never open in the old incarnation.
+	// Save the quorum state before the Raft log, because a log with one voter must never be opened
+	// in the old cluster incarnation.
 	if err := d.standing.Update(func(x *quorum.Standing) { *x = st }); err != nil {
 		return err
 	}
@@ -323,7 +327,8 @@ func (d *Daemon) makeRoom(k *keySet) error {
 	return nil
 }
 
-// lostLog refuses to restore a cluster on a node that still has its log.
+// lostLog returns an error if this node still has its Raft log, in which case it must not be
+// restored.
 func (m *member) lostLog() error {
 	id := m.identity()
 	_, index, err := m.raft.LastLog()
@@ -344,7 +349,7 @@ func (m *member) restorePlan(r *http.Request) (any, error) {
 	return m.d.restorePlan(r)
 }
 
-// restore is for a node that has its identity, and nothing in its log.
+// restore handles a restore on a node that still has its identity but an empty Raft log.
 func (m *member) restore(r *http.Request) (any, error) {
 	if err := m.lostLog(); err != nil {
 		return nil, err

@@ -24,8 +24,8 @@ import (
 
 // This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
 
-// copies says what this node's copies of volumes remember. The request says of each whether its
-// bytes lie beside it.
+// copies returns the metadata of this node's replicas of the requested volumes. The request states
+// for each volume UUID whether the replica's data is stored next to its metadata.
 func (m *member) copies(r *http.Request) (any, error) {
 	q, err := web.Decode[map[string]bool](r)
 	if err != nil {
@@ -39,12 +39,14 @@ func (m *member) copies(r *http.Request) (any, error) {
 	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
 }
 
-// verdicts are what was found about restored volumes last, for status.
+// verdicts holds the latest findings about restored volumes, for status.
 type verdicts struct {
 	mu sync.Mutex
 	by map[string]backup.Verdict
 
-	none host.Records // in which no volume waits for one; the leader's duty alone has it
+	// none identifies a version of the records in which no volume needs a verdict. Only the leader
+	// task uses it.
+	none host.Records
 }
 
 func (v *verdicts) set(by map[string]backup.Verdict) {
@@ -59,8 +61,8 @@ func (v *verdicts) get() map[string]backup.Verdict {
 	return maps.Clone(v.by)
 }
 
-// proveRestored finds out which replica of each restored volume is the newest, and has it served.
-// After a forced quorum it also looks for replicas of volumes whose recorded ones are all missing.
+// proveRestored determines the newest replica of each restored volume and promotes it. After a
+// forced quorum it also searches for replicas of volumes whose recorded replicas are all missing.
 func (m *member) proveRestored(ctx context.Context) {
 	records, missing := m.base.Records(), m.withoutReplica()
 	if records == m.restored.none && len(missing) == 0 {
@@ -119,7 +121,7 @@ func (m *member) absentStorageNodes() (out []string) {
 	return out
 }
 
-// withoutReplica returns the UUIDs of the volumes of which a node cannot open its in-sync replica,
+// withoutReplica returns the UUIDs of the volumes for which a node cannot open its in-sync replica
 // and no other node has one. It returns nil in a cluster that was never rolled back.
 func (m *member) withoutReplica() (out []string) {
 	if m.mux.Life() == 0 {
@@ -143,15 +145,15 @@ func (m *member) withoutReplica() (out []string) {
 	return out
 }
 
-// settleRestored writes the members that the replicas remember into the record of a restored volume,
-// and has the newest replica served if verdict names one.
+// settleRestored updates the record of a restored volume with the members listed in the replicas'
+// metadata. It then promotes the newest replica, if verdict names one.
 func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
 	recorded := v.Config.Members()
 	found := slices.DeleteFunc(slices.Clone(verdict.Members), func(node string) bool {
 		rec, _ := m.base.Record(node)
 		return !slices.Contains(recorded, node) && (!rec.Active() || !rec.Roles.Storage)
 	})
-	if verdict.Node == "" { // a replica that was not seen yet may know more, so no member is dropped
+	if verdict.Node == "" { // an unseen replica may be newer, so no member is dropped
 		found = append(found, recorded...)
 	}
 	found = slices.Compact(slices.Sorted(slices.Values(found)))
@@ -171,8 +173,8 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 	return m.trust(ctx, v, *verdict)
 }
 
-// trust makes one copy of a restored volume the truth. The others are compared with it as a
-// whole: nothing else knows what they lack.
+// trust force-promotes one replica of a restored volume. The other replicas are compared with it in
+// full, because there is no record of which blocks they are missing.
 func (m *member) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
 	v, err := m.admin.RecordSize(ctx, v, found.Size)
 	if err != nil {

@@ -4,15 +4,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// right says which callers may use the routes of one api.Who.
+// right specifies which callers may use the routes of one api.Who.
 type right struct {
 	// root admits root on this node, through the socket.
 	root bool
-	// role is the least role of a user. No user is admitted if it is empty.
+	// role is the minimum role of a user. No user is admitted if it is empty.
 	role api.Role
 	// tenant and host admit tokens. The handler limits them to their own objects.
 	tenant, host bool
-	// node is the least rank of a calling node.
+	// node is the minimum rank of a calling node.
 	node rank
 	// notOnWitness refuses witnesses, and root on a witness.
 	notOnWitness bool

@@ -18,13 +18,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// measureSpace keeps what is left where copies and the log lie, and notes there that the node
-// lives. It has a goroutine of its own: a file system that hangs must not cost the node its lease.
+// measureSpace periodically measures the free space for replicas and for the Raft log, and records
+// on disk that the node is alive. It runs in its own goroutine, so that a hung filesystem cannot
+// cost the node its lease.
 func (m *member) measureSpace(ctx context.Context) {
 	volumes, data := m.d.cfg.VolumeDir(), m.d.cfg.DataDir
 	var r lease.Room
 	for {
-		r.Deleted = m.deletedHere() // before what is left: it must not be counted twice
+		r.Deleted = m.deletedHere() // measure before the free space, so that nothing counts twice
 		r.Volumes, r.Data = spaceOf(volumes), spaceOf(data)
 		for _, n := range r.Deleted {
 			r.Volumes.Deleted += n
@@ -32,11 +33,11 @@ func (m *member) measureSpace(ctx context.Context) {
 		m.d.keepReserve(r.Data)
 		pause := 5 * time.Second
 		if len(r.Deleted) > 0 {
-			pause = time.Second // who makes room must know in time
+			pause = time.Second // the task that frees space needs fresh numbers
 		}
 		if r.Largest == 0 {
 			if r.Largest = largestFile(volumes); r.Largest == 0 && r.Volumes.Size == 0 {
-				pause = 100 * time.Millisecond // the storage worker is about to make the folder
+				pause = 100 * time.Millisecond // the storage worker is about to create the directory
 			}
 		}
 		now := r
@@ -48,8 +49,8 @@ func (m *member) measureSpace(ctx context.Context) {
 	}
 }
 
-// deletedHere is how many bytes the copies take here of deleted volumes, as long as some of them can
-// be taken back.
+// deletedHere returns the bytes that the local replicas of deleted volumes occupy, by volume UUID.
+// It returns nil if no volume can still be undeleted.
 func (m *member) deletedHere() map[string]int64 {
 	var st *storage.State
 	m.cluster.Read(func(v machines.View) { st = v.Storage.Shared() })
@@ -59,11 +60,11 @@ func (m *member) deletedHere() map[string]int64 {
 	return deletedIn(m.d.cfg.VolumeDir(), func(id string) bool { return st.Deleted[id] != nil || st.Gone[id] != nil })
 }
 
-// deletedIn is how many bytes the files in dir take of the volumes that were deleted.
+// deletedIn returns the bytes that the files of each deleted volume occupy in dir.
 func deletedIn(dir string, deleted func(id string) bool) map[string]int64 {
 	files, err := os.ReadDir(dir)
 	if err != nil {
-		return nil // the storage worker says what is wrong with it
+		return nil // the storage worker reports problems with the directory
 	}
 	var out map[string]int64
 	for _, f := range files {
@@ -88,9 +89,9 @@ func spaceOf(dir string) api.Space {
 	return api.Space{Path: dir, Free: free, Size: size}
 }
 
-// largestFile tries how large a file may be in a folder, up to admin.MaxSize; 0: it cannot be
-// tried. No file system tells its limit: ext4 ends a file at 16 TiB. The file has no name
-// and no blocks.
+// largestFile returns the maximum file size in dir, up to admin.MaxSize, or 0 if it cannot be
+// determined. Filesystems do not report their limit (16 TiB on ext4), so largestFile probes it with
+// an unnamed sparse file.
 func largestFile(dir string) int64 {
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -113,7 +114,7 @@ func largestFile(dir string) int64 {
 		return admin.MaxSize
 	}
 	const step = 4096
-	low, high := int64(0), int64(admin.MaxSize/step) // takes low, not high
+	low, high := int64(0), int64(admin.MaxSize/step) // low is accepted, high is not
 	for high-low > 1 {
 		mid := low + (high-low)/2
 		ok, err := takes(mid * step)

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// ownRoutes are what nodes ask of each other, beside api.Routes and what parts have for it.
+// ownRoutes lists the routes between nodes that are in neither api.Routes nor the Nodes of a part.
 var ownRoutes = []api.Route{
 	{Method: "GET", Path: pathReadIndex, Who: api.ForItself, Out: readIndexReply{}},
 	{Method: "POST", Path: admin.PathDrain, Who: api.ForItself, In: admin.DrainRequest{}, Out: api.Done{}},

@@ -23,7 +23,7 @@ func (m *member) backupRoutes(mux *web.Router) {
 	mux.Handle("POST "+admin.PathCopies, web.Handler(m.copies))
 }
 
-// save gives the cluster's state and keys as one file (package backup).
+// save returns the cluster's state and keys as one backup file (see package backup).
 func (m *member) save(r *http.Request) (any, error) {
 	q, err := web.Decode[api.Save](r)
 	if err != nil {

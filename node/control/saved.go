@@ -27,9 +27,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// saved is an opened file of clusteradm cluster save, together with what this node still remembers
-// of that cluster. A node that lost only its Raft log knows more than the file: the present members
-// and the present keys.
+// saved is an opened backup file from "clusteradm cluster save", together with what this node still
+// has on disk about that cluster. A node that lost only its Raft log has newer information than the
+// file: the current members and the current keys.
 type saved struct {
 	backup.Head
 	// state is the saved state. No other goroutine uses it.
@@ -42,7 +42,8 @@ type saved struct {
 	own *identity.Identity
 	// number is the node number in the certificate of this node, or 0.
 	number int
-	// keys are the keys with which the cluster is restored: the newer of the file's and this node's.
+	// keys are the keys with which the cluster is restored: those of the file or of this node,
+	// whichever are newer.
 	keys *keySet
 	// fileKeys are the keys in the file.
 	fileKeys *keySet
@@ -180,7 +181,7 @@ func (s *saved) wasRemoved(id pki.Identity) bool {
 }
 
 // newerThan reports whether k replaced other in a key rotation. Rotations before cluster format 3
-// left no succession. The later authority then is the one that expires later.
+// left no succession record. In that case the CA that expires later is the newer one.
 func (k *keySet) newerThan(other *keySet) bool {
 	if _, retired := k.files.Retired(other.files.Leaf()); retired {
 		return true
@@ -192,8 +193,9 @@ func (k *keySet) newerThan(other *keySet) bool {
 // noMachine is a members.Record.Key that no certificate has.
 var noMachine = strings.Repeat("0", 64)
 
-// rollBack turns the saved state into the start of a new Raft log. What this node remembers of later
-// changes is applied to it, so that removed machines and rotated keys stay revoked (SAFETY §6.17).
+// rollBack turns the saved state into the start of a new Raft log. It applies the later changes
+// that this node has on disk, so that removed machines and rotated keys stay revoked (SAFETY
+// §6.17).
 func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
 	var before []members.Record
 	s.state.Read(func(v machines.View) { before = v.Members.State().List() })

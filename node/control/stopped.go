@@ -10,13 +10,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// A node that was stopped in order is no node that flaps, also when it is away for so long
-// that the others evict it. The file data_dir/stopped says so to the next process: it
-// names the cluster, and is gone once it was read.
+// A node that was stopped cleanly does not count as flapping, even if it stays down long enough to
+// be evicted. The file data_dir/stopped records the clean stop for the next process. It contains
+// the cluster's UUID and is removed when it is read.
 
 func stoppedPath(dataDir string) string { return filepath.Join(dataDir, "stopped") }
 
-// markStopped is the last thing that a planned stop does.
+// markStopped records a clean stop. It is the last step of a planned stop.
 func markStopped(dataDir, cluster string) error {
 	if err := durable.WriteFile(stoppedPath(dataDir), []byte(cluster+"\n"), 0o600); err != nil {
 		return fmt.Errorf("note the planned stop: %w", err)
@@ -24,8 +24,8 @@ func markStopped(dataDir, cluster string) error {
 	return nil
 }
 
-// takeStopped tells whether the process before this one was stopped in order as a node of
-// cluster. It says so once.
+// takeStopped reports whether the previous process was stopped cleanly as a node of cluster. It
+// removes the marker file, so it returns true only once.
 func takeStopped(dataDir, cluster string) (bool, error) {
 	b, err := os.ReadFile(stoppedPath(dataDir))
 	if errors.Is(err, os.ErrNotExist) {

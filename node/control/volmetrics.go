@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
-// replicaMetrics exports what this node's storage worker last reported of the volumes
-// of which it has a copy. Names and meaning: docs/manual/monitoring.md.
+// replicaMetrics exports the storage worker's latest report on the volumes that have a replica on
+// this node. docs/manual/monitoring.md describes the metrics.
 type replicaMetrics struct {
 	member func() *member
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// fetchEvents brings the worker's events into ours, whenever its report says that
-// there are new ones.
+// fetchEvents copies the storage worker's events into the daemon's event list whenever the worker
+// reports new ones.
 func (m *member) fetchEvents(ctx context.Context) {
-	var have link.Events // of the worker process that we last heard
-	var of string        // its incarnation in reports
+	var have link.Events // position in the events of the worker last queried
+	var of string        // that worker's incarnation, as given in its reports
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
