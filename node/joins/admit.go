@@ -21,24 +21,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// admission is a node's request to be a member again, or for the first time.
+// admission is a node's request to be admitted as a member, for the first time or after an
+// eviction.
 type admission struct {
 	Node   string `json:"node"`
 	BootID string `json:"boot_id"`
 	Format uint32 `json:"format"`
-	// Incarnation is the one that asks, and that Proof is about.
+	// Incarnation is the node incarnation that makes the request and to which Proof applies.
 	Incarnation uint64       `json:"incarnation"`
 	Proof       kernel.Proof `json:"proof"`
-	// ProofError says why there is none.
+	// ProofError explains why there is no proof.
 	ProofError string `json:"proof_error,omitempty"`
 
-	epoch  uint64       // of the proof (proofEpoch)
-	caller pki.Identity // from the certificate; zero if the leader asks for itself
+	epoch  uint64       // cluster epoch of the proof; see proofEpoch
+	caller pki.Identity // from the certificate; zero for the leader's own request
 }
 
-// clean says what was proved of the kernel of rec, "" nothing. A request that was
-// long on its way proves nothing of a later incarnation: the host writes again.
-// A proof of a higher incarnation than that of rec comes from a history that a rollback discarded.
+// clean returns a description of what the request proves about the kernel of rec, or "" if it
+// proves nothing. A delayed request proves nothing about a later incarnation, in which the host may
+// have written again. A proof for a higher incarnation than that of rec comes from a history that a
+// rollback discarded.
 func (q *admission) clean(rec *members.Record) string {
 	if q.ProofError == "" && q.Incarnation < rec.Incarnation {
 		q.ProofError = fmt.Sprintf("the proof is of incarnation %d, evicted is %d", q.Incarnation, rec.Incarnation)
@@ -57,11 +59,11 @@ type admitted struct {
 	Index       uint64 `json:"index"`
 }
 
-// plannedCheck is an entry of proof.Checked: "no unplanned stop". It is how the history
-// tells a node that was stopped from one that flaps.
+// plannedCheck is the entry of Proof.Checked that stands for "no unplanned stop". It lets the fence
+// history distinguish a node that was stopped cleanly from one that flaps.
 const plannedCheck = "unplanned stop"
 
-// asked is what a node says of itself.
+// asked decodes an admission request and checks that the caller makes it for itself.
 func asked(r *http.Request) (q admission, err error) {
 	if q, err = web.Decode[admission](r); err == nil {
 		err = web.AsItself(r, q.Node)
@@ -70,8 +72,8 @@ func asked(r *http.Request) (q admission, err error) {
 	return q, err
 }
 
-// Admit is the leader's answer. A node whose kernel was booted anew, or that
-// proved to be clean, is proof of its own fence: what was evicted is gone.
+// Admit handles an admission request on the leader. If the node has rebooted or has proved that its
+// kernel is clean, that confirms its own fence, because the evicted incarnation is gone.
 func (jo *Joins) Admit(r *http.Request) (any, error) {
 	q, err := asked(r)
 	if err != nil {
@@ -80,10 +82,10 @@ func (jo *Joins) Admit(r *http.Request) (any, error) {
 	return jo.admitNode(r.Context(), q)
 }
 
-// admitNode takes a node in. The leader asks for itself in the same way: after a power
-// cut of all machines somebody leads before anybody is a member again.
+// admitNode admits a node. The leader is admitted in the same way, because after a power failure of
+// all nodes a leader is elected before any node has been readmitted.
 func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
-	jo.Admitting.Lock() // two requests of one node must not interleave their steps
+	jo.Admitting.Lock() // the steps of two requests from one node must not interleave
 	defer jo.Admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	if !known {
@@ -93,19 +95,20 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is being recorded", q.Node)
 	}
 	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {
-		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // it has only forgotten its number
+		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // the node only needs its incarnation
 	}
 	why := q.clean(&rec)
 	if rec.BootID != q.BootID {
 		why = fencing.GoneText(rec.BootID, q.BootID)
 	}
 
-	// 1. Is it the machine that was admitted?
+	//  1. Check that the request does not come from a clone of the admitted machine.
 	if err := jo.refuseDouble(ctx, &rec, &q); err != nil {
 		return admitted{}, err
 	}
 
-	// 2. The evidence comes before any waiting: others wait for the fence.
+	//  2. Record the fence evidence before any delay, because other nodes are waiting for the
+	//     fence.
 	if rec.Active() {
 		reason := "its kernel was booted anew: boot id " + q.BootID
 		if rec.BootID == q.BootID {
@@ -125,7 +128,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, jo.refuseUnclean(&q)
 	}
 
-	// 3. Who may come back waits if it flaps, or if somebody keeps it out.
+	//  3. A node that may return still has to wait if it flaps or is being held out.
 	if err := jo.refuseFlapping(&rec, why); err != nil {
 		return admitted{}, err
 	}
@@ -152,9 +155,9 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	return admitted{nr.Incarnation, res.Index}, nil
 }
 
-// refuseDouble refuses a kernel that is not the admitted one as long as that one may
-// run, and one that counted as gone: there are two machines then, of which one is a
-// copy of the other (SAFETY §3).
+// refuseDouble refuses a kernel other than the admitted one while the admitted one may still be
+// running. It also refuses a kernel that was already counted as gone. In both cases there are two
+// machines, and one is a clone of the other (SAFETY §3).
 func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admission) error {
 	var history []fencing.Record
 	jo.Cluster().Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
@@ -167,7 +170,7 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 	}
 	t := jo.Config.Times()
 	newcomer := jo.adm.spoke(q.Node, q.BootID, "", jo.Clock.Now())
-	admitted, isCopy := jo.adm.besides(q.Node, rec.BootID, q.BootID, t.TTL/2) // a leader may read late
+	admitted, isCopy := jo.adm.besides(q.Node, rec.BootID, q.BootID, t.TTL/2) // the leader may read requests late
 	at := cmp.Or(admitted.api, rec.Addresses.API)
 	if fault.Off(fault.RebootProvesLate) {
 		return nil
@@ -185,8 +188,8 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 		"another machine runs as %s at %s and renews its lease: this one has a copy of its data", q.Node, at)
 }
 
-// closeByReturn closes the fence of an evicted node that is back, if that proves
-// anything, and updates rec.
+// closeByReturn completes the fence of an evicted node that has returned, if the node has rebooted
+// or proved that it is clean.
 func (jo *Joins) closeByReturn(ctx context.Context, rec *members.Record, q *admission, why string) error {
 	if rec.Status != members.Evicted || fault.Off(fault.AdmitNeedsFenced) {
 		return nil
@@ -201,7 +204,7 @@ func (jo *Joins) closeByReturn(ctx context.Context, rec *members.Record, q *admi
 	return jo.Lead.Fenced(ctx, q.Node, ev)
 }
 
-// refuseFlapping holds a node out that comes and goes (SAFETY §3).
+// refuseFlapping returns an error while a node is held out for flapping (SAFETY §3).
 func (jo *Joins) refuseFlapping(rec *members.Record, why string) error {
 	var left time.Duration
 	if !planned(why) {
@@ -216,31 +219,32 @@ func (jo *Joins) refuseFlapping(rec *members.Record, why string) error {
 		"%s was evicted too often and is held out for %v more: a node that flaps costs everybody a recovery each time", rec.Name, left.Round(time.Second))
 }
 
-// heldOut is how long a flapping node still has to wait.
+// heldOut returns how long a flapping node still has to wait.
 func (jo *Joins) heldOut(node string) time.Duration {
 	var h []fencing.Record
 	jo.Cluster().Read(func(v machines.View) { h, _ = v.Fencing.History(0, 0) })
 	return holdOut(h, node, jo.Clock.Wall(), jo.Config.Fence.HoldOut.D())
 }
 
-// A node may be evicted flapFree times in flapWindow and comes back at once; after
-// each further eviction it waits, fence.hold_out and then twice as long each time.
+// A node that is evicted up to flapFree times within flapWindow is readmitted immediately. After
+// the next eviction it waits for fence.hold_out, and the wait doubles with each further eviction.
 const (
 	flapFree   = 2
 	flapWindow = 10 * time.Minute
 	flapMax    = 10 * time.Minute
 )
 
-// planned tells of the reason of an admission whether the node had been away for no
-// fault of its own: it was rebooted, or clusterd was stopped.
+// planned reports whether the reason for an admission shows a planned absence: the node was
+// rebooted, or clusterd was stopped.
 func planned(why string) bool {
 	return fencing.BootedAnew(why) || strings.Contains(why, plannedCheck)
 }
 
-// holdOut computes the wait from the history; first is the shortest one, 0: none.
-// Pure. Wall time decides only when a node is let in, never whether one is dead.
+// holdOut computes the remaining wait of a node from the fence history. The argument first is the
+// shortest wait, and 0 disables waiting. holdOut is a pure function. Wall-clock time decides only
+// when a node is admitted, never whether a node is dead.
 func holdOut(history []fencing.Record, node string, now time.Time, first time.Duration) time.Duration {
-	var flaps, away []time.Time // away: since the last admission
+	var flaps, away []time.Time // away has the evictions since the last admission
 	for _, r := range history {
 		switch {
 		case r.Node != node || now.Sub(r.At) >= flapWindow:

@@ -21,16 +21,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// Denied asks for admission, in the background and once at a time.
+// Denied handles a refused lease renewal by requesting admission in the background. At most one
+// request is in progress at a time.
 func (jo *Joins) Denied(d lease.Denial) {
-	if d.Code == lease.Clone { // its proof of a clean kernel would close the fence of the original
+	if d.Code == lease.Clone { // a clone's clean proof would complete the fence of the original
 		jo.heardAnswer(api.Errorf(api.CodeExists, switchCopyOff, "%s", d.Why))
 		return
 	}
 	jo.mu.Lock()
 	busy := jo.mu.asking
 	if !busy {
-		jo.mu.refusedIn = d.Epoch // what is proved from now on is newer
+		jo.mu.refusedIn = d.Epoch // any proof made from now on is newer than this epoch
 	}
 	jo.mu.asking = true
 	known := jo.mu.denied == d.Why
@@ -56,7 +57,7 @@ func (jo *Joins) Denied(d lease.Denial) {
 	})
 }
 
-// askAdmission asks the leader to make this node a member again.
+// askAdmission requests that the leader readmit this node.
 func (jo *Joins) askAdmission() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -85,13 +86,14 @@ func (jo *Joins) askAdmission() error {
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", w.Name, err))
 		if c := api.AsError(err).Code; c == api.CodeRefused || c == api.CodeExists {
-			return err // a leader has spoken; the others would only wait for one
+			return err // the leader has refused; other peers would only wait for a leader
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// looked is what this node says of itself, and of what its kernel holds.
+// looked inspects what this node's kernel still holds and returns the result as an admission
+// request.
 func (jo *Joins) looked() admission {
 	id := jo.ID.Get()
 	return inspect(jo.Config, id.Node, id.Incarnation, jo.BootID, jo.targets())
@@ -121,7 +123,7 @@ func inspect(cfg config.Config, node string, incarnation uint64, bootID string, 
 	return q
 }
 
-// isAdmitted takes up the life that the leader gave to this node.
+// isAdmitted adopts the incarnation that the leader has assigned to this node.
 func (jo *Joins) isAdmitted(a admitted) error {
 	if err := jo.ID.Admitted(a.Incarnation); err != nil {
 		return err
@@ -136,7 +138,7 @@ func (jo *Joins) isAdmitted(a admitted) error {
 	return nil
 }
 
-// reopenIfCopy opens the Raft log again on a node that was refused as a copy and is a member now.
+// reopenIfCopy reopens the Raft log on a node that was refused as a clone and is now a member.
 func (jo *Joins) reopenIfCopy() {
 	jo.adm.mu.Lock()
 	copied := jo.adm.copied
@@ -146,8 +148,8 @@ func (jo *Joins) reopenIfCopy() {
 	}
 }
 
-// heardAnswer is what becomes of this node's request to be admitted. It tells whether it
-// was refused.
+// heardAnswer processes the result of this node's admission request and reports whether the request
+// failed.
 func (jo *Joins) heardAnswer(err error) bool {
 	if jo.adm.notAdmitted(err, jo.Clock.Wall()) {
 		jo.Log.Warn("not admitted", zap.Error(err))
@@ -158,8 +160,8 @@ func (jo *Joins) heardAnswer(err error) bool {
 	return err != nil
 }
 
-// beCopy takes this node out of the log, in which it would vote a second time in the name
-// of the machine whose data it has. Should it be admitted after all, it opens the log anew.
+// beCopy stops this node's participation in Raft, where it would cast a second vote under the name
+// of the machine that it was cloned from. If the node is admitted later, it reopens the Raft log.
 func (jo *Joins) beCopy() {
 	jo.adm.mu.Lock()
 	was := jo.adm.copied
@@ -173,8 +175,9 @@ func (jo *Joins) beCopy() {
 	}
 }
 
-// notAdmitted notes why this node is not let in, nil when it is. It tells whether that is
-// worth a line in the log: a node that waits asks several times a second.
+// notAdmitted records why this node is not admitted, or nil if it is. It reports whether the error
+// should be logged. A waiting node retries several times a second, so the same error is logged once
+// a minute.
 func (a *admissions) notAdmitted(err error, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -187,22 +190,23 @@ func (a *admissions) notAdmitted(err error, now time.Time) bool {
 	return true
 }
 
-// A kernel that is evicted proves that it is clean by a look at itself, and the request that
-// carries the proof may be on its way for seconds. Where the leader that refused the lease
-// did not know yet what another one had decided, the look may even be older than the
-// eviction: the host mounted a filesystem, was evicted, and then its old word arrives. So
-// a proof names the epoch in which the leader was who refused the lease before the look.
+// An evicted node proves that its kernel is clean by inspecting itself, and the request with the
+// proof may be in transit for seconds. If the leader that refused the lease did not yet know of
+// another leader's decision, the inspection may even predate the eviction: the host mounts a
+// filesystem, is evicted, and then its old proof arrives. A proof therefore carries the epoch of
+// the leader that refused the lease before the inspection.
 
-// epochParam is where a request for admission names it. It is no field of the body: older
-// leaders refuse fields that they do not know.
+// epochParam is the query parameter that carries the epoch of a proof. It is not a field of the
+// body, because older leaders reject unknown fields.
 const epochParam = "epoch"
 
-// datedAdmit is PathAdmit for a proof that was made after the last refusal of a lease.
+// datedAdmit returns PathAdmit with the epoch of the last lease refusal, for a proof that was made
+// after that refusal.
 func (jo *Joins) datedAdmit() string {
 	jo.mu.Lock()
 	defer jo.mu.Unlock()
 	if jo.mu.refusedIn == 0 {
-		return PathAdmit // by an older leader, or not by one
+		return PathAdmit // refused by an older release, or not by a leader
 	}
 	return datedPath(PathAdmit, jo.mu.refusedIn)
 }
@@ -211,7 +215,7 @@ func datedPath(path string, epoch uint64) string {
 	return path + "?" + url.Values{epochParam: {strconv.FormatUint(epoch, 10)}}.Encode()
 }
 
-// proofEpoch is what datedAdmit named; 0: nothing.
+// proofEpoch returns the epoch that datedAdmit added to the request, or 0 if there is none.
 func proofEpoch(r *http.Request) uint64 {
 	e, err := strconv.ParseUint(r.URL.Query().Get(epochParam), 10, 64)
 	if err != nil {
@@ -220,8 +224,8 @@ func proofEpoch(r *http.Request) uint64 {
 	return e
 }
 
-// predates says what is wrong with a proof of an epoch before the eviction of rec, "" if
-// nothing is. A node that asks again has looked again.
+// predates returns an explanation if a proof from epoch is older than the eviction of rec, and ""
+// otherwise. A node inspects itself again for each retry.
 func predates(epoch uint64, rec *members.Record) string {
 	if epoch == 0 || epoch >= rec.EvictEpoch {
 		return ""

@@ -13,10 +13,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// A virtual machine that is cloned with its memory has the boot ID of the original, so only its
-// address tells the two apart (SAFETY §3.23). A renewal from another address than the recorded one
-// counts as that of a second kernel, whose ID is the boot ID, cloneMark and the address. Such a
-// kernel is a clone if the recorded address keeps renewing. Otherwise the node has moved.
+// A virtual machine that is cloned with its memory has the boot ID of the original, so only the
+// address distinguishes the two (SAFETY §3.23). A renewal from an address other than the recorded
+// one is attributed to a second kernel, whose ID consists of the boot ID, cloneMark and the
+// address. That kernel is a clone if the recorded address keeps renewing. Otherwise the node has
+// moved.
 
 const (
 	cloneMark     = "@"
@@ -74,15 +75,15 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 		"another machine runs as %s at %s with the same boot ID: this one is a clone of its memory", r.Node, rec.Addresses.API)}
 }
 
-// RecordClones is the leader's duty to record clones in the Raft log, so that the next leader
-// refuses them even when the original is silent.
+// RecordClones is the leader task that records clones in the Raft log, so that the next leader
+// refuses them even if the original is silent.
 func (jo *Joins) RecordClones(ctx context.Context) {
 	clones := map[string]string{}
 	jo.adm.mu.Lock()
 	for node, voices := range jo.adm.voices {
 		for id, v := range voices {
 			if v.copy && strings.Contains(id, cloneMark) && jo.Clock.Now().Sub(v.last) < jo.Config.Times().TTL {
-				clones[node] = max(clones[node], id) // the log has room for one, and must not alternate
+				clones[node] = max(clones[node], id) // only one can be recorded, and the choice must be stable
 			}
 		}
 	}
@@ -94,8 +95,8 @@ func (jo *Joins) RecordClones(ctx context.Context) {
 	}
 }
 
-// MayBeCopy reports whether the leader has refused this machine as a copy, or has not recorded its
-// address. A clone cannot tell in any other way that it is not the member.
+// MayBeCopy reports whether the leader has refused this machine as a clone, or has not recorded its
+// address. A clone has no other way to detect that it is not the member.
 func (jo *Joins) MayBeCopy() bool {
 	rec, known := jo.Record(jo.Self().Node)
 	jo.adm.mu.Lock()

@@ -16,15 +16,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host"
 )
 
-// That a copy of a member's disk runs beside it shows only as long as both speak. When the
-// member has fallen silent, its copy must not count as its reboot, whoever leads by then, nor
-// must the next kernel of the copy's machine. So the log has a setting for each member that
-// has a copy, as long as the copy is there.
+// In this file a "copy" is a second machine that was started from a copy of a member's disk. It can
+// be detected only while both machines send requests. Once the member is silent, no leader may
+// mistake the copy, or a later boot of the copy's machine, for a reboot of the member. The cluster
+// state therefore has a setting for each member that has a copy, for as long as the copy exists.
 
-// keyCopy begins the keys; the node's name follows.
+// keyCopy is the prefix of the setting's key. The node name follows it.
 const keyCopy = "node.copy."
 
-// copyOf is the value: the incarnation beside which the copy was seen, and its kernel.
+// copyOf is the value of the setting: the member's incarnation in which the copy was seen, and the
+// copy's boot ID.
 type copyOf struct {
 	incarnation uint64
 	boot        string
@@ -37,7 +38,8 @@ func (jo *Joins) copySetting(node string) (x settings.Value) {
 	return x
 }
 
-// knownCopy is the kernel of the copy that ran beside a member, empty if there was none.
+// knownCopy returns the boot ID of the copy that ran concurrently with a member, or "" if there was
+// none.
 func (jo *Joins) knownCopy(rec *members.Record) string {
 	var c copyOf
 	_, err := fmt.Sscan(jo.copySetting(rec.Name).Value, &c.incarnation, &c.boot)
@@ -47,8 +49,9 @@ func (jo *Joins) knownCopy(rec *members.Record) string {
 	return c.boot
 }
 
-// noteCopy has the log say that boot runs beside a member. It is tried again with each
-// request of the copy, which is refused in any case as long as the member speaks.
+// noteCopy records in the cluster state that the kernel boot runs concurrently with a member. A
+// failure is retried with the copy's next request. The copy is refused in any case while the member
+// keeps renewing its lease.
 func (jo *Joins) noteCopy(ctx context.Context, rec *members.Record, boot string) {
 	if !rec.Active() || jo.knownCopy(rec) == boot {
 		return
@@ -60,8 +63,9 @@ func (jo *Joins) noteCopy(ctx context.Context, rec *members.Record, boot string)
 	}
 }
 
-// refuseCopy refuses a kernel that asks to be rec's node, whose own kernel is silent, if it may
-// be that of a copy's machine (SAFETY §3.16). newcomer is what was heard of it.
+// refuseCopy is called when the admitted kernel of rec is silent and another kernel requests
+// admission under its name. It returns an error if that kernel may be running on the machine of a
+// copy (SAFETY §3.16). The argument newcomer describes the requests received from that kernel.
 func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, isCopy bool, at string) error {
 	known := jo.knownCopy(rec)
 	if !rec.Active() && rec.Status != members.Evicted || known == "" && !isCopy {
@@ -77,8 +81,8 @@ func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, is
 
 	ttl := jo.Config.Times().TTL
 	switch now := jo.Clock.Now(); {
-	case jo.adm.last(rec.Name, known) > newcomer.first.Add(ttl/2): // a leader may read late
-		return nil // the copy runs on, so it was the other machine that was booted
+	case jo.adm.last(rec.Name, known) > newcomer.first.Add(ttl/2): // the leader may read requests late
+		return nil // the copy is still running, so the original machine has rebooted
 	case now.Sub(newcomer.first) < 2*ttl:
 		return api.Errorf(api.CodeTimeout, "", "%s has a copy, which may have been booted: it is waited for", rec.Name)
 	}
@@ -88,15 +92,16 @@ func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, is
 		rec.Name, at)
 }
 
-// last is when a kernel last spoke in the name of a node; 0: it did not lately.
+// last returns when the kernel boot last sent a request under the name of node, or 0 if it has not
+// done so recently.
 func (a *admissions) last(node, boot string) env.Boot {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.voices[node][boot].last
 }
 
-// ForgetCopies is the leader's duty to forget copies that were switched off while their
-// member went on, and those of nodes that have another life by now.
+// ForgetCopies is the leader task that deletes the records of copies that were switched off while
+// their member kept running, and the records of nodes that have a new incarnation.
 func (jo *Joins) ForgetCopies(ctx context.Context) {
 	over := map[string]uint64{} // versions by key
 	jo.Cluster().Read(func(v machines.View) {
@@ -121,7 +126,8 @@ func (jo *Joins) ForgetCopies(ctx context.Context) {
 	}
 }
 
-// outlived tells whether a member renews its lease and its copy has been silent for long.
+// outlived reports whether a member is renewing its lease while its copy has been silent for longer
+// than voiceKept.
 func (jo *Joins) outlived(rec detect.Member, boot string) bool {
 	left, renewed := jo.Table.Left(rec)
 	return renewed && left > 0 && jo.Table.Led() > voiceKept && jo.Clock.Now().Sub(jo.adm.last(rec.Node, boot)) > voiceKept

@@ -20,15 +20,15 @@ import (
 // node's lease.
 type DeferredStop struct {
 	Stopping stopping          `json:"stopping"`
-	Targets  map[string]bool   `json:"targets"` // Targets are the IQNs of the cluster.
+	Targets  map[string]bool   `json:"targets"` // the IQNs of the cluster's targets
 	Peers    []host.Peer       `json:"peers"`
-	Headers  map[string]string `json:"headers"` // Headers go with each request to another node.
+	Headers  map[string]string `json:"headers"` // sent with each request to another node
 }
 
 // DeferStop returns the stop that Stop would perform, without performing it.
 func (jo *Joins) DeferStop() DeferredStop {
 	jo.mu.Lock()
-	jo.mu.asking = true // as in Stop, this process never asks for admission again
+	jo.mu.asking = true // as in Stop, this process never requests admission again
 	jo.mu.Unlock()
 	id := jo.ID.Get()
 	return DeferredStop{
@@ -75,7 +75,8 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	evict := func() (stoppedIn, error) {
 		in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
 		if err != nil {
-			// Only the conflict with a newer control process ends, when the node is evicted.
+			// Only the conflict with a newer control process is temporary: it ends when the node is
+			// evicted.
 			if e := api.AsError(err); e.Code == api.CodeConflict && !strings.Contains(e.Message, startedAgain) {
 				err = fmt.Errorf("%w: %w", ErrStopObsolete, e)
 			}

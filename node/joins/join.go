@@ -20,43 +20,44 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Request is what a new node sends to any member's API, without a
-// certificate of its own: the token admits it.
+// Request is the join request that a new node sends to the API of any member. The node has no
+// certificate yet, so the token authenticates it.
 type Request struct {
 	Request string `json:"request"`
-	Token   string `json:"token"` // id
-	// Proof is SHA-256 of the secret. It lets in whoever knows it, and goes only to who has
-	// the key of the CA that the token names.
+	Token   string `json:"token"` // the token's ID
+	// Proof is the SHA-256 hash of the token's secret. Any holder of the hash can join, so it is
+	// sent only to a server that has the key of the CA named in the token.
 	Proof string          `json:"proof"`
 	CSR   string          `json:"csr"`
 	Node  members.NewNode `json:"node"`
-	// Clean is asked for only of who was evicted and then removed.
+	// Clean is required only from a machine that was evicted and then removed.
 	Clean kernel.Proof `json:"clean"`
 }
 
-// Reply makes the node a member. It goes over TLS to who proved the token.
+// Reply contains what the new node needs to become a member. It is sent over TLS to the client that
+// proved possession of the token.
 type Reply struct {
 	Cluster     string      `json:"cluster"`
 	UUID        string      `json:"uuid"`
 	Incarnation uint64      `json:"incarnation"`
 	Cert        string      `json:"cert"`
 	CA          string      `json:"ca"`
-	CAKey       string      `json:"ca_key,omitempty"` // for nodes that may come to lead
+	CAKey       string      `json:"ca_key,omitempty"` // only for nodes that may become leader
 	GossipKey   []byte      `json:"gossip_key"`
 	Peers       []host.Peer `json:"peers"`
 	Life        uint64      `json:"life,omitempty"` // incarnation of the cluster
-	// ClusterKey is empty if the cluster has no account and is older than them.
+	// ClusterKey is empty if the cluster was created before accounts existed and still has none.
 	ClusterKey seal.Key `json:"cluster_key,omitempty"`
 }
 
-// Retryable tells of an error whether the same request may do better in a moment.
+// Retryable reports whether a request that failed with err may succeed if it is retried shortly.
 func Retryable(err error) bool {
 	c := api.AsError(err).Code
 	return c == api.CodeNoQuorum || c == api.CodeTimeout
 }
 
-// greet passes a request to join on to h. Who brings the right token is no stranger any
-// more, and is not pushed aside by those who come in numbers.
+// greet passes a join request on to h. A client with a valid token is exempted from the limits for
+// unauthenticated clients, so that a flood of connections cannot displace it.
 func (jo *Joins) greet(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, strangers.MaxBody))
@@ -75,8 +76,9 @@ func (jo *Joins) greet(h http.Handler) http.Handler {
 	})
 }
 
-// judgeJoin makes the command that adds a new node, if it would be taken by the state here.
-// Callers have no certificate: nothing is written and nobody waits for them before.
+// judgeJoin builds the command that adds a new node and validates it against the local state. The
+// caller has no certificate, so nothing is written and nothing waits for the caller before this
+// check.
 func (jo *Joins) judgeJoin(q *Request) (members.AddNode, error) {
 	add := members.AddNode{Request: members.RequestOf(q.Request, q.Proof), Now: jo.Clock.Wall(), Token: q.Token,
 		Node: q.Node, Clean: q.Clean.Clean()}
@@ -88,7 +90,7 @@ func (jo *Joins) judgeJoin(q *Request) (members.AddNode, error) {
 	return add, err
 }
 
-// clusterJoin is the leader's answer to a new node.
+// clusterJoin handles the join request of a new node on the leader.
 func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	q, err := web.Decode[Request](r)
 	if err != nil {
@@ -126,14 +128,15 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 		return nil, err
 	}
 	who := pki.Identity{Cluster: jo.ID.Get().UUID, Role: pki.Node, Name: rec.Name}
-	if jo.Keys.KeysInLog() { // now that it is in the log: who has no number joined before
+	// The node is now in the Raft log, so a certificate without a number is from an earlier join.
+	if jo.Keys.KeysInLog() {
 		who.Number = rec.Index
 	}
 	cert, err := ca.SignCSR([]byte(q.CSR), who, jo.Clock.Wall())
 	if err != nil {
 		return nil, err
 	}
-	// In the log first, as a listener; the vote comes when it has kept up.
+	// The node joins Raft as a non-voter. It becomes a voter once it has caught up.
 	if _, ok := jo.Raft.Configuration().Find(rec.Name); !ok {
 		if err := jo.Raft.AddNonvoter(ctx, rec.Name, rec.Addresses.Raft); err != nil {
 			return nil, err

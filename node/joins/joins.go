@@ -1,5 +1,5 @@
-// Package joins is who may be a member: tokens, nodes that join and leave, and those that ask to be
-// let in again after they were evicted. It runs on every member, since each asks for itself.
+// Package joins manages cluster membership: join tokens, nodes that join and leave, and readmission
+// after an eviction. It runs on every member, because each node requests its own admission.
 package joins
 
 import (
@@ -26,10 +26,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Joins lets nodes in and out.
+// Joins admits and removes nodes.
 type Joins struct {
 	host.Base
-	Context  context.Context // ends with the control process
+	Context  context.Context // canceled when the member is closed
 	ID       *identity.Keeper
 	Raft     *raftlog.Node
 	Table    *lease.Table
@@ -41,41 +41,41 @@ type Joins struct {
 	Fences   *fences.Fences
 	Admin    *admin.Admin
 	Picture  func(ctx context.Context) status.Picture
-	// Admitting is held while somebody is let in, or out.
+	// Admitting is held while a node is being admitted or removed.
 	Admitting *sync.Mutex
 
-	BootID     string                   // of the kernel that runs here
-	Control    uint64                   // number of this control process
+	BootID     string                   // of the running kernel
+	Control    uint64                   // incarnation of this control process
 	Life       func() uint64            // incarnation of the cluster
-	Advertised func() members.Addresses // where others reach this node
-	Guard      func() *strangers.Guard  // of the API's port
-	Stopped    func() bool              // this node was away only because it was stopped
-	Gone       func(why string)         // it is no member any more
-	Anew       func()                   // it is to be opened anew
+	Advertised func() members.Addresses // this node's advertised addresses
+	Guard      func() *strangers.Guard  // protects the API port
+	Stopped    func() bool              // reports an absence due only to a clean stop
+	Gone       func(why string)         // called when this node is no longer a member
+	Anew       func()                   // requests that the member be reopened
 
-	stopped atomic.Bool // HasStopped
+	stopped atomic.Bool // see HasStopped
 	adm     admissions
 	mu      struct {
 		sync.Mutex
-		asking bool   // an admission is under way
-		denied string // why the leader renews no lease, as the log has it; "" while it does
-		// refusedIn is the epoch in which the leader was that refused the lease before it.
+		asking bool   // an admission request is in progress
+		denied string // last logged reason for a refused lease; "" once it is granted
+		// refusedIn is the epoch of the leader whose lease refusal triggered the admission request.
 		refusedIn uint64
-		// unknownTo is a peer that does not know this node, and unknownSince is when the first
-		// peer said so. A lease resets both.
+		// unknownTo is a peer that does not know this node, and unknownSince is when a peer first
+		// reported that. A granted lease resets both.
 		unknownTo    string
 		unknownSince env.Boot
 	}
 }
 
-// Paths between nodes; not for users.
+// These paths are used between nodes, not by users.
 const (
 	PathJoin    = "/v1/cluster/join"
 	PathAdmit   = "/v1/cluster/admit"
 	PathLeaving = "/v1/cluster/leaving"
 )
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "the token in it is judged"},
 	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
@@ -84,7 +84,7 @@ var NodeRoutes = []api.Route{
 	{Method: "POST", Path: pathStopped, Who: api.ForItself, In: admission{}, Out: api.Done{}},
 }
 
-// Routes are the handlers of members and of what makes them.
+// Routes registers the handlers for nodes, join tokens and membership changes.
 func (jo *Joins) Routes(mux *web.Router) {
 	part.ReadList(jo.Picture, mux, api.PathNodes, "NodeList", status.Nodes)
 	mux.Read(api.PathNodes+"/{name}", jo.getNode)
@@ -102,16 +102,16 @@ func (jo *Joins) Routes(mux *web.Router) {
 	mux.Change("POST "+pathStopped, jo.stoppedHere)
 }
 
-// Heard notes who asks this node for a lease, whether it leads or not.
+// Heard records a lease request that this node has received, whether or not it is the leader.
 func (jo *Joins) Heard(r lease.Renewal) {
 	rec, _ := jo.Record(r.Node)
 	jo.adm.renewed(&rec, &r, jo.Clock.Now())
 }
 
-// Doubled tells whether more than one machine runs in the name of a node.
+// Doubled reports whether more than one machine is running under the name of node.
 func (jo *Joins) Doubled(node string) bool { return len(jo.refusals().Doubles[node]) > 0 }
 
-// Granted notes that the leader renews the lease of this node.
+// Granted records that the leader has renewed this node's lease.
 func (jo *Joins) Granted() {
 	jo.mu.Lock()
 	jo.mu.denied, jo.mu.unknownTo, jo.mu.unknownSince = "", "", 0

@@ -21,13 +21,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// leaveRequest is what the leader is asked for on a planned way out.
+// leaveRequest is the request that a leaving node sends to the leader.
 type leaveRequest struct {
 	Node  string `json:"node"`
 	Force bool   `json:"force"`
 }
 
-// leave takes this node out of its cluster.
+// leave removes this node from its cluster.
 func (jo *Joins) leave(r *http.Request) (any, error) {
 	q, err := web.Decode[api.Leave](r)
 	if err != nil {
@@ -68,7 +68,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	}
 	jo.Admin.Drain(ctx)
 	jo.tidyLocks(ctx)
-	// The leader's part is asked of somebody else: leadership goes first.
+	// Another node must process the leave as leader, so transfer leadership first.
 	if _, us := jo.Leader(); us {
 		if err := jo.Raft.LeadershipTransfer(ctx, jo.Successor()); err != nil {
 			return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "hand over leadership before leaving: %v", err)
@@ -92,7 +92,8 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	}
 }
 
-// tidyLocks has the lock manager give back what no program uses any more. What is used bars the leave.
+// tidyLocks makes the lock manager release the lockspaces that no application uses. A lockspace
+// that is still in use prevents the leave.
 func (jo *Joins) tidyLocks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -105,8 +106,8 @@ func (jo *Joins) tidyLocks(ctx context.Context) {
 	}
 }
 
-// known returns when the state here is that of the cluster. A node that has just started
-// may know nothing yet, and would take itself for the last one. An election is waited for.
+// known waits until the local state is current, long enough to outlast an election. A node that has
+// just started may have no state yet, and would conclude that it is the last member.
 func (jo *Joins) known(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*jo.Config.Times().TTL)
 	defer cancel()
@@ -118,9 +119,12 @@ func (jo *Joins) known(ctx context.Context) error {
 	}
 }
 
-// leaveBar says why a node cannot leave yet, with the command that leads there.
+// leaveBar returns an error if a node cannot leave yet. The error's hint is the command that
+// resolves the problem.
 func leaveBar(ms *members.State, st *storage.State, node string, force bool) error {
-	var only, shared []*storage.Volume // whose only good copy is here, and others with one here
+	// only has the volumes whose sole in-sync replica is on node, and shared has the other volumes
+	// with a replica there.
+	var only, shared []*storage.Volume
 	for _, v := range st.ListVolumes() {
 		switch c := &v.Config; {
 		case !slices.Contains(c.Members(), node):
@@ -137,7 +141,7 @@ func leaveBar(ms *members.State, st *storage.State, node string, force bool) err
 		}
 		return strings.Join(out, ", ")
 	}
-	spare := func(v *storage.Volume) bool { // another node can have the copy
+	spare := func(v *storage.Volume) bool { // whether another node can take the replica
 		return slices.ContainsFunc(ms.List(), func(r members.Record) bool {
 			return r.Active() && r.Roles.Storage && !slices.Contains(v.Config.Members(), r.Name)
 		})
@@ -173,7 +177,8 @@ func leaveBar(ms *members.State, st *storage.State, node string, force bool) err
 	return nil
 }
 
-// Successor is a voter that holds its lease, or "" for Raft to choose.
+// Successor returns another voter that holds a lease and can take over leadership, or "" to let
+// Raft choose.
 func (jo *Joins) Successor() string {
 	l := jo.Table.Leases()
 	for _, v := range jo.Raft.Configuration().Voters() {
@@ -184,7 +189,8 @@ func (jo *Joins) Successor() string {
 	return ""
 }
 
-// Leaving is the leader's part: drained, out of the log, left.
+// Leaving handles a leave on the leader. It marks the node as left, removes it from the Raft
+// configuration and deletes its record.
 func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	q, err := web.Decode[leaveRequest](r)
 	if err != nil {
@@ -193,8 +199,8 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	if err := web.AsItself(r, q.Node); err != nil {
 		return nil, err
 	}
-	// Its lease is refused from the moment it has left, and it asks to be admitted: not
-	// before this is done, or it would be back.
+	// As soon as the node has left, its lease is refused and it requests admission. That request
+	// must wait until the leave is complete, or the node would be readmitted.
 	jo.Admitting.Lock()
 	defer jo.Admitting.Unlock()
 	ctx := r.Context()
@@ -225,7 +231,8 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	return web.Done(res, err, "node "+q.Node+" has left"+jo.leftWith(q.Node))
 }
 
-// leftWith names the deleted volumes that cannot be taken back because node has left.
+// leftWith returns a message suffix that names the deleted volumes that can no longer be undeleted
+// because node has left.
 func (jo *Joins) leftWith(node string) string {
 	var names []string
 	jo.Cluster().Read(func(v machines.View) {

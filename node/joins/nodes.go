@@ -62,11 +62,12 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 	return jo.Fences.ForgetMethods(ctx, node, tomb.Removed)
 }
 
-// removalBar says why a node cannot be removed yet, with the command that leads there.
+// removalBar returns an error if a node cannot be removed yet. The error's hint is the command that
+// resolves the problem.
 func removalBar(p *status.Picture, node string) error {
 	r := p.Members.Members[node]
 	if r == nil || r.Status == members.Evicted {
-		return nil // the record says so
+		return nil // the state machine decides these cases
 	}
 	if r.Status == members.Member {
 		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is a member of the cluster: it leaves by a command of its own", node)

@@ -12,16 +12,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// refusals is what status says of who is not let in.
+// refusals describes the nodes that are being refused admission, for status.
 type refusals struct {
-	Refused *api.Error // this node, by the leader
+	Refused *api.Error // why the leader refuses this node
 	HeldOut map[string]time.Duration
-	// Doubles are the addresses of the machines that run in the name of one node.
+	// Doubles lists, by node name, the addresses of the machines that run under the same name.
 	Doubles map[string][]string
 	Unclean map[string]unclean
 }
 
-// problems says what stands in the way of admissions, for people.
+// problems returns the status entries for a refusal of this node and for duplicate machines.
 func (p *refusals) problems(node string) (out []api.Problem) {
 	if e := p.Refused; e != nil {
 		out = append(out, api.Problem{Severity: api.HealthFaulted, What: node + " is not let into the cluster", Cause: e.Message,
@@ -49,7 +49,7 @@ func (jo *Joins) refusals() refusals {
 		}
 	}
 	for n, u := range a.unclean {
-		if now.Sub(u.at) < 2*jo.Config.Times().TTL { // it asks several times a second
+		if now.Sub(u.at) < 2*jo.Config.Times().TTL { // a waiting node retries several times a second
 			p.Unclean[n] = u
 		}
 	}
@@ -61,7 +61,7 @@ func (jo *Joins) refusals() refusals {
 	return p
 }
 
-// heldOut says why a node that flaps is not back yet.
+// heldOut returns the status entry for a flapping node and reports whether the node is held out.
 func (p *refusals) heldOut(node string) (api.Problem, bool) {
 	left, ok := p.HeldOut[node]
 	return api.Problem{Severity: api.HealthDegraded, What: fmt.Sprintf("node %s is held out for %v", node, left.Round(time.Second)),
@@ -69,7 +69,7 @@ func (p *refusals) heldOut(node string) (api.Problem, bool) {
 		Action: "find out why it comes and goes: its network, its load, its disk; a reboot ends the wait", Command: "clusteradm fence history"}, ok
 }
 
-// Status is who is not let in, with what status says of it.
+// Status returns the nodes that are being refused admission, with their status entries.
 func (jo *Joins) Status() status.Admission {
 	p := jo.refusals()
 	out := status.Admission{Refused: p.Refused != nil, Problems: p.problems(jo.Self().Node), HeldOut: map[string]api.Problem{}, Doubles: p.Doubles}

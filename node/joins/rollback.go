@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// This file handles nodes that return after a rollback of the Raft log and remember a history
+// This file handles nodes that return after a rollback of the Raft log with state from a history
 // that the cluster has discarded (docs/design/rollback.md).
 
 // reconcile adapts the admission of a node to what that node did in a discarded history.

@@ -16,18 +16,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A machine that is shut down in order frees what it held, and nobody is asked to reset it. Once
-// its workers have ended, in this order:
+// A node that is shut down cleanly releases what it held, so it does not have to be reset. After
+// its workers have exited, two steps follow:
 //
-//  1. The leader evicts it. From then on nobody grants this life of the node a lease, and the
-//     targets refuse its initiator.
-//  2. It looks at its kernel. If nothing is left there, that closes the fence, as it would when
-//     the node is back.
+//	1. The leader evicts the node. From then on this incarnation gets no lease, and the
+//	   targets refuse its initiator.
+//	2. The node inspects its kernel. If nothing is left there, that completes the fence, as
+//	   it would when the node returns.
 //
-// Whatever is lost or late on the way, the first step alone leaves an open fence, and the second
-// one is about that eviction and no other.
+// Lost or delayed messages are safe. The first step alone leaves an open fence, and the second step
+// applies only to that one eviction.
 
-// Paths of the two steps; not for users.
+// These are the paths of the two steps. They are not for users.
 const (
 	pathStopping = "/v1/cluster/stopping"
 	pathStopped  = "/v1/cluster/stopped"
@@ -44,32 +44,33 @@ const (
 // startedAgain is the leader's reason for refusing the stop of a node that has a newer control process.
 const startedAgain = "was started again"
 
-// Process is the noun under which a node says which control process renews its lease.
+// Process is the key under which a node reports which control process renews its lease.
 const Process = "process"
 
-// SaysProcess is what this node says of it.
+// SaysProcess returns the value that this node reports under Process.
 func (jo *Joins) SaysProcess() any { return jo.Control }
 
-// stopping is what a control process says whose workers have ended, and which ends itself.
+// stopping is the request of a control process that has stopped its workers and is about to exit.
 type stopping struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
 	BootID      string `json:"boot_id"`
-	Control     uint64 `json:"control"` // its number
+	Control     uint64 `json:"control"` // incarnation of the control process
 }
 
 type stoppedIn struct {
 	Epoch uint64 `json:"epoch"` // of the eviction
 }
 
-// Stop has the others go on at once with what this node had. Its workers have ended, and nobody
-// starts them again. After an error they wait for a fence, as for any node that is gone.
+// Stop lets the other nodes take over this node's resources immediately. The workers must have
+// exited and must not be restarted. If Stop fails, the other nodes wait for a fence, as they do for
+// any lost node.
 func (jo *Joins) Stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, max(stopTime, jo.Config.Times().TTL))
 	defer cancel()
 	jo.mu.Lock()
 	waits := jo.mu.asking
-	jo.mu.asking = true // for good: this process asks for no other life
+	jo.mu.asking = true // never reset: this process must not request readmission
 	jo.mu.Unlock()
 	if waits {
 		return errors.New("it is no member at the moment")
@@ -93,7 +94,7 @@ func (jo *Joins) stopping() stopping {
 
 // stopInOrder performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
 func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove func(path string, q admission) (api.Done, error)) error {
-	// A node that keeps a mount or a session also stays a member, for as long as its lease runs.
+	// A node that still has a mount or a session stays a member until its lease expires.
 	if q := look(); q.Proof.Clean() == "" {
 		return q.left()
 	}
@@ -109,16 +110,17 @@ func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove f
 	return err
 }
 
-// HasStopped tells whether Stop has ended this life of the node: no lease counts any more, also
-// one that was granted before.
+// HasStopped reports whether Stop has ended this incarnation of the node. No lease is valid after
+// that, even one that was granted earlier.
 func (jo *Joins) HasStopped() bool { return jo.stopped.Load() }
 
-// left says what is in the way of a proof.
+// left returns an error that lists what prevents a clean proof.
 func (q *admission) left() error {
 	return fmt.Errorf("this machine still holds: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
 }
 
-// tellLeader posts body to whoever leads, again and again until ctx ends or it is refused.
+// tellLeader posts body to the current leader. It retries until the request succeeds or is refused,
+// no other node leads, or ctx is done.
 func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
 	for lastLeader := jo.Clock.Now(); ; {
 		p, us := jo.Leader()
@@ -142,7 +144,7 @@ func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (o
 	}
 }
 
-// stoppingHere is the leader's part of the first step.
+// stoppingHere handles the first step on the leader.
 func (jo *Joins) stoppingHere(r *http.Request) (any, error) {
 	q, err := web.Decode[stopping](r)
 	if err != nil {
@@ -162,11 +164,11 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
 		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
 	case rec.Status == members.Evicted || rec.Status == members.Fenced:
-		return stoppedIn{rec.EvictEpoch}, nil // repeated, or somebody else was quicker
+		return stoppedIn{rec.EvictEpoch}, nil // a retry, or it was already evicted
 	case !rec.Active():
 		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
 	}
-	// A word that was long on its way must not evict a node that was started again.
+	// A delayed request must not evict a node that has been restarted since.
 	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], Process)
 	switch {
 	case !said && rec.Lease > 0 && jo.Table.Led() >= jo.Config.Times().TTL/2:
@@ -181,7 +183,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	return stoppedIn{ev.Epoch}, err
 }
 
-// stoppedHere is the leader's part of the second step.
+// stoppedHere handles the second step on the leader.
 func (jo *Joins) stoppedHere(r *http.Request) (any, error) {
 	q, err := asked(r)
 	if err != nil {
@@ -204,7 +206,7 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	if why == "" || q.epoch == 0 {
 		return api.Errorf(api.CodeRefused, "", "%s did not prove that nothing is left on it: %v", q.Node, q.left())
 	}
-	if rec.Status == members.Evicted { // else the targets were quicker, or this is repeated
+	if rec.Status == members.Evicted { // otherwise this is a retry, or the targets fenced it first
 		ev := fencing.Evidence{Method: fencing.Clean, BootID: q.BootID, Output: fencing.StoppedText(why)}
 		if err := jo.Lead.FencedIn(ctx, q.Node, rec.EvictEpoch, ev); err != nil {
 			return err
@@ -213,7 +215,8 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	if !rec.Roles.Storage {
 		return nil
 	}
-	// Others need not wait until its leases of volumes have run out, nor for a reset.
+	// Record the worker as dead, so that other nodes need not wait for its volume leases to expire
+	// or for a reset.
 	_, err := jo.Fences.WorkerDead(ctx, &rec)
 	return err
 }

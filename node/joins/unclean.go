@@ -9,14 +9,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// unclean is what was said last to a machine that runs, and is not let in for what its kernel holds.
+// unclean is the latest refusal sent to a running node whose kernel still holds cluster resources.
 type unclean struct {
 	why *api.Error
 	at  env.Boot
 }
 
-// refuseUnclean refuses a kernel that was evicted and not proven clean since. Status tells it to people, who
-// would else be told to start a node that runs.
+// refuseUnclean refuses a kernel that was evicted and has not been proven clean since. It records
+// the refusal for status, which would otherwise advise starting a node that is already running.
 func (jo *Joins) refuseUnclean(q *admission) error {
 	found := slices.DeleteFunc(append(slices.Clone(q.Proof.Found), q.ProofError), func(s string) bool { return s == "" })
 	why := api.Errorf(api.CodeRefused, "mend that on "+q.Node+", or reboot it", "%s was evicted and its kernel still holds: %s",
@@ -30,7 +30,7 @@ func (jo *Joins) refuseUnclean(q *admission) error {
 	return why
 }
 
-// problem is what status says of it.
+// problem returns the status entry for the refusal.
 func (u unclean) problem(node string) api.Problem {
 	return api.Problem{Severity: api.HealthDegraded, What: "node " + node + " runs, and is not let in", Cause: u.why.Message,
 		Action: u.why.Next}

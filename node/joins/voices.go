@@ -11,34 +11,35 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// voiceKept is how long a silent kernel is remembered.
+// voiceKept is how long the record of a silent kernel is kept.
 const voiceKept = time.Minute
 
-// admissions is what a node remembers of who asks to be a member: as the leader of the
-// others, and of its own part. Nothing that is decided for good stands here alone.
+// admissions is a node's in-memory state about admission requests: those it receives as the leader,
+// and its own. No permanent decision is stored only here.
 type admissions struct {
 	mu      sync.Mutex
-	voices  map[string]map[string]voice // by node and boot id
+	voices  map[string]map[string]voice // by node and boot ID
 	held    map[string]env.Boot         // until when a flapping node is held out
-	unclean map[string]unclean          // who asks, and holds too much to be let in
-	refused error                       // why this node is not let in; nil: it is, or did not ask yet
-	told    time.Time                   // when that was last logged
-	copied  bool                        // this node takes no part in the log: beCopy
+	unclean map[string]unclean          // nodes refused because their kernel is not clean
+	refused error                       // why this node is refused; nil if admitted or not yet requested
+	told    time.Time                   // when refused was last logged
+	copied  bool                        // this node has withdrawn from Raft; see beCopy
 }
 
-// voice is one kernel that speaks in the name of a node.
+// voice records the requests that one kernel has sent under the name of a node.
 type voice struct {
 	first, last env.Boot
-	api         string // where it says that it is reached; "" from releases that do not say
-	// copy: the admitted kernel spoke long after this one had begun to. So they are two machines,
-	// and that this one runs says nothing of the other, also when that one is silent.
+	api         string // its reported API address; "" from releases that do not report it
+	// copy is set if the admitted kernel still sent requests long after this kernel had started to.
+	// They are then two machines, and this one proves nothing about the other, even when the other
+	// is silent.
 	copy bool
 	// restarts reports that the last renewal announced the end of the control process.
 	restarts bool
 }
 
-// spoke notes that a kernel asked for a lease or to be admitted. It gives what was known of it before
-// that, with the time of now as its first if that is nothing.
+// spoke records that a kernel has requested a lease or admission, and returns the updated record.
+// For a kernel that was unknown, the time of the first request is now.
 func (a *admissions) spoke(node, boot, at string, now env.Boot) voice {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -59,8 +60,9 @@ func (a *admissions) spoke(node, boot, at string, now env.Boot) voice {
 	return v
 }
 
-// besides notes whether the kernel next is that of another machine than admitted is, and
-// tells what is known of admitted. Such a one is a copy for as long as it speaks.
+// besides checks whether the kernel next runs on a different machine than the kernel admitted, and
+// returns the record of admitted. Once detected, next remains marked as a copy for as long as it
+// sends requests.
 func (a *admissions) besides(node, admitted, next string, overlap time.Duration) (was voice, isCopy bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -72,7 +74,7 @@ func (a *admissions) besides(node, admitted, next string, overlap time.Duration)
 	return was, v.copy
 }
 
-// holdUntil notes until when a flapping node waits; 0: it does not.
+// holdUntil records until when a flapping node is held out. An end of 0 clears the entry.
 func (a *admissions) holdUntil(node string, end env.Boot) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -84,8 +86,9 @@ func (a *admissions) holdUntil(node string, end env.Boot) {
 	}
 }
 
-// doubles gives the addresses of the kernels that speak in one name at the same time:
-// each of them after another one had begun. After a reboot only the new one does.
+// doubles returns the addresses of the kernels that send requests under one node name concurrently,
+// which means that each sent a request after the other had started. After a reboot only the new
+// kernel does so.
 func doubles(vs map[string]voice, now env.Boot, t config.Times) (at []string) {
 	for b, v := range vs {
 		for o, w := range vs {
