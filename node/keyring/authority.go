@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/keys"
 )
 
-// Authority is the CA for whoever joins. A witness that leads for a moment has none; whoever
-// joins repeats its request, and finds the next leader.
+// Authority returns the CA that signs the certificates of joining nodes. A witness that is briefly
+// the leader has no CA key. The joining node then retries and reaches the next leader.
 func (kr *Ring) Authority() (*pki.CA, error) {
 	ca, err := pki.LoadCA(kr.dir())
 	if errors.Is(err, os.ErrNotExist) {
@@ -26,11 +26,11 @@ func (kr *Ring) Authority() (*pki.CA, error) {
 	return ca, err
 }
 
-// Signs tells whether a node has the authority's key: whoever may come to lead for long. A
-// witness has a vote and nothing else.
+// Signs reports whether a node with roles r holds the CA key. Every node that may be the leader for
+// long holds it. A witness only votes.
 func Signs(r members.Roles) bool { return r.Voter && !r.Witness }
 
-// Kept says what the disk of a removed machine is still good for.
+// Kept returns a warning about what the keys on the disk of a removed node still allow.
 func Kept(r members.Record) string {
 	can := "open the CHAP secrets in a copy of the log"
 	if Signs(r.Roles) {
@@ -40,7 +40,8 @@ func Kept(r members.Record) string {
 		"; clusteradm cluster rotate-keys ends that"
 }
 
-// Bar keeps the last node that can sign from leaving the others without.
+// Bar returns an error if node is the last one with the CA key and other members would remain after
+// it leaves.
 func Bar(s *members.State, node string) error {
 	r := s.Members[node]
 	if r == nil || !Signs(r.Roles) {
@@ -64,8 +65,8 @@ func Bar(s *members.State, node string) error {
 			"and no certificate is renewed", node)
 }
 
-// dropAuthority destroys the authority's key on a node that needs not sign: releases before
-// gave it to witnesses. It stays until somebody else is known to have it.
+// dropAuthority destroys the CA key on a node that does not need to sign, because earlier releases
+// gave the key to witnesses. The key is kept until another node is known to have it.
 func (kr *Ring) dropAuthority() {
 	if !kr.CaughtUp() || !keys.HasAuthority(kr.Config.DataDir) {
 		return
@@ -85,8 +86,8 @@ func (kr *Ring) dropAuthority() {
 	kr.Event("keys", text, nil)
 }
 
-// needsAuthority tells whether a node must keep the authority's key: it may come to sign, or
-// nobody else could.
+// needsAuthority reports whether node must keep the CA key, either because it may have to sign or
+// because no other node can.
 func needsAuthority(s *members.State, node string) bool {
 	others := false
 	for _, r := range s.List() {
@@ -98,13 +99,14 @@ func needsAuthority(s *members.State, node string) bool {
 	return !others
 }
 
-// KeysInLog tells whether the log has the keys of members.
+// KeysInLog reports whether the cluster format records the keys of members in the cluster state.
 func (kr *Ring) KeysInLog() (yes bool) {
 	kr.Cluster().Read(func(v machines.View) { yes = v.Settings.Format() >= members.FormatWithKeys })
 	return yes
 }
 
-// NoteKeys writes down, as the leader, the keys of members that joined before the log had them.
+// NoteKeys runs on the leader and records the keys of members that joined before the cluster state
+// stored keys.
 func (kr *Ring) NoteKeys(ctx context.Context) error {
 	if !kr.KeysInLog() {
 		return nil

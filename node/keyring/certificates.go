@@ -20,17 +20,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// PathCertificate is where a node gets its certificate renewed; not for users.
+// PathCertificate is the route on which a node has its certificate renewed. It is not for users.
 const PathCertificate = "/v1/cluster/certificate"
 
-// certified is the answer to who has its certificate renewed: PEM.
+// certified is the response to a certificate renewal. Both fields are PEM.
 type certified struct {
 	Cert string `json:"cert"`
 	CAs  string `json:"cas"`
 }
 
-// KeepCertificate renews this node's certificate in time. It looks at the clock every second
-// and not once a day, because a clock may be set and a machine may sleep.
+// KeepCertificate renews this node's certificate before it expires. It checks every second instead
+// of once a day, because the clock may be changed and the machine may be suspended.
 func (kr *Ring) KeepCertificate(ctx context.Context) {
 	for ctx.Err() == nil {
 		kr.dropAuthority()
@@ -51,7 +51,7 @@ func (kr *Ring) KeepCertificate(ctx context.Context) {
 	}
 }
 
-// note keeps why a renewal failed, and tells whether that is new.
+// note records why a renewal failed and reports whether the reason has changed.
 func (kr *Ring) note(err error) bool {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
@@ -62,7 +62,7 @@ func (kr *Ring) note(err error) bool {
 	return kr.trouble != was
 }
 
-// Heard notes what came of a stream to a member.
+// Heard records the result of opening a stream to a member, for LeftOut.
 func (kr *Ring) Heard(node string, err error) {
 	var r *raftlog.RefusedError
 	kr.mu.Lock()
@@ -75,17 +75,18 @@ func (kr *Ring) Heard(node string, err error) {
 	}
 }
 
-// LeftOut names a member whose keys this node does not know, "" for none.
+// LeftOut returns the name of a member whose certificate is signed by a CA that this node does not
+// know, or "" if there is none.
 func (kr *Ring) LeftOut() string {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
 	return kr.stranger
 }
 
-// Begins is since when this node has had the certificate that it has.
+// Begins returns the start of the validity period of this node's certificate.
 func (kr *Ring) Begins() time.Time { return kr.Files.Leaf().NotBefore }
 
-// Said is what this node says of its keys.
+// Said returns the key status that this node reports with its lease renewals.
 func (kr *Ring) Said() lease.Keys {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
@@ -93,9 +94,9 @@ func (kr *Ring) Said() lease.Keys {
 		Change: kr.change, Phase: string(kr.phase)}
 }
 
-// RenewCertificate renews the certificate of this node if it is due, and with it that of the
-// authority. A node with the authority's key needs nobody for it: of a cluster that was off for
-// years somebody has to begin.
+// RenewCertificate renews this node's certificate, and the CA certificate, if they are due. A node
+// that has the CA key needs no other node for this, so a cluster that was off for years can still
+// start.
 func (kr *Ring) RenewCertificate(ctx context.Context) error {
 	kr.renewing.Lock()
 	defer kr.renewing.Unlock()
@@ -125,8 +126,9 @@ func (kr *Ring) RenewCertificate(ctx context.Context) error {
 	return kr.install(cert, cas)
 }
 
-// askCertificate has one of the others renew the certificate: over the authenticated API, and
-// for this node alone. by is the authority that has to sign it, nil for any that is trusted.
+// askCertificate has another node renew this node's certificate through the authenticated API,
+// which renews only the caller's own certificate. The argument by is the CA that must sign it, or
+// nil for any trusted CA.
 func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error {
 	var errs []error
 	for _, p := range kr.Peers() {
@@ -150,7 +152,7 @@ func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error 
 	return errors.Join(errs...)
 }
 
-// take judges what another node has signed, and uses it.
+// take validates a certificate that another node has signed, and installs it.
 func (kr *Ring) take(got certified, by *x509.Certificate) error {
 	cas, err := pki.ParseCAs([]byte(got.CAs))
 	if err != nil {
@@ -165,7 +167,7 @@ func (kr *Ring) take(got certified, by *x509.Certificate) error {
 	return kr.install([]byte(got.Cert), cas)
 }
 
-// install puts a certificate over this node's key in place of the one it has.
+// install replaces this node's certificate with a new one for the same key.
 func (kr *Ring) install(cert []byte, cas []*x509.Certificate) error {
 	f, err := keys.Install(kr.dir(), cert, cas, kr.Clock.Wall())
 	if err != nil {
@@ -176,17 +178,17 @@ func (kr *Ring) install(cert []byte, cas []*x509.Certificate) error {
 	return nil
 }
 
-// useFiles has everything that begins from now on go by f. The clients of the API keep their
-// connections, which go by the old certificate: they are made anew.
+// useFiles makes all new connections use f. The API clients are recreated, because their cached
+// connections use the old certificate.
 func (kr *Ring) useFiles(f *pki.Files) {
 	kr.Files.Replace(f)
 	kr.Renewed()
 }
 
-// certify renews the certificate of the node that asks, also one that has ended while the node
-// was off. What is signed is the key that it has just proved to have, for the name that it had:
-// nobody gets more than more time. Whether it is a member is decided by its incarnation, here
-// and wherever it goes.
+// certify renews the certificate of the calling node, even if it expired while the node was down.
+// It signs the key that the caller has just proved to hold, under the same name, so the caller
+// gains only a longer validity. Membership is decided separately, by the caller's incarnation, on
+// every node that it contacts.
 func (kr *Ring) certify(r *http.Request) (any, error) {
 	leaf := r.TLS.PeerCertificates[0]
 	if rec, known := kr.Record(web.CallerOf(r).ID.Name); known && rec.Status == members.Left {
@@ -195,7 +197,7 @@ func (kr *Ring) certify(r *http.Request) (any, error) {
 	if !keys.HasAuthority(kr.Config.DataDir) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the authority's key", kr.Self().Node)
 	}
-	if err := kr.RenewCertificate(r.Context()); err != nil { // with it the authority's, if that is due
+	if err := kr.RenewCertificate(r.Context()); err != nil { // renews the CA certificate if it is due
 		return nil, err
 	}
 	ca, err := pki.LoadCA(kr.dir())

@@ -24,17 +24,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A change of the cluster's keys, while everything runs. The log says how far it is (keys.Change).
-// The leader sends the new keys to each node at its recorded address, and waits for each; the
-// nodes do their part by themselves. So whoever leads next goes on.
+// This file implements key rotation in a running cluster. The cluster state records the progress
+// (keys.Change). The leader sends the new keys to each node at its recorded address and waits for
+// all of them, and each node performs its own steps. A new leader can therefore continue the
+// rotation.
 
-// pathNewKeys is where a node gets the new keys from the leader; not for users.
+// pathNewKeys is the route on which a node receives the new keys from the leader. It is not for
+// users.
 const pathNewKeys = "/v1/cluster/new-keys"
 
-// keysFormat is the cluster format that knows how to seal all secrets anew.
+// keysFormat is the first cluster format that supports resealing all secrets.
 const keysFormat = 2
 
-// Change is the last change of the keys, as far as the state here knows.
+// Change returns the latest key rotation according to the local state, and the setting that stores
+// it.
 func (kr *Ring) Change() (keys.Change, settings.Value) {
 	x := kr.setting(keys.Setting)
 	c, err := keys.ParseChange(x.Value)
@@ -44,13 +47,14 @@ func (kr *Ring) Change() (keys.Change, settings.Value) {
 	return c, x
 }
 
-// Follow does this node's part in a change of the keys.
+// Follow performs this node's steps in key rotations until ctx is canceled.
 func (kr *Ring) Follow(ctx context.Context) {
 	said, open := "", true
-	var last uint64 // of the settings that this node has acted on
+	var last uint64 // version of the settings last acted on
 	for {
 		_, _, next := kr.Cluster().Changed()
-		caught, mod := kr.CaughtUp(), kr.Cluster().Modified(fsm.Config) // an old state may tell of an old change
+		// A stale state may describe an old rotation.
+		caught, mod := kr.CaughtUp(), kr.Cluster().Modified(fsm.Config)
 		var err error
 		if caught && (open || mod != last) {
 			c, _ := kr.Change()
@@ -75,7 +79,8 @@ func (kr *Ring) Follow(ctx context.Context) {
 	}
 }
 
-// step brings this node's keys to where the change is, and notes that they are.
+// step brings this node's keys to the current phase of the rotation and records that it has done
+// so.
 func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 	if c.Number == 0 || kr.reached(c) {
 		return nil
@@ -97,9 +102,9 @@ func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 	case c.Phase == keys.Done && !certified:
 		return errors.New("it was left out of the last change of the cluster's keys: it has to join anew")
 	case c.Phase != keys.Done && !got:
-		return nil // the leader sends them
+		return nil // wait for the leader to send the keys
 	}
-	if c.Phase != keys.Spread { // the new authority may still be abandoned before
+	if c.Phase != keys.Spread { // until then the new CA may still be abandoned
 		if err := keys.SaveSuccession(kr.dir(), []byte(c.Succession)); err != nil {
 			return err
 		}
@@ -122,12 +127,12 @@ func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 		err = kr.ID.Amend(func(id *identity.Identity) bool {
 			was := id.Next != nil || id.Old != nil
 			if was {
-				id.Signers = nil // removed nodes have old keys only, so nothing that they say counts
+				id.Signers = nil // removed nodes have only old keys, so they are not trusted
 			}
 			id.Next, id.Old = nil, nil
 			return was
 		})
-		kr.Recheck() // streams of who has only old keys
+		kr.Recheck() // close the streams of peers that have only old keys
 	}
 	if err != nil {
 		return err
@@ -136,12 +141,12 @@ func (kr *Ring) step(ctx context.Context, c keys.Change) error {
 	kr.reach(c)
 	kr.Log.Info("the change of the cluster's keys goes on", zap.Uint64("change", c.Number),
 		zap.String("phase", string(c.Phase)))
-	kr.Renew() // the leader waits for it
+	kr.Renew() // the leader is waiting for this node's report
 	return nil
 }
 
-// certifyAnew gets this node a certificate of the new authority; from one that has its key, if
-// this node has not.
+// certifyAnew obtains a certificate from the new CA. If this node does not have the CA key, it
+// requests the certificate from a node that does.
 func (kr *Ring) certifyAnew(ctx context.Context, c keys.Change, by *x509.Certificate, s *keys.Set) error {
 	if len(s.Authority) == 0 {
 		return kr.askCertificate(ctx, by)
@@ -157,7 +162,7 @@ func (kr *Ring) certifyAnew(ctx context.Context, c keys.Change, by *x509.Certifi
 	return kr.install(cert, kr.Files.CAs())
 }
 
-// reached tells whether this process has done its part in a phase.
+// reached reports whether this process has completed its steps for the phase of x.
 func (kr *Ring) reached(x keys.Change) bool {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
@@ -170,7 +175,8 @@ func (kr *Ring) reach(x keys.Change) {
 	kr.change, kr.phase = x.Number, x.Phase
 }
 
-// accept gets the new keys from the leader. They are used when the log says so.
+// accept receives the new keys from the leader. They are not used until the cluster state reaches
+// that phase.
 func (kr *Ring) accept(r *http.Request) (any, error) {
 	s, err := web.Decode[keys.Set](r)
 	if err != nil {
@@ -191,7 +197,7 @@ func (kr *Ring) accept(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version}, err
 }
 
-// rotate begins a change of the keys, or leaves nodes out of the one that is under way.
+// rotate starts a key rotation, or excludes nodes from the one in progress.
 func (kr *Ring) rotate(r *http.Request) (any, error) {
 	q, err := web.Decode[api.RotateKeys](r)
 	if err != nil {
@@ -202,12 +208,12 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"new keys need cluster format %d, %d is in force", keysFormat, format)
 	}
-	kr.Admitting.Lock() // nobody joins with the old ones meanwhile
+	kr.Admitting.Lock() // no node may join with the old keys meanwhile
 	defer kr.Admitting.Unlock()
 
 	c, x := kr.Change()
 	without := map[string]int{}
-	for n, index := range c.Without { // it has no keys since, and cannot get any
+	for n, index := range c.Without { // nodes excluded earlier cannot get new keys
 		if rec, known := kr.Record(n); known && rec.Index == index {
 			without[n] = index
 		}
@@ -256,9 +262,9 @@ func (kr *Ring) hasRemovedSigner() bool {
 	})
 }
 
-// refuseStranding refuses to leave out nodes that have every in-sync replica of a volume between
-// them (SAFETY §1.34). A node that is left out can return only as a new node, without its replicas.
-// without also has the nodes that earlier requests left out.
+// refuseStranding refuses to exclude nodes that together have every in-sync replica of a volume
+// (SAFETY §1.34). An excluded node can return only as a new node, without its replicas. The map
+// without also contains the nodes that earlier requests excluded.
 func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error {
 	if fault.Off(fault.RotationKeepsReplicas) {
 		return nil
@@ -304,7 +310,8 @@ func (kr *Ring) changePicture() api.KeyChange {
 	return out
 }
 
-// Busy refuses what would hand out keys that are about to end.
+// Busy returns an error during a key rotation, for operations that would hand out keys that are
+// about to be revoked.
 func (kr *Ring) Busy() error {
 	c, _ := kr.Change()
 	if !c.Open() {

@@ -1,6 +1,6 @@
-// Package keyring is a member's part in the keys of the cluster: its certificate, the key that
-// seals secrets in the log, and the change of all keys while everything runs. What becomes of
-// them on disk is in node/keys.
+// Package keyring manages the cluster's keys on a member: the node's certificate, the key that
+// seals (encrypts) secrets in the Raft log, and the rotation of all keys in a running cluster.
+// Package node/keys handles the keys on disk.
 package keyring
 
 import (
@@ -19,36 +19,36 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Ring has the keys of this node.
+// Ring holds the keys of this node.
 type Ring struct {
 	host.Base
 	Files *pki.Files
 	ID    *identity.Keeper
 	Table *lease.Table
-	// Admitting is held while somebody is let in, and gets keys.
+	// Admitting is held while a node is admitted and receives keys.
 	Admitting *sync.Mutex
 
 	Life      func() uint64 // returns the incarnation of the cluster
-	Renewed   func()        // connections under the old certificate are to end
-	Recheck   func()        // streams of who has only old keys are to end
-	NewGossip func()        // gossip has other keys (identity.Identity.Ring)
-	NewSeal   func()        // the workers do not have the sealing key yet
-	Renew     func()        // tells the leader now what it is told with each renewal
+	Renewed   func()        // closes connections that use the old certificate
+	Recheck   func()        // closes streams of peers that have only old keys
+	NewGossip func()        // signals new gossip keys (identity.Identity.Ring)
+	NewSeal   func()        // signals that the workers need the sealing key
+	Renew     func()        // renews the lease now, which reports to the leader
 	// Ended returns the credentials that a rotation invalidates.
 	Ended func() []api.Credential
 
-	renewing sync.Mutex // one at a time
+	renewing sync.Mutex // serializes certificate changes
 	mu       sync.Mutex
 	trouble  string // why the certificate could not be renewed
-	// How far this node is in a change of the keys.
+	// change and phase are this node's progress in a key rotation.
 	change uint64
 	phase  keys.Phase
-	// stranger is a member that presents a certificate of this cluster which another authority has
-	// signed: this node was left out of a change.
+	// stranger is a member that presented a certificate for this cluster signed by an unknown CA.
+	// That means that this node was excluded from a rotation.
 	stranger string
 }
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathCertificate, Who: api.ForItself, Out: certified{},
 		Text: "also with a certificate that has ended"},
@@ -57,7 +57,7 @@ var NodeRoutes = []api.Route{
 		Text: "those that the log names"},
 }
 
-// Routes are the handlers of the cluster's keys.
+// Routes registers the handlers for the cluster's keys.
 func (kr *Ring) Routes(mux *web.Router) {
 	mux.Handle("POST "+PathCertificate, web.Handler(kr.certify))
 	mux.Handle("POST "+pathNewKeys, web.Handler(kr.accept))
@@ -66,7 +66,7 @@ func (kr *Ring) Routes(mux *web.Router) {
 	mux.Change("POST "+api.PathKeys, kr.rotate)
 }
 
-// dir has the certificate and its key.
+// dir returns the directory that holds the certificate and its key.
 func (kr *Ring) dir() string { return filepath.Join(kr.Config.DataDir, "pki") }
 
 func (kr *Ring) setting(key string) (x settings.Value) {

@@ -18,11 +18,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// pathSealingKey is where other nodes get the sealing key; not for users.
+// pathSealingKey is the route on which other nodes fetch the sealing key. It is not for users.
 const pathSealingKey = "/v1/cluster/sealing-key"
 
-// Wanted is the id of the sealing key that records are sealed with, empty as
-// long as nothing is sealed.
+// Wanted returns the ID of the key with which records are sealed, or "" if nothing is sealed yet.
 func Wanted(v machines.View) string {
 	if k := v.Storage.SealingKey(); k != "" {
 		return k
@@ -43,7 +42,7 @@ func Wanted(v machines.View) string {
 	return quorum.ArbiterKey(v)
 }
 
-// ClusterKey is the key for what is sealed from now on.
+// ClusterKey returns the key with which new secrets are sealed.
 func (kr *Ring) ClusterKey(ctx context.Context) (seal.Key, error) {
 	var want string
 	kr.Cluster().Read(func(v machines.View) { want = Wanted(v) })
@@ -64,7 +63,7 @@ func (kr *Ring) sealingKeyHandler(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if c, _ := kr.Change(); c.Open() && q.ID == c.Sealing {
-		// Who has the old authority's key could ask in the name of any node.
+		// A holder of the old CA key could send this request under the name of any node.
 		return nil, api.Errorf(api.CodeNotFound, "", "the new sealing key comes from the leader alone")
 	}
 	id := kr.ID.Get()
@@ -75,9 +74,10 @@ func (kr *Ring) sealingKeyHandler(r *http.Request) (any, error) {
 	return sealingKeyReply{k}, nil
 }
 
-// SealingKey is the key with the id want, asked of the other nodes if we have
-// another or none. An empty want is a cluster without accounts: our own key, or a
-// new one, which the others ask for when they see the first account.
+// SealingKey returns the key with the ID want, and fetches it from another node if this node does
+// not have it. An empty want means that the cluster has no sealed secrets yet. SealingKey then
+// returns this node's own key or generates one, which the other nodes fetch when they see the first
+// sealed secret.
 func (kr *Ring) SealingKey(ctx context.Context, want string) (seal.Key, error) {
 	id := kr.ID.Get()
 	if have := id.ClusterKey; len(have) > 0 && want == "" {
@@ -110,7 +110,7 @@ func (kr *Ring) SealingKey(ctx context.Context, want string) (seal.Key, error) {
 	return nil, api.Errorf(api.CodeUnreachable, "start clusterd on the other nodes", "no node can give the key %s that opens the accounts: %v", want, errors.Join(errs...))
 }
 
-// setSealingKey writes the key down before it is used.
+// setSealingKey saves the key to disk before it is used.
 func (kr *Ring) setSealingKey(k seal.Key) error {
 	err := kr.ID.Amend(func(id *identity.Identity) bool {
 		id.ClusterKey = k
@@ -123,8 +123,8 @@ func (kr *Ring) setSealingKey(k seal.Key) error {
 	return nil
 }
 
-// KeepSealingKey fetches the sealing key whenever the accounts need one that this node
-// does not have, and hands it to the worker.
+// KeepSealingKey fetches the sealing key whenever the cluster's secrets need a key that this node
+// does not have, and passes it on to the workers.
 func (kr *Ring) KeepSealingKey(ctx context.Context) {
 	for {
 		_, _, next := kr.Cluster().Changed()

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// OpenService returns a stored configuration of a service with its secret parameters in clear.
+// OpenService returns the stored configuration of a service with its secret parameters decrypted.
 func (kr *Ring) OpenService(ctx context.Context, spec *service.Spec) (service.Spec, error) {
 	if spec.Sealed == nil {
 		return *spec, nil
@@ -19,8 +19,8 @@ func (kr *Ring) OpenService(ctx context.Context, spec *service.Spec) (service.Sp
 	return secret.Open(spec, key)
 }
 
-// SealService returns an open configuration in the form that the cluster format in force stores.
-// old is the open form of the present configuration, or nil.
+// SealService converts a plaintext configuration to the form that the active cluster format stores.
+// The argument old is the current configuration in plaintext, or nil.
 func (kr *Ring) SealService(ctx context.Context, spec, old *service.Spec) (service.Spec, error) {
 	if kr.Format() < service.FormatWithSecrets || !secret.InClear(spec) {
 		out := *spec

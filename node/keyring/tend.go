@@ -22,8 +22,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// Tend is the leader's part: it sends the new keys, and begins the next phase when nobody is
-// waited for any more.
+// Tend advances a key rotation on the leader. It sends out the new keys, and starts the next phase
+// once every node has completed the current one.
 func (kr *Ring) Tend(ctx context.Context) {
 	c, x := kr.Change()
 	if !c.Open() {
@@ -39,14 +39,14 @@ func (kr *Ring) Tend(ctx context.Context) {
 func (kr *Ring) advance(ctx context.Context, c keys.Change, x settings.Value) error {
 	rec, _ := kr.Record(kr.Self().Node)
 	if !Signs(rec.Roles) {
-		return nil // a witness leads for a moment only, and has not all of the keys
+		return nil // a witness leads only briefly and does not have all the keys
 	}
 	mine := kr.ID.Get().Next
 	if mine == nil || mine.Number != c.Number {
 		if c.Phase != keys.Spread {
-			return nil // this node is behind: it does its own part first
+			return nil // this node is behind and must complete its own steps first
 		}
-		// Who had made the keys is gone, and nobody uses them yet.
+		// The leader that generated the keys is gone, and no node uses them yet, so start over.
 		return kr.begin(ctx, c, x, c.Without)
 	}
 	late := kr.awaited(c)
@@ -90,14 +90,14 @@ func (kr *Ring) setChange(ctx context.Context, c keys.Change, x settings.Value) 
 	return err
 }
 
-// waiter is a node that the change waits for.
+// waiter is a node that the rotation is waiting for.
 type waiter struct {
 	api.KeyWait
 	rec members.Record
 	has bool // it has the new keys
 }
 
-// awaited lists, as the leader, who has not done its part in the present phase.
+// awaited runs on the leader and returns the nodes that have not completed the current phase.
 func (kr *Ring) awaited(c keys.Change) (out []waiter) {
 	var list []members.Record
 	kr.Cluster().Read(func(v machines.View) { list = v.Members.State().List() })
@@ -118,15 +118,15 @@ func (kr *Ring) awaited(c keys.Change) (out []waiter) {
 	return out
 }
 
-// awaits tells whether a change waits for a node that says k of its keys.
+// awaits reports whether the rotation c is waiting for a node whose reported key status is k.
 func awaits(c keys.Change, r *members.Record, k lease.Keys, there bool) (waiter, bool) {
 	has := there && k.Change == c.Number
 	w := waiter{KeyWait: api.KeyWait{Node: r.Name, Away: !there, Why: k.Trouble}, rec: *r, has: has}
 	return w, !has || k.Phase != string(c.Phase)
 }
 
-// send gives a node the new keys, at the address that the log has of it: who only claims to be
-// that node does not get them. Who signs nothing does not get the authority's.
+// send delivers the new keys to a node. It uses the address in the cluster state, so that an
+// impostor does not receive them. The CA key is omitted for a node that does not sign.
 func (kr *Ring) send(ctx context.Context, s keys.Set, r members.Record) error {
 	if !Signs(r.Roles) {
 		s.Authority = nil
@@ -138,8 +138,8 @@ func (kr *Ring) send(ctx context.Context, s keys.Set, r members.Record) error {
 	return err
 }
 
-// begin makes new keys, notes them here and then in the log. Join tokens name the old
-// authority, so they end.
+// begin generates new keys, saves them locally and then records the rotation in the Raft log. It
+// revokes all join tokens, because they name the old CA.
 func (kr *Ring) begin(ctx context.Context, last keys.Change, x settings.Value, without map[string]int) error {
 	rec, _ := kr.Record(kr.Self().Node)
 	if !Signs(rec.Roles) {
@@ -190,7 +190,8 @@ func (kr *Ring) succession(last, next keys.Change) (string, error) {
 	return string(chain), err
 }
 
-// reseal puts what is sealed with another key under the new one. It tells whether anything was.
+// reseal re-encrypts secrets that are sealed with another key under the new key. It reports whether
+// there were any.
 func (kr *Ring) reseal(ctx context.Context, c keys.Change) (bool, error) {
 	var all []members.Sealed
 	kr.Cluster().Read(func(v machines.View) { all = v.Members.Sealed() })
