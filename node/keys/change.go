@@ -17,43 +17,43 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// Setting is the key under which the log has the Change.
+// Setting is the name of the cluster setting that stores the Change.
 const Setting = "cluster.keys"
 
-// Phase is how far a change of the cluster's keys is. Each begins when every node that takes part
-// has done what the one before asks for, so that at any moment any two of them understand each
-// other.
+// Phase is the stage of a key rotation. A phase begins only when every participating node has
+// completed the previous one, so that any two nodes can communicate at all times.
 type Phase string
 
 // The phases, in order.
 const (
-	// Spread: each node gets the new keys, and trusts both authorities.
+	// Spread is the phase in which each node receives the new keys and trusts both CAs.
 	Spread Phase = "spread"
-	// Use: each node has its certificate from the new authority, and seals and gossips with the
-	// new keys. The old ones are still understood.
+	// Use is the phase in which each node gets a certificate from the new CA, and seals and gossips
+	// with the new keys. The old keys are still accepted.
 	Use Phase = "use"
-	// Done: the old ones are worth nothing any more.
+	// Done is the phase in which the old keys are no longer valid.
 	Done Phase = "done"
 )
 
-// Change is the last change of the cluster's keys, as the log has it. It names the new keys; only
-// the nodes have them.
+// Change is the latest key rotation as recorded in the cluster state. It only identifies the new
+// keys. The keys themselves are stored only on the nodes.
 type Change struct {
-	Number  uint64    `json:"number"` // from 1; a change that begins again is another one
+	Number  uint64    `json:"number"` // starts at 1; a restarted rotation gets a new number
 	Phase   Phase     `json:"phase"`
 	Began   time.Time `json:"began"`
-	CA      string    `json:"ca"`      // the new authority's certificate, PEM
-	Gossip  string    `json:"gossip"`  // id of the key
-	Sealing string    `json:"sealing"` // id of the key
-	// Without are the nodes that were left out, with their numbers: one that has joined again is
-	// another one.
+	CA      string    `json:"ca"`      // certificate of the new CA, PEM
+	Gossip  string    `json:"gossip"`  // key ID
+	Sealing string    `json:"sealing"` // key ID
+	// Without maps the excluded nodes to their node numbers. A node that has rejoined has a new
+	// number and is not excluded.
 	Without map[string]int `json:"without,omitempty"`
-	// Succession links the earlier authorities to the new one (pki.CA.Succeed). It is PEM, and it is
-	// empty before cluster format 3.
+	// Succession links the earlier CAs to the new one (pki.CA.Succeed). It is PEM, and it is empty
+	// before cluster format 3.
 	Succession string `json:"succession,omitempty"`
 }
 
-// ParseChange reads the setting. Without one there never was a change: the zero value.
+// ParseChange decodes the setting. An empty text means that there has been no rotation, and yields
+// the zero value.
 func ParseChange(text string) (Change, error) {
 	var c Change
 	if text == "" {
@@ -65,7 +65,7 @@ func ParseChange(text string) (Change, error) {
 	return c, nil
 }
 
-// Text is what ParseChange reads.
+// Text encodes c for ParseChange.
 func (c Change) Text() (string, error) {
 	b, err := json.Marshal(c)
 	if err != nil {
@@ -74,10 +74,10 @@ func (c Change) Text() (string, error) {
 	return string(b), nil
 }
 
-// Open tells whether a change is under way.
+// Open reports whether the rotation is in progress.
 func (c Change) Open() bool { return c.Phase == Spread || c.Phase == Use }
 
-// Authority is the new authority's certificate.
+// Authority returns the certificate of the new CA.
 func (c Change) Authority() (*x509.Certificate, error) {
 	cas, err := pki.ParseCAs([]byte(c.CA))
 	if err != nil {
@@ -86,27 +86,28 @@ func (c Change) Authority() (*x509.Certificate, error) {
 	return cas[0], nil
 }
 
-// TakesPart tells whether the change waits for a node.
+// TakesPart reports whether the node r participates in the rotation, so that each phase waits for
+// it.
 func (c Change) TakesPart(r *members.Record) bool {
 	index, out := c.Without[r.Name]
 	return r.Status != members.Left && !(out && index == r.Index)
 }
 
-// Set are the keys that the nodes of a cluster share.
+// Set holds the keys that the nodes of a cluster share.
 type Set struct {
-	Number    uint64   `json:"number"` // of the change that brings them
+	Number    uint64   `json:"number"` // of the rotation that introduced them
 	Gossip    []byte   `json:"gossip"`
 	Sealing   seal.Key `json:"sealing"`
-	Authority []byte   `json:"authority,omitempty"` // PEM; not for who signs nothing
+	Authority []byte   `json:"authority,omitempty"` // CA key, PEM; only for nodes that sign
 }
 
-// ID names a key without telling it.
+// ID returns an identifier for a key that does not reveal the key.
 func ID(key []byte) string {
 	h := sha256.Sum256(append([]byte("blockhouse key\x00"), key...))
 	return hex.EncodeToString(h[:8])
 }
 
-// Begin makes the keys of a change after the last one, and an authority in place of ca.
+// Begin generates the keys for the rotation that follows last, including a CA that replaces ca.
 func Begin(last Change, ca *x509.Certificate, now time.Time) (Change, Set, error) {
 	c := Change{Number: last.Number + 1, Phase: Spread, Began: now.UTC()}
 	s := Set{Number: c.Number, Gossip: make([]byte, 32)}
@@ -130,8 +131,8 @@ func Begin(last Change, ca *x509.Certificate, now time.Time) (Change, Set, error
 	return c, s, nil
 }
 
-// Check tells whether keys that another node sent are those that the log names. A node that signs
-// needs the authority's, too.
+// Check returns an error unless the keys that another node has sent are the ones that c identifies.
+// A node that signs also requires the CA key.
 func (c Change) Check(s *Set, signs bool) error {
 	if s.Number != c.Number || ID(s.Gossip) != c.Gossip || s.Sealing.ID() != c.Sealing {
 		return errors.New("these are not the keys that the log names")
@@ -148,14 +149,14 @@ func (c Change) Check(s *Set, signs bool) error {
 	return nil
 }
 
-// Trusted is whom a node trusts in a phase, the authority that signs first. have is whom it trusts
-// now.
+// Trusted returns the CAs that a node trusts in the current phase, with the signing CA first. The
+// argument have lists the CAs that the node trusts now.
 func (c Change) Trusted(have []*x509.Certificate) ([]*x509.Certificate, error) {
 	next, err := c.Authority()
 	if err != nil {
 		return nil, err
 	}
-	// A renewed certificate of the new authority counts, and the old authority stays until the end.
+	// A renewed certificate of the new CA is kept. The old CA stays trusted until the last phase.
 	isNext := func(x *x509.Certificate) bool { return sameKey(x, next) }
 	mine, old := []*x509.Certificate{}, []*x509.Certificate{}
 	for _, x := range have {
@@ -177,10 +178,10 @@ func (c Change) Trusted(have []*x509.Certificate) ([]*x509.Certificate, error) {
 	return mine, nil
 }
 
-// SignedBy tells whether an authority has signed a certificate.
+// SignedBy reports whether ca has signed leaf.
 func SignedBy(leaf, ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil }
 
-// Signed is SignedBy for a certificate in PEM.
+// Signed is like SignedBy, for a PEM-encoded certificate.
 func Signed(cert []byte, ca *x509.Certificate) bool {
 	b, _ := pem.Decode(cert)
 	if b == nil {

@@ -1,15 +1,13 @@
-// Package keys is what becomes of the cluster's keys on a node: when they are renewed, how they
-// are exchanged for new ones, and that nothing of them is left when the node leaves.
+// Package keys manages the cluster's keys on a node's disk: renewal, rotation, and their
+// destruction when the node leaves.
 //
-// A node has these, in its data folder:
+// A node stores these keys in its data directory:
 //
-//	pki/node.key    its own, made there and never sent anywhere
-//	pki/ca.key      the authority's, which signs certificates; not on a witness
-//	pki/standing.key   the one that seals the arbiter's token in standing.json
-//	node.json       the key of gossip, and the one that seals the secrets in the log
-//	standing.json   the token of the arbiter
-//
-// Only node/control imports it.
+//	pki/node.key      the node's own key, generated locally and never sent anywhere
+//	pki/ca.key        the CA key, which signs certificates; not on a witness
+//	pki/standing.key  the key that seals the arbiter's token in standing.json
+//	node.json         the gossip key, and the key that seals the secrets in the Raft log
+//	standing.json     the arbiter's token
 package keys
 
 import (
@@ -23,15 +21,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// secretFields are what Destroy takes out of a node's documents, by file.
+// secretFields lists, by file, the JSON fields that Destroy removes.
 var secretFields = map[string][]string{
 	"node.json":     {"gossip_key", "cluster_key", "next_keys", "old_keys"},
 	"standing.json": {"arbiter"},
 }
 
-// Destroy removes every key of the cluster from dir, the data folder of a node that is no member
-// any more or what was set aside of one. The rest stays: the log, the node's name, volumes. It may
-// be repeated, and goes on after an error.
+// Destroy removes all cluster keys from dir, which is the data directory of a former member or the
+// state that was set aside from it. Everything else is kept, including the Raft log, the node's
+// name and the volumes. Destroy is idempotent and continues after an error.
 func Destroy(dir string) error {
 	found, err := filepath.Glob(filepath.Join(dir, "pki", "*.key"))
 	errs := []error{err}
@@ -45,8 +43,8 @@ func Destroy(dir string) error {
 	return errors.Join(errs...)
 }
 
-// DestroyLeft is Destroy for all that was set aside of former clusters in a node's data folder,
-// also by a release that left the keys there.
+// DestroyLeft runs Destroy on all state of former clusters that was set aside in a node's data
+// directory. That includes state in which an older release left the keys.
 func DestroyLeft(dataDir string) error {
 	left, err := filepath.Glob(filepath.Join(dataDir, "left-*"))
 	errs := []error{err}
@@ -56,7 +54,7 @@ func DestroyLeft(dataDir string) error {
 	return errors.Join(errs...)
 }
 
-// strip takes fields out of a document. What was there is overwritten.
+// strip removes fields from a JSON file and overwrites the old content.
 func strip(path string, fields []string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,7 +65,7 @@ func strip(path string, fields []string) error {
 	}
 	doc := map[string]json.RawMessage{}
 	if json.Unmarshal(b, &doc) != nil {
-		return wipe(path) // nobody can read it, and it may hold keys
+		return wipe(path) // the file cannot be parsed, but may contain keys
 	}
 
 	found := false
@@ -89,8 +87,8 @@ func strip(path string, fields []string) error {
 	return durable.WriteFile(path, append(b, '\n'), 0o600)
 }
 
-// wipe removes a file after it has overwritten it, so that its blocks do not keep the content where
-// the disk writes in place.
+// wipe overwrites a file and then removes it. On storage that writes in place, the blocks no longer
+// hold the content.
 func wipe(path string) (err error) {
 	defer func() {
 		if err != nil {
@@ -111,7 +109,7 @@ func wipe(path string) (err error) {
 	if err == nil {
 		err = f.Sync()
 	}
-	// A disk that takes no writes may still take the name away.
+	// Removing the file may succeed even if overwriting it has failed.
 	err = errors.Join(err, f.Close(), os.Remove(path))
 	return errors.Join(err, durable.SyncDir(filepath.Dir(path)))
 }

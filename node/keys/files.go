@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// Install puts a new certificate over a node's key into dir, its folder of certificates, with the
-// authorities that are trusted from now on. Whoever reads the folder meanwhile, as the workers do
-// for each connection, finds a certificate and an authority that fit: so cas must have one that
-// has signed the old certificate.
+// Install writes a new certificate for the node's existing key to the PKI directory dir, together
+// with the CAs to trust from now on. Concurrent readers must always find a certificate and a
+// matching CA, and the workers read the directory for each connection. Therefore cas must include a
+// CA that signed the old certificate.
 func Install(dir string, cert []byte, cas []*x509.Certificate, now time.Time) (*pki.Files, error) {
 	key, err := os.ReadFile(filepath.Join(dir, pki.KeyFile))
 	if err != nil {
@@ -37,7 +37,7 @@ func Install(dir string, cert []byte, cas []*x509.Certificate, now time.Time) (*
 	return f, pki.WriteFile(filepath.Join(dir, pki.CertFile), cert, 0o644)
 }
 
-// assemble is pki.NewFiles with the succession of authorities that dir stores.
+// assemble is like pki.NewFiles, but also loads the CA succession stored in dir.
 func assemble(dir string, cert, key, cas []byte) (*pki.Files, error) {
 	f, err := pki.NewFiles(cert, key, cas)
 	if err != nil {
@@ -46,7 +46,7 @@ func assemble(dir string, cert, key, cas []byte) (*pki.Files, error) {
 	return f, f.LoadSuccession(dir)
 }
 
-// SaveSuccession stores the succession of authorities in dir. An empty one changes nothing.
+// SaveSuccession stores the CA succession in dir. It does nothing if succession is empty.
 func SaveSuccession(dir string, succession []byte) error {
 	if len(succession) == 0 {
 		return nil
@@ -54,8 +54,8 @@ func SaveSuccession(dir string, succession []byte) error {
 	return pki.WriteFile(filepath.Join(dir, pki.SuccessionFile), succession, 0o644)
 }
 
-// Newest puts the renewed certificate of an authority before the others. One older one of the same
-// key stays for the tokens that name it.
+// Newest returns cas with the renewed CA certificate ca in front. One older certificate for the
+// same key is kept, because join tokens may name it.
 func Newest(ca *x509.Certificate, cas []*x509.Certificate) []*x509.Certificate {
 	out := []*x509.Certificate{ca}
 	same := 0
@@ -70,8 +70,8 @@ func Newest(ca *x509.Certificate, cas []*x509.Certificate) []*x509.Certificate {
 	return out
 }
 
-// Known is which of cas, that another node sent, may be trusted: those whose key is that of an
-// authority that is trusted already. A certificate alone brings no new one.
+// Known filters the CA certificates that another node has sent down to those whose key belongs to
+// an already trusted CA. A certificate alone never introduces a new CA.
 func Known(cas, trusted []*x509.Certificate) (out []*x509.Certificate, err error) {
 	for _, c := range cas {
 		for _, t := range trusted {
@@ -93,17 +93,16 @@ func sameKey(a, b *x509.Certificate) bool {
 
 func authorityPath(dataDir string) string { return filepath.Join(dataDir, "pki", pki.CAKeyFile) }
 
-// HasAuthority tells whether a node has the authority's key.
+// HasAuthority reports whether a node has the CA key.
 func HasAuthority(dataDir string) bool {
 	_, err := os.Stat(authorityPath(dataDir))
 	return err == nil
 }
 
-// DestroyAuthority removes the authority's key from a node that needs not sign.
+// DestroyAuthority destroys the CA key on a node that does not need to sign.
 func DestroyAuthority(dataDir string) error { return wipe(authorityPath(dataDir)) }
 
-// Trust replaces the authorities that are trusted in dir. One of them must have signed the node's
-// certificate.
+// Trust replaces the trusted CAs in dir. One of them must have signed the node's certificate.
 func Trust(dir string, cas []*x509.Certificate) (*pki.Files, error) {
 	cert, err := os.ReadFile(filepath.Join(dir, pki.CertFile))
 	if err != nil {
@@ -121,7 +120,7 @@ func Trust(dir string, cas []*x509.Certificate) (*pki.Files, error) {
 	return f, pki.WriteFile(filepath.Join(dir, pki.CAFile), text, 0o644)
 }
 
-// TakeAuthority has a node sign with the new authority from now on.
+// TakeAuthority stores the key of the new CA in dir, so that the node signs with it from now on.
 func TakeAuthority(dir string, c Change, s *Set) (*pki.CA, error) {
 	ca, err := pki.ParseCA([]byte(c.CA), s.Authority)
 	if err != nil {

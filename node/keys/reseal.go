@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// SealAgain opens a secret of owner with one key and returns it sealed with another.
+// SealAgain decrypts a secret of owner with the key from, and returns it sealed with the key to.
 func SealAgain(owner string, sealed []byte, from, to seal.Key) ([]byte, error) {
 	plain, err := from.Open(owner, sealed)
 	if err != nil {
