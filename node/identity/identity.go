@@ -1,5 +1,5 @@
-// Package identity is who this node is, beside its certificate, and what it must know of the
-// cluster before it has heard anybody.
+// Package identity stores a node's identity, apart from its certificate, and the information about
+// the cluster that the node needs before it has contacted any peer.
 package identity
 
 import (
@@ -18,42 +18,44 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/keys"
 )
 
-// File lies in data_dir. It exists once the node is a member.
+// File is the name of the identity file in data_dir. It exists once the node is a member.
 const File = "node.json"
 
-// Identity is what the file has.
+// Identity is the content of the identity file.
 type Identity struct {
 	Cluster     string `json:"cluster"`
 	UUID        string `json:"uuid"`
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"` // as last admitted
 	GossipKey   []byte `json:"gossip_key"`  // 32 bytes, shared by the cluster
-	// ClusterKey seals the secrets in the log (internal/seal). A node whose state
-	// is older than accounts has none until it needs it.
+	// ClusterKey seals the secrets in the Raft log (internal/seal). A node that was set up before
+	// accounts existed has no key until it needs one.
 	ClusterKey seal.Key `json:"cluster_key,omitempty"`
-	// Next are the keys of a change that is under way, Old those from before it.
+	// Next holds the new keys of a rotation in progress, and Old the keys from before it.
 	Next  *keys.Set   `json:"next_keys,omitempty"`
 	Old   *keys.Set   `json:"old_keys,omitempty"`
-	Peers []host.Peer `json:"peers"` // whom to ask when the FSM is old
-	// Signers are the other nodes that hold or held the key of the present authority.
+	Peers []host.Peer `json:"peers"` // nodes to contact while the local state is stale
+	// Signers are the other nodes that hold or held the key of the current CA.
 	Signers []Signer `json:"signers,omitempty"`
-	// Host is the address of this machine that the others have, without a port.
+	// Host is the address that the other nodes have for this node, without a port.
 	Host string `json:"host,omitempty"`
-	// Moved is where others are tried instead of where the log has them, by name.
+	// Moved holds, by node name, the addresses to try instead of those in the cluster state.
 	Moved map[string]Hint `json:"moved,omitempty"`
-	// Founding: the cluster was made here and its first record may not be written yet.
+	// Founding is set if the cluster was created on this node and its first record may not be
+	// written yet.
 	Founding bool `json:"founding,omitempty"`
 }
 
-// Hint is where a node is tried instead of where the log has it.
+// Hint is an address at which a node is tried instead of the one in the cluster state.
 type Hint struct {
-	// Was is the Raft address in the log when the hint came; another one there is newer.
+	// Was is the Raft address that the cluster state had when the hint arrived. Any other recorded
+	// address is newer than the hint.
 	Was  string `json:"was"`
 	API  string `json:"api"`
 	Raft string `json:"raft"`
 }
 
-// Load gives false when the node is no member yet.
+// Load reads the identity from dataDir. It returns false if the node is not a member yet.
 func Load(dataDir string) (Identity, bool, error) {
 	var id Identity
 	path := filepath.Join(dataDir, File)
@@ -70,7 +72,7 @@ func Load(dataDir string) (Identity, bool, error) {
 	return id, true, nil
 }
 
-// Save writes the identity down. From then on the node is a member.
+// Save writes the identity to disk. From then on the node is a member.
 func (id *Identity) Save(dataDir string) error {
 	b, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
@@ -79,8 +81,8 @@ func (id *Identity) Save(dataDir string) error {
 	return durable.WriteFile(filepath.Join(dataDir, File), append(b, '\n'), 0o600)
 }
 
-// Learn keeps what the identity says of the others, and of this node as they see it, in
-// step with the log. It tells whether anything is new.
+// Learn updates the peers and this node's own address from the cluster state. It reports whether
+// anything changed.
 func (id *Identity) Learn(own members.Record, others []host.Peer) bool {
 	was := *id
 	id.Host = host.WithoutPort(own.Addresses.API)
@@ -88,7 +90,7 @@ func (id *Identity) Learn(own members.Record, others []host.Peer) bool {
 	return id.Host != was.Host || !slices.Equal(id.Peers, was.Peers) || !maps.Equal(id.Moved, was.Moved)
 }
 
-// Valid are the hints that the log has not overruled, in a map of their own.
+// Valid returns a new map with the hints that the recorded addresses have not superseded.
 func Valid(hints map[string]Hint, recorded []host.Peer) map[string]Hint {
 	out := maps.Clone(hints)
 	maps.DeleteFunc(out, func(n string, h Hint) bool {

@@ -2,28 +2,29 @@ package identity
 
 import "sync"
 
-// Keeper has the identity of a member while it is open. Leases are renewed with what it says,
-// so nobody waits for a disk to read it.
+// Keeper holds the identity of an open member in memory. Lease renewals read the identity, so reads
+// never wait for the disk.
 type Keeper struct {
 	dataDir string
-	writing sync.Mutex // one change at a time
+	writing sync.Mutex // serializes changes
 
 	mu sync.Mutex
 	id Identity
 }
 
-// Keep begins with what Load or Save had.
+// Keep returns a Keeper for an identity that was just loaded or saved.
 func Keep(id Identity, dataDir string) *Keeper { return &Keeper{dataDir: dataDir, id: id} }
 
-// Get is the identity as it stands on disk.
+// Get returns the identity as it was last saved.
 func (k *Keeper) Get() Identity {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.id
 }
 
-// Amend changes the identity, on disk first: a node must never speak as one that it may
-// forget. Readers see the old one meanwhile. It changes nothing if change says so.
+// Amend applies change to the identity and saves the result before publishing it, because a node
+// must never use an identity that it could lose in a crash. Readers see the old identity in the
+// meantime. Nothing changes if change returns false.
 func (k *Keeper) Amend(change func(*Identity) bool) error {
 	k.writing.Lock()
 	defer k.writing.Unlock()
@@ -41,7 +42,7 @@ func (k *Keeper) Amend(change func(*Identity) bool) error {
 	return nil
 }
 
-// Admitted notes an admission.
+// Admitted records the incarnation of an admission, if it is newer than the stored one.
 func (k *Keeper) Admitted(incarnation uint64) error {
 	return k.Amend(func(id *Identity) bool {
 		newer := incarnation > id.Incarnation

@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/keys"
 )
 
-// Use begins to seal and to gossip with the new keys; the old ones are still understood. It
-// tells whether that is new.
+// Use switches sealing and gossip to the new keys of c. The old keys are still accepted. It reports
+// whether anything changed.
 func (id *Identity) Use(c keys.Change) bool {
 	if id.ClusterKey.ID() == c.Sealing {
 		return false
@@ -18,7 +18,7 @@ func (id *Identity) Use(c keys.Change) bool {
 	return true
 }
 
-// Sealing is the sealing key of that id, nil if this node does not have it.
+// Sealing returns the sealing key with the ID want, or nil if this node does not have it.
 func (id *Identity) Sealing(want string) seal.Key {
 	for _, s := range []*keys.Set{{Sealing: id.ClusterKey}, id.Next, id.Old} {
 		if s != nil && len(s.Sealing) > 0 && s.Sealing.ID() == want {
@@ -28,7 +28,7 @@ func (id *Identity) Sealing(want string) seal.Key {
 	return nil
 }
 
-// Ring are the keys of gossip: the first encrypts, all decrypt.
+// Ring returns the gossip keys. The first one encrypts, and all of them decrypt.
 func (id *Identity) Ring() [][]byte {
 	out := [][]byte{id.GossipKey}
 	for _, s := range []*keys.Set{id.Next, id.Old} {

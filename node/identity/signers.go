@@ -10,12 +10,12 @@ import (
 // maxSigners limits Identity.Signers. The oldest entries are dropped first.
 const maxSigners = 32
 
-// Signer is a machine that was given the key of the authority. After it was removed from the
-// cluster it may still continue another history, so the members keep asking it. Believing it adds
-// no risk, because it could forge the certificate of any member (SAFETY §6.19).
+// Signer is a machine that was given the CA key. After its removal from the cluster it may still
+// continue another history, so the members keep querying it. Trusting it adds no risk, because it
+// could forge the certificate of any member (SAFETY §6.19).
 type Signer struct {
 	host.Peer
-	// Key is members.Record.Key of the machine. It is empty if the log did not have it.
+	// Key is members.Record.Key of the machine. It is empty if the cluster state did not have it.
 	Key string `json:"key,omitempty"`
 }
 
@@ -47,7 +47,7 @@ func (id *Identity) Superseded(name, key string) (successor Signer, gone bool) {
 func (id *Identity) LearnSigners(ms *members.State, signs func(members.Roles) bool) bool {
 	next := slices.DeleteFunc(slices.Clone(id.Signers), func(s Signer) bool {
 		t := ms.Removed[s.Name]
-		return t != nil && t.EvictEpoch == 0 // it left in order and destroyed its keys
+		return t != nil && t.EvictEpoch == 0 // it left cleanly and destroyed its keys
 	})
 	for _, r := range ms.List() {
 		if r.Name == id.Node || !signs(r.Roles) {
