@@ -1,4 +1,5 @@
-// Package whereabouts is where nodes are, also while the log does not know.
+// Package whereabouts tracks the addresses of the nodes, even while the cluster state has outdated
+// ones.
 package whereabouts
 
 import (
@@ -25,15 +26,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Where nodes are. The log has their addresses, and each node says its own with every
-// request for a lease: the leader corrects the log. Where too many have moved for a leader
-// to be elected, hints tell the others where to look: from who comes by, or from a person.
-// A hint opens a stream to an address; who answers there must have the node's certificate.
+// The cluster state records the address of each node. A node reports its own address with every
+// lease request, and the leader corrects the record. If too many nodes have moved for a leader to
+// be elected, hints supply the new addresses. A hint comes from an incoming request or from an
+// operator. It only determines which address is dialed, and the peer must still present the node's
+// certificate.
 
-// PathWhere is where nodes tell each other where they and others are.
+// PathWhere is the route on which nodes exchange the addresses that they know.
 const PathWhere = "/v1/cluster/where"
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathWhere, Who: api.ForItself, In: []host.Peer{}, Out: []host.Peer{}},
 }
@@ -47,18 +49,18 @@ type Whereabouts struct {
 	Raft  *raftlog.Node
 
 	ConfigPath string
-	Advertised func() members.Addresses // where others reach this node
-	Doubled    func(node string) bool   // more than one machine runs in its name
-	Renew      func()                   // asks the leader for a lease now
+	Advertised func() members.Addresses // this node's advertised addresses
+	Doubled    func(node string) bool   // whether several machines run under that name
+	Renew      func()                   // renews the lease immediately
 }
 
-// Routes are the handlers of nodes' addresses.
+// Routes registers the handlers for node addresses.
 func (wh *Whereabouts) Routes(mux *web.Router) {
 	mux.Handle("POST "+api.PathNodes+"/{name}/address", web.Handler(wh.nodeAddress))
 	mux.Handle("POST "+PathWhere, web.Handler(wh.where))
 }
 
-// located gives p the addresses at which it is tried now.
+// located returns p with the addresses from its hint, if it has a valid one.
 func (wh *Whereabouts) located(p host.Peer) host.Peer {
 	if h, ok := wh.ID.Get().Moved[p.Name]; ok && h.Was == p.Raft {
 		p.API, p.Raft = h.API, h.Raft
@@ -66,7 +68,8 @@ func (wh *Whereabouts) located(p host.Peer) host.Peer {
 	return p
 }
 
-// Locate is raftlog.Config.Locate. It is asked with every message.
+// Locate returns the Raft address at which to dial node. It implements raftlog.Config.Locate and is
+// called for every message.
 func (wh *Whereabouts) Locate(node string) string {
 	p := host.Peer{Name: node}
 	if wh.CaughtUp() {
@@ -80,8 +83,9 @@ func (wh *Whereabouts) Locate(node string) string {
 	return wh.located(p).Raft
 }
 
-// recorded is where the log has the others, or had them when this node last knew: what
-// Raft restores at start may be older than that.
+// recorded returns the other nodes with their addresses from the cluster state. Until this node has
+// caught up, it uses the addresses saved in the identity, because the state that Raft restores at
+// startup may be older.
 func (wh *Whereabouts) recorded() []host.Peer {
 	id := wh.ID.Get()
 	if !wh.CaughtUp() && len(id.Peers) > 0 {
@@ -101,7 +105,7 @@ func (wh *Whereabouts) recorded() []host.Peer {
 	return out
 }
 
-// hear notes where a node says that it, or another one, is.
+// hear saves a reported address of another node as a hint.
 func (wh *Whereabouts) hear(at host.Peer) {
 	if at.Name == wh.Self().Node || at.Raft == "" || at.API == "" {
 		return
@@ -129,21 +133,21 @@ func (wh *Whereabouts) hear(at host.Peer) {
 	wh.Log.Info("a node is at another address", zap.String("peer", at.Name), zap.String("address", at.Raft), zap.String("was", known[i].Raft))
 }
 
-// Heard takes the address of who asks for a lease while nobody here can say who
-// leads. With a leader it corrects the log, and only for who holds a lease: a copy of a
-// node's data speaks in its name, too.
+// Heard takes a hint from a lease request while this node has no lease, and so no known leader. If
+// there is a leader, it corrects the cluster state instead, and only for a lease holder, because a
+// clone of a node also sends requests under that node's name.
 func (wh *Whereabouts) Heard(r lease.Renewal) {
 	if wh.LeaseLeft() <= 0 && !wh.Doubled(r.Node) {
 		wh.hear(host.Peer{Name: r.Node, API: r.Addresses.API, Raft: r.Addresses.Raft})
 	}
 }
 
-// Keep is the leader's duty to have in the log where the members are. Who votes is
-// told to Raft by voters, which compares.
+// Keep is the leader task that keeps the members' addresses in the cluster state up to date. The
+// separate task that maintains the voters compares them with the Raft configuration and updates it.
 func (wh *Whereabouts) Keep(ctx context.Context) {
 	said := wh.Table.Addresses()
 	var moved []members.Record
-	var back []host.Peer // from where a hint has them
+	var back []host.Peer // nodes that have a hint but are back at their recorded address
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			a, ok := said[lease.Life{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
@@ -173,9 +177,9 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 	wh.clearAddresses(ctx)
 }
 
-// clearAddresses makes room in Raft's configuration, which has no address twice: nodes
-// that swapped theirs would wait for each other. Nobody is dialled by what stands there for
-// a moment (Locate).
+// clearAddresses frees addresses in the Raft configuration, which does not allow duplicates.
+// Otherwise nodes that swapped addresses would wait for each other. The temporary entries are never
+// dialed (see Locate).
 func (wh *Whereabouts) clearAddresses(ctx context.Context) {
 	want := map[string]string{}
 	wh.Cluster().Read(func(v machines.View) {
@@ -196,9 +200,10 @@ func (wh *Whereabouts) clearAddresses(ctx context.Context) {
 	}
 }
 
-// clearing gives the next server whose address is in the way of another one, and what it
-// gets instead: its new address, or none where that is taken, too. The leader's own is
-// corrected here as well, because voters leaves it alone. want is by node. Pure.
+// clearing returns the next server whose address another server needs, and the address to assign
+// instead: its new address, or a placeholder if that is taken too. It also corrects the leader's
+// own address, because the task that maintains the voters skips it. The map want has the desired
+// addresses by node. clearing is a pure function.
 func clearing(servers []raftlog.Server, want map[string]string, leader string) (s raftlog.Server, to string, ok bool) {
 	for _, s := range servers {
 		to := want[s.ID]
@@ -217,7 +222,8 @@ func clearing(servers []raftlog.Server, want map[string]string, leader string) (
 	return raftlog.Server{}, "", false
 }
 
-// where answers another node that looks for the members: both tell what they know.
+// where handles the request of a node that is searching for the members. Both sides exchange the
+// addresses that they know.
 func (wh *Whereabouts) where(r *http.Request) (any, error) {
 	q, err := web.Decode[[]host.Peer](r)
 	if err != nil {
@@ -231,14 +237,14 @@ func (wh *Whereabouts) where(r *http.Request) (any, error) {
 	return wh.everybody(), nil
 }
 
-// everybody is where this node and the others are, as far as it knows.
+// everybody returns the best known addresses of this node and of all others.
 func (wh *Whereabouts) everybody() []host.Peer {
 	a := wh.Advertised()
 	return append([]host.Peer{{Name: wh.Self().Node, API: a.API, Raft: a.Raft}}, wh.Peers()...)
 }
 
-// nodeAddress is a person who says where a node is. It is asked of the node that looks for
-// it, and needs no leader.
+// nodeAddress handles an operator's request that supplies the address of a node. It runs on the
+// node that is searching for the other one, and needs no leader.
 func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 	q, err := web.Decode[api.NodeAddress](r)
 	if err != nil {
@@ -267,7 +273,7 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
 			return nil, api.Errorf(e.Code, "start clusterd there first, and see that its port "+portOf(at.API)+" is open", "%s does not answer at %s: %s", name, at.API, e.Message)
 		}
-		// An earlier release: its ports are taken to be what they were.
+		// The peer runs an earlier release. Assume that its ports are unchanged.
 		wh.Log.Info("a node does not say where others are", zap.String("peer", name), zap.Error(err))
 	}
 	wh.hear(at)
@@ -280,7 +286,7 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: wh.Cluster().Index(), Message: "node " + name + " answers at " + at.API + " and is looked for there"}, nil
 }
 
-// movedTo is p at another host; with a port that is its API's.
+// movedTo returns p with the host from at. If at includes a port, that becomes the API port.
 func movedTo(p host.Peer, at string) (host.Peer, error) {
 	h, port, err := net.SplitHostPort(at)
 	if err != nil {
@@ -300,7 +306,8 @@ func portOf(addr string) string {
 	return p
 }
 
-// Tried tells people where the others are looked for while there is no quorum.
+// Tried returns a description of the addresses at which the peers are being tried, for status while
+// there is no quorum.
 func Tried(ps []host.Peer) string {
 	var out []string
 	for _, p := range ps {
@@ -309,9 +316,9 @@ func Tried(ps []host.Peer) string {
 	return strings.Join(out, ", ")
 }
 
-// OwnHost picks the address of this machine that others are told, where the file leaves it
-// open: the one that they know, as long as the machine has it. Which address comes first
-// changes with every bridge and every floating address.
+// OwnHost chooses the address to advertise if the configuration does not set one. It prefers known,
+// the address that the other nodes already have, as long as the machine still has it. The first
+// address is not stable, because it changes with every bridge and floating IP address.
 func OwnHost(has []net.Addr, known string) string {
 	first := ""
 	for _, a := range has {
@@ -324,10 +331,11 @@ func OwnHost(has []net.Addr, known string) string {
 		}
 		first = cmp.Or(first, n.IP.String())
 	}
-	return cmp.Or(first, known, "127.0.0.1") // no network now: it comes back
+	return cmp.Or(first, known, "127.0.0.1") // no network at the moment; assume that it returns
 }
 
-// Dial reaches for another node's control process and hangs up.
+// Dial checks that another node's control process is reachable by opening a connection and closing
+// it.
 func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
 	rec, known := wh.Record(node)
 	if !known {
@@ -340,7 +348,8 @@ func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
 	return c.Close()
 }
 
-// Peers are the other members, as the FSM knows them or as we last wrote down.
+// Peers returns the other members, from the cluster state or the saved identity, with hints
+// applied.
 func (wh *Whereabouts) Peers() []host.Peer {
 	out := wh.recorded()
 	for i, p := range out {
