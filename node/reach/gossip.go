@@ -12,9 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/gossip"
 )
 
-// Gossip runs memberlist for its hints. What it says is logged and shown as an
-// event; leases decide (a busy process produced 188 false
-// deaths). It is tried again for ever, since nothing waits for it.
+// Gossip runs memberlist as a source of hints. Its findings are only logged and shown as events.
+// Leases decide whether a node is alive, because memberlist reported 188 false deaths for a busy
+// process. A failed start is retried indefinitely, since nothing depends on gossip.
 func (re *Reach) Gossip(ctx context.Context) {
 	id, a := re.ID.Get(), re.Advertised()
 	var g *gossip.Gossip
@@ -68,7 +68,7 @@ func (re *Reach) Gossip(ctx context.Context) {
 	}
 }
 
-// gossipPeers are the gossip addresses of the other members.
+// gossipPeers returns the gossip addresses of the other members.
 func (re *Reach) gossipPeers() []string {
 	var out []string
 	re.Cluster().Read(func(v machines.View) {
@@ -81,7 +81,7 @@ func (re *Reach) gossipPeers() []string {
 	return out
 }
 
-// bindAddr gives memberlist an explicit address where the file has none.
+// bindAddr adds the explicit host that memberlist needs if the configured address has none.
 func bindAddr(a string) string {
 	if strings.HasPrefix(a, ":") {
 		return "0.0.0.0" + a

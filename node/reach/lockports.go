@@ -19,11 +19,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// dlmPort is where the kernels' lock managers meet.
+// dlmPort is the TCP port of the kernel's lock manager.
 const dlmPort = 21064
 
-// lockPorts are the ports of other hosts that a node needs because it shares lockspaces with
-// them. The POSIX locks of a host are tried by one neighbour of each lockspace. Pure.
+// lockPorts returns the ports of other hosts that the node me needs because it shares lockspaces
+// with them. The POSIX lock port of a host is probed by only one neighbor in each lockspace.
+// lockPorts is a pure function.
 func lockPorts(v machines.View, me string) (out []lease.Port) {
 	s := v.Locks.State()
 	for _, name := range s.Names() {
@@ -43,7 +44,7 @@ func lockPorts(v machines.View, me string) (out []lease.Port) {
 				out = append(out, lease.Port{Node: n, What: "locks", Address: cmp.Or(r.Addresses.Locks, config.LocksOf(r.Addresses.Raft))})
 			}
 			if _, ours := lockspace.OwnName(name); ours {
-				continue // the kernels have no part in it
+				continue // this lockspace does not use the kernel's lock manager
 			}
 			if host, _, err := net.SplitHostPort(r.Addresses.Raft); err == nil {
 				out = append(out, lease.Port{Node: n, What: status.KernelLocks, Address: net.JoinHostPort(host, strconv.Itoa(dlmPort))})
@@ -54,9 +55,9 @@ func lockPorts(v machines.View, me string) (out []lease.Port) {
 	return slices.Compact(out)
 }
 
-// dlmLinked tells whether this kernel's lock manager has a connection to that of another
-// host. It is not tried: a kernel takes whoever connects from a member's address for that
-// member's lock manager, and gives up the connection that it had.
+// dlmLinked returns an error unless this kernel's lock manager is connected to that of the host at
+// addr. It must not probe the port, because the kernel treats any connection from a member's
+// address as that member's lock manager and drops the existing connection.
 func dlmLinked(ctx context.Context, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -84,7 +85,8 @@ type noDLM struct{}
 
 func (noDLM) Error() string { return "the lock managers of the two kernels have no connection" }
 
-// linked looks in a table of the kernel's connections for one between lock managers.
+// linked reports whether a /proc/net/tcp table shows an established lock manager connection to
+// peer.
 func linked(table string, peer []netip.Addr) bool {
 	const established = "01"
 	for line := range strings.Lines(table) {
@@ -101,8 +103,8 @@ func linked(table string, peer []netip.Addr) bool {
 	return false
 }
 
-// procAddr reads an address of such a table: words of 32 bits in the machine's order, and the
-// port. The zero value is none.
+// procAddr parses an address in a /proc/net/tcp table: 32-bit words in native byte order, followed
+// by the port. It returns the zero value for invalid input.
 func procAddr(s string) netip.AddrPort {
 	ip, port, _ := strings.Cut(s, ":")
 	b, err := hex.DecodeString(ip)

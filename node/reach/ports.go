@@ -24,21 +24,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Nodes reach each other at several ports. A stream that is open goes on behind a firewall
-// or under an address that has changed, and breaks with the next restart. So the leader
-// tries the ports of the others, and they try its own, before somebody needs them.
+// Nodes connect to each other on several ports. An established stream survives a new firewall rule
+// or an address change, and fails only at the next restart. To find such problems early, the leader
+// probes the ports of the other nodes, and they probe the leader's.
 
 const (
 	portsEvery = 5 * time.Second
-	// portsLast is how long a port must be out of reach before anybody is told: for more
-	// than one try.
+	// portsLast is how long a port must be unreachable before it is reported. It spans more than
+	// one probe.
 	portsLast = portsEvery + time.Second
-	portsWait = 2 * time.Second // for an answer
-	// gossipLast is the same for gossip, which meets a new node within twenty seconds.
+	portsWait = 2 * time.Second // timeout of a probe
+	// gossipLast is like portsLast for gossip, which finds a new node within twenty seconds.
 	gossipLast = 25 * time.Second
 )
 
-// portsOf are the ports at which others need a node now. Pure.
+// portsOf returns the ports on which other nodes currently need to reach the node r. It is a pure
+// function.
 func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	a := r.Addresses
 	out := []lease.Port{{Node: r.Name, What: "raft", Address: a.Raft}, {Node: r.Name, What: "api", Address: a.API}}
@@ -47,13 +48,14 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	if r.Roles.Storage && len(st.Targets) > 0 {
 		for _, at := range r.LoginAddresses() {
 			if a, err := netip.ParseAddrPort(at); err == nil && r.Takeover[a.Addr().String()] == members.TakeoverServe {
-				continue // it is on whichever node can serve
+				continue // this address moves to any node that can serve
 			}
 			out = append(out, lease.Port{Node: r.Name, What: "iscsi", Address: at})
 		}
 	}
 	for _, x := range st.Volumes {
-		if (x.Reaches() && r.Roles.Storage) || len(x.Config.Members()) > 1 && x.Shown(r.Name) { // its worker listens
+		// The storage worker listens on the replica port only in these cases.
+		if (x.Reaches() && r.Roles.Storage) || len(x.Config.Members()) > 1 && x.Shown(r.Name) {
 			out = append(out, lease.Port{Node: r.Name, What: "replica", Address: cmp.Or(a.Replica, config.ReplicaOf(a.Raft))})
 			break
 		}
@@ -61,8 +63,8 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	return slices.DeleteFunc(out, func(p lease.Port) bool { return p.Address == "" })
 }
 
-// TryPorts tries, as the leader, the ports of every other member, and otherwise the
-// leader's.
+// TryPorts probes ports periodically. The leader probes those of every other member, and a follower
+// probes the leader's.
 func (re *Reach) TryPorts(ctx context.Context) {
 	for re.Clock.Sleep(ctx, portsEvery) == nil {
 		lead, us := re.Leader()
@@ -96,8 +98,8 @@ func (re *Reach) TryPorts(ctx context.Context) {
 	}
 }
 
-// try opens a connection as one who needs the port would, and ends it before it costs the
-// other end anything.
+// try connects to a port as a real client would, and closes the connection before it causes work
+// for the peer.
 func (re *Reach) try(ctx context.Context, p lease.Port) error {
 	switch p.What {
 	case "raft":
@@ -123,7 +125,8 @@ func (re *Reach) try(ctx context.Context, p lease.Port) error {
 	return c.Close()
 }
 
-// reason is an error without what the reader knows: the innermost of the network's.
+// reason returns a short description of err. For a network error it omits the operation and
+// address, which the reader already knows.
 func reason(err error) string {
 	var op *net.OpError
 	switch {
@@ -135,7 +138,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// heardGossip notes who answers to gossip. Memberlist tries everybody by itself.
+// heardGossip records which nodes respond to gossip. Memberlist already probes every node.
 func (re *Reach) heardGossip(alive []gossip.Peer) {
 	now := re.Clock.Now()
 	for _, k := range re.gossipKeys() {
@@ -148,7 +151,7 @@ func (re *Reach) heardGossip(alive []gossip.Peer) {
 	}
 }
 
-// gossipKeys are the gossip ports of the others.
+// gossipKeys returns the port keys of the other members' gossip ports.
 func (re *Reach) gossipKeys() (out []string) {
 	re.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -160,7 +163,7 @@ func (re *Reach) gossipKeys() (out []string) {
 	return out
 }
 
-// portKey and portFrom give a port a name among spells.
+// portKey returns the key of a port in Reach.ports. portFrom is its inverse.
 func portKey(p lease.Port) string { return p.Node + " " + p.What + " " + p.Address }
 
 func portFrom(key string) (p lease.Port) {
@@ -168,7 +171,7 @@ func portFrom(key string) (p lease.Port) {
 	return lease.Port{Node: f[0], What: f[1], Address: f[2]}
 }
 
-// Unreached lists the ports that this node has not reached for a while.
+// Unreached returns the ports that this node has been unable to reach for some time.
 func (re *Reach) Unreached() (out []lease.Unreached) {
 	for _, l := range re.ports.List(re.Clock.Now(), portsLast) {
 		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipLast {

@@ -1,5 +1,5 @@
-// Package reach tells whether this node reaches the others: it tries their ports before somebody
-// needs them, and hears gossip. Nothing is decided by it.
+// Package reach checks whether this node can reach the others. It probes their ports before they
+// are needed, and runs gossip. No decision depends on its results.
 package reach
 
 import (
@@ -11,15 +11,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Reach tries the ports of the other members.
+// Reach probes the ports of the other members.
 type Reach struct {
 	host.Base
 	ID    *identity.Keeper
 	Mux   *raftlog.Mux
 	Files *pki.Files
-	// NewKeys tells that gossip has other keys (identity.Identity.Ring).
+	// NewKeys signals that the gossip keys have changed (identity.Identity.Ring).
 	NewKeys    <-chan struct{}
-	Advertised func() members.Addresses // where others reach this node
+	Advertised func() members.Addresses // this node's advertised addresses
 
-	ports status.Spells // of other nodes that this one does not reach
+	ports status.Spells // unreachable ports of other nodes
 }
