@@ -1,5 +1,5 @@
-// Package host is what the parts of a node's control process have in common, and what they
-// may ask of it. It imports none of them.
+// Package host defines what the parts of a node's control process share, and the interface through
+// which they use that process. It imports none of the parts.
 package host
 
 import (
@@ -21,43 +21,45 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// Host is the control process as its parts see it. No call but Apply and Current waits.
+// Host is the interface of the control process for its parts. Only Apply and Current block.
 type Host interface {
-	// Self is who this node is now: its incarnation rises with each admission.
+	// Self returns this node's current identity. The incarnation increases with each admission.
 	Self() Self
-	// Cluster is the state of the log here, which may lag behind that of the leader.
+	// Cluster returns the local cluster state, which may lag behind the leader's.
 	Cluster() *machines.Cluster
-	// Apply replicates a command. It fails where this node does not lead.
+	// Apply replicates a command through Raft. It fails if this node is not the leader.
 	Apply(ctx context.Context, c fsm.Command) (fsm.Result, error)
-	// Current returns when the state here has all that was acknowledged before the call.
+	// Current waits until the local state includes every change acknowledged before the call.
 	Current(ctx context.Context) error
 
-	// Leader is who leads as Raft knows it, zero if nobody does, and whether it is this node.
+	// Leader returns the current Raft leader, or the zero value if there is none, and reports
+	// whether it is this node.
 	Leader() (p Peer, us bool)
-	// Peers are the other members, where they are looked for now.
+	// Peers returns the other members with the addresses at which they are currently tried.
 	Peers() []Peer
-	// Client talks to the API of another node, as this one.
+	// Client returns a client for another node's API that authenticates as this node.
 	Client(p Peer) *api.Client
 
-	// CaughtUp tells whether the state has been current once since this process began.
+	// CaughtUp reports whether the local state has been current at least once since this process
+	// started.
 	CaughtUp() bool
-	// LeaseLeft is for how long this node's lease still runs, 0 or less if it is over.
+	// LeaseLeft returns the time until this node's lease expires, or 0 or less if it has expired.
 	LeaseLeft() time.Duration
 
-	// Event tells people what happened. Nothing is decided by it.
+	// Event publishes an event for operators. No decision depends on events.
 	Event(kind, text string, data map[string]any)
-	// Go runs f in a goroutine for which the control process waits when it ends.
+	// Go runs f in a goroutine that the control process waits for at shutdown.
 	Go(f func())
 }
 
-// Self is who a node is.
+// Self identifies this node.
 type Self struct {
 	Node        string
 	Incarnation uint64
-	Cluster     string // uuid
+	Cluster     string // UUID
 }
 
-// Base is what every part is made with.
+// Base holds the dependencies that every part has.
 type Base struct {
 	Host
 	Config config.Config
@@ -65,19 +67,19 @@ type Base struct {
 	Log    *zap.Logger
 }
 
-// Record is what the log says of a member.
+// Record returns the record of a member from the local cluster state.
 func (b *Base) Record(node string) (rec members.Record, known bool) {
 	b.Cluster().Read(func(v machines.View) { rec, known = v.Members.Get(node) })
 	return rec, known
 }
 
-// Format returns the cluster format that is in force.
+// Format returns the active cluster format.
 func (b *Base) Format() (format uint32) {
 	b.Cluster().Read(func(v machines.View) { format = v.Settings.Format() })
 	return format
 }
 
-// Peer is where another member is looked for now.
+// Peer returns the addresses at which another member is currently tried.
 func (b *Base) Peer(node string) (Peer, error) {
 	for _, p := range b.Peers() {
 		if p.Name == node {
@@ -87,18 +89,19 @@ func (b *Base) Peer(node string) (Peer, error) {
 	return Peer{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", node)
 }
 
-// Records says of which change the records of members and volumes are. Who has done all that
-// follows from them, and asked for this before, need not read them again while it is the same.
+// Records identifies a version of the member and volume records. A caller that took the version and
+// then finished all work that follows from the records need not read them again until the version
+// changes.
 type Records struct{ members, storage, restores uint64 }
 
-// Records gives those of now.
+// Records returns the current version of the member and volume records.
 func (b *Base) Records() Records {
 	c := b.Cluster()
 	_, restores, _ := c.Changed()
 	return Records{c.Modified(fsm.Members), c.Modified(fsm.Storage), restores}
 }
 
-// Active are the members that must hold leases.
+// Active returns the members that must hold leases.
 func (b *Base) Active() (out []detect.Member) {
 	b.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -110,8 +113,8 @@ func (b *Base) Active() (out []detect.Member) {
 	return out
 }
 
-// LongestLease is the longest that any node may have now: that of one whose control is
-// being replaced is longer than others.
+// LongestLease returns the longest lease that any node may currently hold. A node whose control
+// process is restarting has a longer lease than usual.
 func (b *Base) LongestLease() time.Duration {
 	lease := b.Config.Times().TTL
 	b.Cluster().Read(func(v machines.View) {
@@ -122,7 +125,7 @@ func (b *Base) LongestLease() time.Duration {
 	return lease
 }
 
-// ToLeader posts body to the leader, or does it here if that is this node.
+// ToLeader posts body to the leader, or calls here if this node is the leader.
 func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() error) error {
 	p, us := b.Leader()
 	if us {
@@ -137,31 +140,31 @@ func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() 
 	return err
 }
 
-// KnowsNobody tells whether the state here is still empty.
+// KnowsNobody reports whether the local cluster state is still empty.
 func (b *Base) KnowsNobody() bool {
 	var uuid string
 	b.Cluster().Read(func(v machines.View) { _, uuid, _, _ = v.Members.Cluster() })
 	return uuid == ""
 }
 
-// MemberOf is a record as detection sees it.
+// MemberOf converts a member record to the form that the failure detector uses.
 func MemberOf(r *members.Record) detect.Member {
 	return detect.Member{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID, Lease: r.Lease}
 }
 
-// Peer is a member's address for asking.
+// Peer holds the name and addresses of a member.
 type Peer struct {
 	Name string `json:"name"`
 	API  string `json:"api"`
 	Raft string `json:"raft"`
 }
 
-// PeerOf is how a member is reached that has these addresses.
+// PeerOf returns the Peer for a member with the given addresses.
 func PeerOf(name string, a members.Addresses) Peer {
 	return Peer{Name: name, API: a.API, Raft: a.Raft}
 }
 
-// WithoutPort is the host part of an address.
+// WithoutPort returns the host part of an address.
 func WithoutPort(addr string) string {
 	h, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -170,7 +173,8 @@ func WithoutPort(addr string) string {
 	return h
 }
 
-// NoLeader says to users what the log says when this node does not lead.
+// NoLeader converts a raftlog.NotLeaderError to a no-quorum API error. It returns other errors
+// unchanged.
 func NoLeader(err error) error {
 	var nl *raftlog.NotLeaderError
 	if errors.As(err, &nl) {
@@ -179,7 +183,8 @@ func NoLeader(err error) error {
 	return err
 }
 
-// AskAll asks nodes whose address is known, side by side. Who does not answer is missing.
+// AskAll calls one concurrently for every peer whose API address is known, and returns the results
+// by node name. Peers for which the call fails are omitted.
 func AskAll[T any](ask []Peer, one func(Peer) (T, error)) map[string]T {
 	out := map[string]T{}
 	var mu sync.Mutex

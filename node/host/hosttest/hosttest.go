@@ -1,5 +1,5 @@
-// Package hosttest is a control process for tests of its parts: a node n1 that leads a real
-// log, of which it is the only voter.
+// Package hosttest provides a fake control process for testing its parts. The node n1 is the leader
+// and only voter of a real Raft log.
 package hosttest
 
 import (
@@ -35,7 +35,7 @@ type Host struct {
 	wg      sync.WaitGroup
 }
 
-// noPort is a cluster port on which nobody is reached.
+// noPort is a cluster port on which every dial fails.
 type noPort struct{}
 
 func (noPort) Dial(context.Context, string, string, string) (raftlog.Peer, net.Conn, error) {
@@ -44,8 +44,8 @@ func (noPort) Dial(context.Context, string, string, string) (raftlog.Peer, net.C
 
 func (noPort) Handle(string, raftlog.Handler) {}
 
-// Lead opens the log in dir, of which n1 is the only voter, and returns as soon as n1 leads.
-// The log is closed with the test.
+// Lead opens a Raft log in dir with n1 as its only voter, and returns once n1 is the leader. The
+// log is closed when the test ends.
 func Lead(t testing.TB, dir string, clock env.Clock) *Host {
 	t.Helper()
 	cl, err := machines.New(zap.NewNop())
@@ -69,8 +69,8 @@ func Lead(t testing.TB, dir string, clock env.Clock) *Host {
 	return h
 }
 
-// Populate makes n1 the first member of a cluster. The others are members, too, and are
-// played by the test.
+// Populate makes n1 the first member of a cluster and adds others as members, which the test
+// simulates.
 func Populate(t testing.TB, r *raftlog.Node, others ...string) {
 	t.Helper()
 	node := func(n string) members.NewNode {
@@ -85,7 +85,7 @@ func Populate(t testing.TB, r *raftlog.Node, others ...string) {
 	}
 }
 
-// Must commits what cannot be refused.
+// Must commits a command and fails the test if it is refused.
 func Must(t testing.TB, r *raftlog.Node, c fsm.Command) {
 	t.Helper()
 	if res, err := r.Apply(t.Context(), c); errors.Join(err, res.Err) != nil {
@@ -93,7 +93,7 @@ func Must(t testing.TB, r *raftlog.Node, c fsm.Command) {
 	}
 }
 
-// Volume makes volume "v" with a LUN, whose only copy is on node.
+// Volume creates a volume "v" with a LUN and a single replica on node, and returns its UUID.
 func Volume(t testing.TB, r *raftlog.Node, node string) string {
 	t.Helper()
 	id := uuid.New()
@@ -109,7 +109,7 @@ func Volume(t testing.TB, r *raftlog.Node, node string) string {
 	return id.String()
 }
 
-// Base is what a part gets that is to run here.
+// Base returns the host.Base for a part under test.
 func (h *Host) Base() host.Base {
 	return host.Base{Host: h, Config: config.Default(), Clock: h.clock, Log: zap.NewNop()}
 }
@@ -134,7 +134,7 @@ func (h *Host) Leader() (host.Peer, bool) { return host.Peer{Name: "n1", Raft: "
 // Peers implements host.Host.
 func (h *Host) Peers() []host.Peer { return nil }
 
-// Client implements host.Host: there is nobody to talk to.
+// Client implements host.Host. The client cannot connect to anything.
 func (h *Host) Client(host.Peer) *api.Client { return api.Dial("/nowhere") }
 
 // CaughtUp implements host.Host.
