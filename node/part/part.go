@@ -1,6 +1,6 @@
-// Package part is how a noun of the cluster plugs into the control process: a value that says
-// which requests it answers, what it does by itself, and what status tells of it. Who has the
-// list of them (node/control/parts.go) knows nothing else of a noun.
+// Package part defines how a feature (a "noun") plugs into the control process. A Part lists the
+// requests that the feature handles, its background work and its status entries. The list of parts
+// in node/control/parts.go needs no other knowledge of a feature.
 package part
 
 import (
@@ -22,55 +22,59 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// Part is what a noun brings. What it does not need is left out.
+// Part describes one feature. Fields that the feature does not need are left unset.
 type Part struct {
-	// Routes sets the handlers of the noun's rows in api.Routes, and in Nodes.
+	// Routes registers the handlers for the feature's entries in api.Routes and in Nodes.
 	Routes func(mux *web.Router)
-	// Nodes are what nodes ask of each other for it.
+	// Nodes lists the feature's routes between nodes.
 	Nodes []api.Route
 	// Loops run from when the member is opened until it is closed.
 	Loops []func(ctx context.Context)
 	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
 	// still work. It does not run before a restart of the control process.
 	Stopping func(ctx context.Context)
-	// Duties are what the leader does for it without being asked. Those that need nothing of
-	// another part are in node/leader.
+	// Duties are the feature's background tasks on the leader. Tasks that depend on no other part
+	// are in node/leader.
 	Duties []leader.Duty
-	// Answers are the leader's to what workers ask, by kind; link.WorkerRequests has them all.
+	// Answers holds the leader's handlers for worker requests, by kind. link.WorkerRequests lists
+	// all kinds.
 	Answers map[string]Answer
 
-	// Name is under which the noun's words travel from nodes to the leader (lease.Renewal.Said).
+	// Name is the key under which the feature's reports travel from nodes to the leader
+	// (lease.Renewal.Said).
 	Name string
-	// Says is what this node says of it with each renewal of its lease, nil: nothing now. What a
-	// worker says of the noun goes the same way by itself.
+	// Says returns this node's report about the feature for each lease renewal, or nil if there is
+	// nothing to report. A worker's report about the feature is forwarded in the same way
+	// automatically.
 	Says func() any
-	// Tell is what storage workers are told of it, under Name, once the part of the log has changed
-	// that Machine names.
+	// Machine names the state machine whose changes trigger Tell. Tell returns the feature's state
+	// for the storage workers, which receive it under Name.
 	Machine fsm.ID
 	Tell    func(v machines.View) any
-	// Problems are what status says is wrong with it. An entry with the severity api.HealthOK is
-	// advice, which does not affect the cluster's health.
+	// Problems returns the feature's problems for status. An entry with the severity api.HealthOK
+	// is advice, which does not affect the cluster's health.
 	Problems func(p status.Picture) []api.Problem
 }
 
-// Answer makes the change that a worker of node from asks for, and gives its index.
+// Answer applies the change that a worker on the node from has requested, and returns its Raft log
+// index.
 type Answer func(ctx context.Context, from string, q link.Request) (uint64, error)
 
-// Needs is what a noun is made with.
+// Needs holds the dependencies from which a feature is built.
 type Needs struct {
 	host.Base
-	Context context.Context // ends with the control process
+	Context context.Context // canceled when the member is closed
 	Raft    *raftlog.Node
-	Table   *lease.Table // what the members say with each renewal
+	Table   *lease.Table // the members' reports from their lease renewals
 	Lead    *leader.Leader
-	Keys    *keyring.Ring // opens and makes secrets that the log keeps
+	Keys    *keyring.Ring // seals and opens the secrets in the Raft log
 	Workers *workers.Workers
 	Picture func(ctx context.Context) status.Picture
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
 }
 
-// All has one answer for several kinds.
+// All returns a map that assigns one handler to several kinds.
 func All(a Answer, kinds ...string) map[string]Answer {
 	out := make(map[string]Answer, len(kinds))
 	for _, k := range kinds {
@@ -79,9 +83,9 @@ func All(a Answer, kinds ...string) map[string]Answer {
 	return out
 }
 
-// Settle waits until the storage workers that hold a lease have acted on index,
-// or said that they cannot, so that who was told "done" finds it done; at most two seconds, since a worker
-// that lags will come to it all the same.
+// Settle waits until every storage worker that holds a lease has applied index or reported an
+// error, so that a change is in effect when the client is told that it is done. It waits at most
+// two seconds, because a lagging worker applies the change eventually.
 func (n *Needs) Settle(ctx context.Context, index uint64) {
 	for end := n.Clock.Now().Add(2 * time.Second); n.Clock.Now() < end; {
 		behind := false
@@ -96,8 +100,8 @@ func (n *Needs) Settle(ctx context.Context, index uint64) {
 	}
 }
 
-// ReadList sets what answers a GET for the things of a noun. What else there is does not
-// count: a list of three nodes costs the same beside a thousand volumes.
+// ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
+// on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
 func ReadList[T any](picture func(context.Context) status.Picture, mux *web.Router, path, kind string, items func(p status.Picture) []T) {
 	mux.Read(path, func(r *http.Request) (any, error) {
 		p := picture(r.Context())
