@@ -1,5 +1,6 @@
-// Package web is what the handlers of the API have in common: who calls, how a document is read
-// and answered, and the routes of the tables in api. It decides nothing about the cluster.
+// Package web contains what the API handlers share: the caller's identity, JSON requests and
+// responses, and a router for the route tables in package api. It makes no decisions about the
+// cluster.
 package web
 
 import (
@@ -22,21 +23,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// Caller is who made a request.
+// Caller identifies the sender of a request.
 type Caller struct {
 	Local bool         // over the unix socket: root, or the user that runs clusterd
 	ID    pki.Identity // over mTLS; zero without a certificate
-	// incarnation in which a node says that it is.
+	// Incarnation is the incarnation that a calling node claims to have.
 	Incarnation uint64
-	// Retired reports that an earlier authority of the cluster signed the certificate. Such a
-	// caller may only ask for the history of this node.
+	// Retired reports that an earlier CA of the cluster signed the certificate. Such a caller may
+	// only request the history of this node.
 	Retired bool
 	// Principal is the identity on whose behalf the request is made. If a follower has forwarded
 	// the request, ID names that follower and Principal names the follower's caller.
 	Principal api.Principal
 	// Certificate is that of the principal. It is zero for root.
 	Certificate Certificate
-	// Who names the callers of the requested route.
+	// Who is the class of callers that the requested route allows.
 	Who api.Who
 }
 
@@ -69,25 +70,28 @@ func (c Caller) String() string {
 
 type ctxKey int
 
-// What the context of a request has.
+// These are the keys of the values in a request's context.
 const (
 	KeyCaller ctxKey = iota // Caller
 	KeyCred                 // *unix.Ucred, of a unix connection
-	KeyBody                 // []byte, read before the request was passed on
+	KeyBody                 // []byte, the body as read before forwarding
 )
 
-// Headers between nodes.
+// These headers are used between nodes.
 const (
-	Incarnation = "X-Blockhouse-Incarnation"  // of the calling node
-	Forwarded   = api.HeaderForwarded         // by whom; a forwarded request is not forwarded again
-	Life        = "X-Blockhouse-Life"         // incarnation of the cluster that the caller's log is of
-	OnBehalfOf  = "X-Blockhouse-On-Behalf-Of" // the Certificate of the client whose request a node forwards, as JSON
+	Incarnation = "X-Blockhouse-Incarnation" // of the calling node
+	// Forwarded names the forwarding node. A forwarded request is not forwarded again.
+	Forwarded = api.HeaderForwarded
+	// Life is the cluster incarnation to which the caller's Raft log belongs.
+	Life = "X-Blockhouse-Life"
+	// OnBehalfOf is the Certificate, as JSON, of the client whose request a node forwards.
+	OnBehalfOf = "X-Blockhouse-On-Behalf-Of"
 )
 
-// MaxBody bounds a request.
+// MaxBody is the maximum size of a request body in bytes.
 const MaxBody = 4 << 20
 
-// Local notes the peer's uid of a unix connection.
+// Local adds the peer credentials of a unix connection to ctx.
 func Local(ctx context.Context, c net.Conn) context.Context {
 	uc, ok := c.(*net.UnixConn)
 	if !ok {
@@ -106,13 +110,13 @@ func Local(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, KeyCred, cred)
 }
 
-// CallerOf is who made a request that was let in.
+// CallerOf returns the caller of an accepted request.
 func CallerOf(r *http.Request) Caller {
 	c, _ := r.Context().Value(KeyCaller).(Caller)
 	return c
 }
 
-// Handler is a request whose answer or error becomes a document.
+// Handler is an HTTP handler whose result or error is written as JSON.
 type Handler func(r *http.Request) (any, error)
 
 func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -125,7 +129,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	WriteJSON(w, http.StatusOK, v)
 }
 
-// WriteJSON answers with a document.
+// WriteJSON writes v as a JSON response.
 func WriteJSON(w http.ResponseWriter, status int, v any) {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -134,17 +138,17 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(b, '\n')) // the peer is gone; nobody to tell
+	_, _ = w.Write(append(b, '\n')) // fails only if the client is gone
 }
 
-// WriteError answers with an api.ErrorBody.
+// WriteError writes err as an api.ErrorBody response.
 func WriteError(w http.ResponseWriter, err error) {
 	e := *Error(err)
 	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
 	WriteJSON(w, e.Code.HTTP(), api.ErrorBody{APIVersion: api.Version, Error: &e})
 }
 
-// Error turns what rose from below into what a user is told.
+// Error converts an error from a lower layer to the API error that the user sees.
 func Error(err error) *api.Error {
 	var ae *api.Error
 	if errors.As(err, &ae) {
@@ -187,7 +191,7 @@ func codeOf(k fsm.ErrKind) api.Code {
 	return api.CodeInternal
 }
 
-// Decode reads a request's document; unknown fields are errors.
+// Decode decodes the JSON body of a request. Unknown fields are errors.
 func Decode[T any](r *http.Request) (T, error) {
 	var v T
 	d := json.NewDecoder(r.Body)
@@ -198,12 +202,12 @@ func Decode[T any](r *http.Request) (T, error) {
 	return v, nil
 }
 
-// Timeout bounds a request that has no deadline of its own: every command
-// has an end (pacemaker#839: a status that hangs for ever helps nobody).
+// Timeout limits a request that has no deadline of its own, so that no command hangs indefinitely
+// (see pacemaker#839 for a status command that did).
 const Timeout = 60 * time.Second
 
-// TimeoutOf is how long a request may take: a little less than its client waits,
-// so that it is the server who says what is missing.
+// TimeoutOf returns how long a request may take. That is slightly less than the client's timeout,
+// so that the server can still report what it was waiting for.
 func TimeoutOf(r *http.Request) time.Duration {
 	ms, err := strconv.Atoi(r.Header.Get(api.HeaderTimeout))
 	if err != nil || ms <= 0 {
@@ -213,7 +217,7 @@ func TimeoutOf(r *http.Request) time.Duration {
 	return min(Timeout, d-min(d/10, 500*time.Millisecond))
 }
 
-// List is the answer of a route that lists things, with the age of status s.
+// List returns the response of a list route, with the index and staleness of the status s.
 func List[T any](kind string, s api.Status, items []T) api.List[T] {
 	if items == nil {
 		items = []T{}
@@ -221,7 +225,7 @@ func List[T any](kind string, s api.Status, items []T) api.List[T] {
 	return api.List[T]{APIVersion: api.Version, Kind: kind, Stale: s.Stale, Index: s.Index, Items: items}
 }
 
-// Done is the answer of a route that changes something: what Apply gave, and a sentence.
+// Done returns the response of a route that makes a change, from the result of Apply and a message.
 func Done(res fsm.Result, err error, msg string) (any, error) {
 	if err != nil {
 		return nil, err
@@ -229,7 +233,7 @@ func Done(res fsm.Result, err error, msg string) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: res.Index, Message: msg}, nil
 }
 
-// Value is what a command returned.
+// Value returns the typed result of a command, or err if that is not nil.
 func Value[T any](res fsm.Result, err error) (T, error) {
 	if err != nil {
 		var zero T
@@ -238,7 +242,8 @@ func Value[T any](res fsm.Result, err error) (T, error) {
 	return fsm.As[T](res)
 }
 
-// AsItself refuses a node that speaks for another one.
+// AsItself returns an error unless the caller is the named node, because no node may act for
+// another.
 func AsItself(r *http.Request, node string) error {
 	if c := CallerOf(r); c.ID.Role != pki.Node || c.ID.Name != node {
 		return api.Errorf(api.CodeDenied, "", "%v speaks for %s: each node speaks for itself alone", c, node)

@@ -6,18 +6,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Router serves the routes of its tables, each to whom it is for. A handler without a
-// route is never called.
+// Router serves the routes in its tables, each only to the callers that the route allows. A handler
+// without a route is never called.
 type Router struct {
-	letIn    func(r *http.Request, who api.Who) (*http.Request, error) // before the body is read
+	letIn    func(r *http.Request, who api.Who) (*http.Request, error) // called before the body is read
 	Handlers map[string]http.Handler                                   // by pattern
 	Routes   map[string]api.Route                                      // the routes that are served, by pattern
 	mux      *http.ServeMux
 
-	// OnLeader has a handler run on the node that leads. A read that no leader can answer is
-	// answered here.
+	// OnLeader wraps a handler so that it runs on the leader. A read that no leader can serve is
+	// served locally.
 	OnLeader func(read bool, h http.Handler) http.Handler
-	// Missing is what a reader is told of a thing that is not found.
+	// Missing returns the error that a reader gets for an object that is not found.
 	Missing func(r *http.Request, err error) error
 	// Guard, if it is set, sees every request after the authorization.
 	Guard Guard
@@ -27,7 +27,7 @@ type Router struct {
 type Guard interface {
 	// Serve runs h for an authorized request.
 	Serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler)
-	// Denied notes a request that its authenticated caller may not make.
+	// Denied records a request that its authenticated caller may not make.
 	Denied(r *http.Request, route api.Route, err error)
 }
 
@@ -38,13 +38,13 @@ func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Route
 		mux: http.NewServeMux()}
 }
 
-// Handle sets what answers a route of the tables.
+// Handle registers the handler for a route in the tables.
 func (t *Router) Handle(pattern string, h http.Handler) { t.Handlers[pattern] = h }
 
 // HandleFunc is Handle for a function.
 func (t *Router) HandleFunc(pattern string, h http.HandlerFunc) { t.Handle(pattern, h) }
 
-// Serve begins to serve the routes of a table.
+// Serve activates the routes in table that have a handler.
 func (t *Router) Serve(table []api.Route) {
 	for _, r := range table {
 		if h := t.Handlers[r.Pattern()]; h != nil {
@@ -81,8 +81,8 @@ func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // AsksForSecrets reports whether a request for the cluster's configuration includes the secrets.
 func AsksForSecrets(r *http.Request) bool { return r.URL.Query().Get("secrets") == "1" }
 
-// Read sets what answers a GET. The leader does where there is one, so that two nodes never
-// say two things.
+// Read registers the handler for a GET. It runs on the leader if there is one, so that all nodes
+// give the same response.
 func (t *Router) Read(path string, h Handler) {
 	t.Handle("GET "+path, t.OnLeader(true, Handler(func(r *http.Request) (any, error) {
 		v, err := h(r)
@@ -93,5 +93,5 @@ func (t *Router) Read(path string, h Handler) {
 	})))
 }
 
-// Change sets what makes a change, which only the leader does.
+// Change registers a handler that makes a change. It runs only on the leader.
 func (t *Router) Change(pattern string, h Handler) { t.Handle(pattern, t.OnLeader(false, h)) }
