@@ -1,5 +1,5 @@
-// Package strangers stands at a port that is open to everybody, and lets callers without a
-// certificate cost next to nothing: few connections for a short time, short requests, and
-// few lines in the log. The control process uses it for the API, where new nodes join: it
-// renews its node's lease meanwhile.
+// Package strangers protects a publicly reachable port by limiting the resources that clients
+// without a certificate can use. They get few connections, short timeouts, small requests and few
+// log lines. The control process uses it for the API port, on which new nodes join, because it must
+// keep renewing its node's lease under such load.
 package strangers

@@ -16,16 +16,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
-// Limits of a stranger.
+// These limits apply to unauthenticated clients.
 const (
 	Patience = 10 * time.Second // for the whole request to arrive
 	MaxBody  = 64 << 10
-	waiting  = 70 * time.Second // for the answer; the API's requests end sooner
+	waiting  = 70 * time.Second // for the response; API requests time out sooner
 )
 
-// Guard counts the connections of a port of which it is not known, or not yet, that
-// somebody with a certificate made them. It understands HTTP/1.1 over TLS: one request at
-// a time on a connection.
+// Guard counts and limits the connections of a port that have not presented a valid certificate. It
+// supports HTTP/1.1 over TLS, with one request at a time per connection.
 type Guard struct {
 	Log *crowd.Log // Log summarizes the events that unauthenticated clients cause.
 
@@ -44,15 +43,15 @@ var requests = crowd.Limits{Total: 128, PerSource: 32}
 // Text returns a log field with text that an unauthenticated client chose.
 func Text(key, text string) zap.Field { return crowd.Text(key, text) }
 
-// New makes a guard. knows tells whether a peer has shown a certificate that counts;
-// refuse answers a request that is too long.
+// New returns a Guard. The function knows reports whether a peer has presented a valid certificate,
+// and refuse responds to a request that is too large.
 func New(log *zap.Logger, knows func(*tls.ConnectionState) bool, refuse func(http.ResponseWriter, error)) *Guard {
 	l := crowd.NewLog(log)
 	return &Guard{Log: l, patience: Patience, knows: knows, refuse: refuse,
 		arriving: crowd.NewGate(crowd.Handshakes, l), asking: crowd.NewGate(requests, l)}
 }
 
-// guest is one connection.
+// guest is a connection that the Guard tracks.
 type guest struct {
 	net.Conn
 	guard *Guard
@@ -82,7 +81,7 @@ func (d *Guard) authenticated(g *guest) {
 	d.arriving.Authenticated(g)
 }
 
-// Listen is ln with its connections counted.
+// Listen wraps ln so that its connections are counted.
 func (d *Guard) Listen(ln net.Listener) net.Listener { return listener{ln, d} }
 
 type listener struct {
@@ -106,7 +105,7 @@ func (l listener) Accept() (net.Conn, error) {
 
 type key struct{}
 
-// Context is http.Server.ConnContext: it lets Handler find the connection of a request.
+// Context implements http.Server.ConnContext. It lets Handler find the connection of a request.
 func (*Guard) Context(ctx context.Context, c net.Conn) context.Context {
 	if t, ok := c.(*tls.Conn); ok {
 		if g, ok := t.NetConn().(*guest); ok {
@@ -116,8 +115,8 @@ func (*Guard) Context(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// Handler passes requests on to h. A stranger's is read first, has to be short and quick,
-// and is the only one on its connection.
+// Handler passes requests on to h. An unauthenticated request is read completely first, must meet
+// the size and time limits, and is the only request on its connection.
 func (d *Guard) Handler(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		g, ok := r.Context().Value(key{}).(*guest)
@@ -153,7 +152,8 @@ func (d *Guard) known(g *guest) bool {
 	return g.done
 }
 
-// heard gives a stranger whose request is here the time for its answer.
+// heard extends the timeout of an unauthenticated connection whose request has arrived, to allow
+// for the response.
 func (d *Guard) heard(g *guest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -162,7 +162,8 @@ func (d *Guard) heard(g *guest) {
 	}
 }
 
-// Welcome ends the limits of the connection on which r came: its caller is no stranger.
+// Welcome lifts the limits of the connection on which r arrived, because its client has
+// authenticated.
 func (d *Guard) Welcome(r *http.Request) {
 	if g, ok := r.Context().Value(key{}).(*guest); ok {
 		d.authenticated(g)
