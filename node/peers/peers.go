@@ -1,7 +1,5 @@
-// Package peers is how a worker reaches the workers of other nodes: a port of its own and
-// mutual TLS with the cluster's certificates, without the control process in the path.
-//
-// Only node/{storage,locks} import it.
+// Package peers connects a worker to the workers of other nodes. It uses a dedicated port and
+// mutual TLS with the cluster's certificates, and does not involve the control process.
 package peers
 
 import (
@@ -18,22 +16,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// TLS is what both ends of a protocol need. The keys are read anew for each connection:
-// they are renewed while workers run.
+// TLS holds the server and client configurations for a protocol. The keys are reloaded for each
+// connection, because they are renewed while workers run.
 type TLS struct {
 	Server *tls.Config
 	Client func(node string) *tls.Config
 }
 
-// NewTLS is for the protocol alpn, with the keys in dir. told gives the members that control last
-// told the worker: neither end speaks to a machine whose name another one has by now.
+// NewTLS returns the configurations for the protocol alpn, with the keys in dir. The function told
+// returns the members that the control process last sent to the worker. Both sides use it to reject
+// a machine whose node name now belongs to another machine.
 func NewTLS(dir, alpn string, now func() time.Time, told func() *members.State) TLS {
 	former := formerly(told)
 	return TLS{
 		Server: ServerTLS(dir, now, told, alpn),
 		Client: func(node string) *tls.Config {
 			f, err := pki.LoadFiles(dir)
-			if err != nil { // the handshake says so
+			if err != nil { // the handshake reports the error
 				return &tls.Config{MinVersion: tls.VersionTLS13, VerifyConnection: func(tls.ConnectionState) error { return err }}
 			}
 			return f.ClientTLS(now, pki.Want{Role: pki.Node, Name: node, Former: former}, alpn)
@@ -41,7 +40,7 @@ func NewTLS(dir, alpn string, now func() time.Time, told func() *members.State) 
 	}
 }
 
-// ServerTLS is the server's end of one or more protocols: see NewTLS.
+// ServerTLS returns the server configuration for one or more protocols. See NewTLS.
 func ServerTLS(dir string, now func() time.Time, told func() *members.State, alpn ...string) *tls.Config {
 	former := formerly(told)
 	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -57,7 +56,7 @@ func formerly(told func() *members.State) pki.Names {
 	return pki.NamesFunc(func(id pki.Identity) bool { return told().Former(id.Name, id.Number, id.Key) })
 }
 
-// Name is the node at the other end.
+// Name returns the name of the node at the other end of a connection.
 func Name(cs tls.ConnectionState) (string, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return "", errors.New("no certificate")
@@ -66,11 +65,11 @@ func Name(cs tls.ConnectionState) (string, error) {
 	return id.Name, err
 }
 
-// retry is how often a taken port is tried again.
+// retry is the interval between attempts to open a port that is in use.
 const retry = time.Second
 
-// port listens when it can: that it is taken must not keep a worker from what it does
-// without other nodes.
+// port is a listener that opens its address as soon as it can. A port that is in use must not keep
+// a worker from the work that needs no other nodes.
 type port struct {
 	addr, key string
 	log       *zap.Logger
@@ -80,8 +79,8 @@ type port struct {
 	ln        net.Listener
 }
 
-// Listen gives a listener that opens addr as soon as it is free; key names it in the
-// configuration.
+// Listen returns a listener that opens addr as soon as it is free. The argument key is the
+// configuration key of the address, for log messages.
 func Listen(ctx context.Context, addr, key string, log *zap.Logger) net.Listener {
 	ctx, cancel := context.WithCancel(ctx)
 	return &port{addr: addr, key: key, log: log, ctx: ctx, stop: cancel}

@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
-// Port is one on which workers of other nodes speak several protocols, told apart by ALPN. Close it
-// after its listeners.
+// Port is a port on which the workers of other nodes use several protocols, selected by ALPN. Close
+// it after its listeners.
 type Port struct {
 	ln     net.Listener
 	conf   *tls.Config
@@ -28,10 +28,11 @@ type Port struct {
 	hears map[string]*protocol
 }
 
-// greeting is the time for a handshake: a busy machine needs some.
+// greeting is the TLS handshake timeout. It allows for a busy machine.
 const greeting = 5 * time.Second
 
-// Share begins to accept on ln. conf offers every protocol, as ServerTLS makes it.
+// Share starts accepting connections on ln. The configuration conf must offer every protocol, as
+// the result of ServerTLS does.
 func Share(ln net.Listener, conf *tls.Config, log *zap.Logger) *Port {
 	p := &Port{ln: ln, conf: conf, log: log, hears: map[string]*protocol{}}
 	p.events = crowd.NewLog(log)
@@ -41,7 +42,7 @@ func Share(ln net.Listener, conf *tls.Config, log *zap.Logger) *Port {
 	return p
 }
 
-// Close ends the port.
+// Close closes the port.
 func (p *Port) Close() error {
 	p.cancel()
 	err := p.ln.Close()
@@ -50,7 +51,8 @@ func (p *Port) Close() error {
 	return err
 }
 
-// Hear gives a listener for one protocol. Its connections are *tls.Conn, and greeted.
+// Hear returns a listener for one protocol. Its connections are *tls.Conn values that have
+// completed the handshake.
 func (p *Port) Hear(alpn string) net.Listener {
 	l := &protocol{Port: p, conns: make(chan net.Conn), done: make(chan struct{})}
 	p.mu.Lock()
@@ -79,7 +81,7 @@ func (p *Port) accept() {
 	}
 }
 
-// greet brings a connection to who hears its protocol.
+// greet performs the handshake and passes the connection to the listener of its protocol.
 func (p *Port) greet(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(p.ctx, greeting)
 	defer cancel()
@@ -103,7 +105,7 @@ func (p *Port) greet(raw net.Conn) {
 		case <-p.ctx.Done():
 		}
 	}
-	_ = raw.Close() // it tries again
+	_ = raw.Close() // the peer will retry
 }
 
 type protocol struct {
