@@ -1,5 +1,5 @@
-// Package upgrades brings a cluster to a newer format: nodes get the new program one after the
-// other, and speak the old format until an operator says that none will go back.
+// Package upgrades moves a cluster to a newer format. The nodes get the new version one at a time,
+// and keep using the old format until an operator confirms that no node will be downgraded.
 package upgrades
 
 import (
@@ -29,7 +29,7 @@ import (
 
 type upgrades struct{ part.Needs }
 
-// New is what upgrades are to the control process.
+// New returns the part of the control process that handles upgrades.
 func New(n part.Needs) part.Part {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
@@ -47,7 +47,7 @@ func (up *upgrades) programs() any {
 		return nil
 	}
 	if slices.Contains(p.OldWorkers, string(link.Storage)) {
-		p.StorageFormat = settings.BaseFormat // until it has said what it knows
+		p.StorageFormat = settings.BaseFormat // until the worker has reported its format
 		if c := up.Workers.Conn(link.Storage); c != nil {
 			p.StorageFormat = link.FormatOf(c.Hello.Protocol)
 		}
@@ -55,8 +55,8 @@ func (up *upgrades) programs() any {
 	return p
 }
 
-// keepFormats writes down which cluster format each member's program knows: a restart may have
-// brought another program.
+// keepFormats records which cluster format each member supports, because a restart may have changed
+// its version.
 func (up *upgrades) keepFormats(ctx context.Context) {
 	if err := up.reportFormats(ctx); err != nil && ctx.Err() == nil {
 		up.Log.Warn("cannot record which cluster format a node knows", zap.Error(err))
@@ -68,7 +68,7 @@ func (up *upgrades) keepFormats(ctx context.Context) {
 
 func (up *upgrades) reportFormats(ctx context.Context) error {
 	var list []members.Record
-	var once bool // the first report ends the time in which a join may be repeated
+	var once bool // the first report closes the window for retrying a join
 	up.Cluster().Read(func(v machines.View) {
 		list, once = v.Members.State().List(), v.Settings.Format() > settings.BaseFormat
 	})
@@ -89,7 +89,7 @@ func (up *upgrades) reportFormats(ctx context.Context) error {
 	return nil
 }
 
-// picture is how far the upgrade has come. Every member is asked for its program.
+// picture returns the progress of the upgrade. It queries every member for its version.
 func (up *upgrades) picture(ctx context.Context) api.Upgrade {
 	p := up.Picture(ctx)
 	u := api.Upgrade{APIVersion: api.Version, Stale: up.LeaseLeft() <= 0, Format: status.Format(p),
@@ -113,7 +113,7 @@ func (up *upgrades) picture(ctx context.Context) api.Upgrade {
 			n.Version, n.OldWorkers = version.String(), up.Workers.Old()
 		} else if r.Active() {
 			wg.Go(func() {
-				// Asked by a node, it answers for itself.
+				// A node serves a status request from another node locally.
 				c := up.Client(host.PeerOf(r.Name, r.Addresses))
 				if s, err := api.Get[api.Status](ctx, c, api.PathStatus); err == nil {
 					n.Version, n.OldWorkers = s.Version, s.OldWorkers
@@ -129,7 +129,7 @@ func (up *upgrades) show(r *http.Request) (any, error) {
 	return up.picture(r.Context()), nil
 }
 
-// run puts the newest format in force that every member knows.
+// run activates the newest format that every member supports.
 func (up *upgrades) run(r *http.Request) (any, error) {
 	if err := up.reportFormats(r.Context()); err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 	if err == nil && res.Err == nil {
 		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
 		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
-		up.Settle(r.Context(), res.Index) // the next command knows the old workers
+		up.Settle(r.Context(), res.Index) // so that the next command sees the old workers
 	}
 	if len(u.Missing) > 0 {
 		text += "; for a newer one, upgrade clusterd on " + strings.Join(u.Missing, ", ")
@@ -158,7 +158,7 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 	return web.Done(res, err, text)
 }
 
-// tooOld refuses an upgrade, with who is in its way.
+// tooOld returns the error that refuses an upgrade and names the nodes that prevent it.
 func tooOld(u api.Upgrade) error {
 	var who []string
 	for _, n := range u.Nodes {
@@ -172,8 +172,8 @@ func tooOld(u api.Upgrade) error {
 		u.Format.InForce, strings.Join(who, ", "))
 }
 
-// routes are the handlers of the cluster format. A leader with an older program
-// has none of them: who is asked says so.
+// routes registers the handlers for the cluster format. A leader with an older version does not
+// have these routes, so the node that receives the request reports that itself.
 func (up *upgrades) routes(mux *web.Router) {
 	mux.Handle("GET "+api.PathUpgrade, web.Handler(up.show))
 	run := mux.OnLeader(false, web.Handler(up.run))
