@@ -1,5 +1,5 @@
-// Package accounts answers for the names and secrets with which initiators log in: the accounts
-// of targets, and the secret of each node.
+// Package accounts manages the CHAP names and secrets with which initiators log in: the accounts of
+// targets, and the secret of each node.
 package accounts
 
 import (
@@ -24,24 +24,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Accounts answers for both.
+// Accounts serves the API for accounts and node secrets.
 type Accounts struct {
 	host.Base
 	ID      *identity.Keeper
 	Keys    *keyring.Ring
 	Admin   *admin.Admin
 	Picture func(ctx context.Context) status.Picture
-	BootID  string // of the kernel that runs here
+	BootID  string // of the running kernel
 }
 
-// Routes are the handlers of accounts and of nodes' secrets.
+// Routes registers the handlers for accounts and node secrets.
 func (ac *Accounts) Routes(mux *web.Router) {
 	mux.Read(api.PathAccounts, ac.getAccounts)
 	mux.Change("POST "+api.PathAccounts, ac.accountCreate)
 	mux.Change("DELETE "+api.PathAccounts+"/{name}", ac.accountDelete)
 	mux.Change("POST "+api.PathBindings, ac.accountBind)
 	mux.Change("POST "+api.PathNodeSecrets, ac.nodeSecretSet)
-	mux.Handle("GET "+api.PathNodeSecret, web.Handler(ac.nodeSecret)) // of this very node, whoever leads
+	mux.Handle("GET "+api.PathNodeSecret, web.Handler(ac.nodeSecret)) // served locally, not by the leader
 }
 
 func accountsOf(s *storage.State) []api.Account {
@@ -87,7 +87,8 @@ func (ac *Accounts) findAccount(name, warning string) (any, error) {
 	return *out, nil
 }
 
-// Secrets of less are accepted because tutorials have them.
+// recommendedSecret is the recommended minimum length of a secret in bytes. Shorter secrets are
+// accepted because tutorials use them.
 const recommendedSecret = 12
 
 func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
@@ -129,8 +130,10 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 	return ac.findAccount(q.Name, warning)
 }
 
-// toReplace gives the account that a request would change, nil if there is none, and whether it has
-// the wanted secret already. Hosts of places that the request does not name must not lose theirs.
+// toReplace returns the account that a request would change, or nil if there is none, and reports
+// whether it already has the requested secret. It returns an error if the account is bound to a
+// target, or to discovery, that the request does not name, because the hosts that log in there must
+// not lose their secret.
 func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err error) {
 	var a storage.Account
 	var shown api.Account
@@ -197,8 +200,8 @@ func (ac *Accounts) accountBind(r *http.Request) (any, error) {
 	return ac.findAccount(q.Account, ac.authWarning(iqn))
 }
 
-// authWarning says what is wrong with the accounts of a target that no single
-// command could refuse.
+// authWarning returns a warning about a problem with a target's accounts that no single command
+// could have refused, or "".
 func (ac *Accounts) authWarning(iqn string) string {
 	var auth storage.Auth
 	accounts := map[string]storage.Account{}
@@ -221,7 +224,7 @@ func (ac *Accounts) authWarning(iqn string) string {
 		a := accounts[name]
 		b, err := id.Sealing(a.Key).Open(name, a.Sealed)
 		if err != nil {
-			return "" // told where it matters: the target refuses logins
+			return "" // this shows up elsewhere, because the target refuses logins
 		}
 		return string(b)
 	}
@@ -233,5 +236,3 @@ func (ac *Accounts) authWarning(iqn string) string {
 	}
 	return ""
 }
-
-// The sealing key.

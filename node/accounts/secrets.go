@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// newSecret makes the secret of an incarnation: 96 bits of chance, as 16 characters
-// that every initiator takes (RFC 7143 9.2.1).
+// newSecret generates the secret for an incarnation of a node. It has 96 random bits, encoded as 16
+// characters, which every initiator accepts (RFC 7143 9.2.1).
 func (ac *Accounts) newSecret(ctx context.Context, node string, inc uint64) (*members.Secret, error) {
 	key, err := ac.Keys.ClusterKey(ctx)
 	if err != nil {
@@ -35,7 +35,8 @@ func (ac *Accounts) newSecret(ctx context.Context, node string, inc uint64) (*me
 	return s, nil
 }
 
-// NextSecret is what an Admit must bring for a node, nil where its name is enough.
+// NextSecret returns the secret that a members.Admit command must carry for a node, or nil if the
+// node logs in by its initiator name alone.
 func (ac *Accounts) NextSecret(ctx context.Context, node string, inc uint64) (*members.Secret, error) {
 	need := false
 	ac.Cluster().Read(func(v machines.View) {
@@ -74,7 +75,7 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 	}
 	var last fsm.Result
 	if q.All {
-		// First, so that nobody slips in between.
+		// Set this first, so that no node is admitted without a secret in the meantime.
 		if last, err = ac.Apply(ctx, members.SecretsForAll{On: q.On}); err != nil {
 			return nil, err
 		}
@@ -106,9 +107,9 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 	return web.Done(fsm.Result{Index: max(last.Index, ac.Cluster().Index())}, nil, msg)
 }
 
-// nodeSecret tells this node's own secret, to nobody but this host. It waits until the
-// node is a member in the kernel that runs now: before that, the secret in the records
-// is the one that will not count any more.
+// nodeSecret returns this node's own secret, and only to local callers. It waits until the node has
+// been admitted with the running kernel, because until then the recorded secret is the one that is
+// about to be replaced.
 func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), web.TimeoutOf(r))
 	defer cancel()
