@@ -13,10 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// pathKill is where a node is told to end a session; not for users.
+// pathKill is the route on which a node is requested to close a session. It is not for users.
 const pathKill = "/v1/cluster/kill"
 
-// killRequest ends sessions of one node.
+// killRequest identifies the session to close on the receiving node.
 type killRequest struct {
 	TSIH uint16 `json:"tsih"`
 }

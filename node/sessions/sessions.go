@@ -1,4 +1,5 @@
-// Package sessions shows and ends sessions of initiators, and has the numbers of storage workers.
+// Package sessions lists and closes the sessions of initiators, and serves the statistics of
+// storage workers.
 package sessions
 
 import (
@@ -13,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// Sessions answers for the sessions of every node.
+// Sessions serves the API for the sessions of all nodes.
 type Sessions struct {
 	host.Base
 	Workers *workers.Workers
@@ -21,18 +22,18 @@ type Sessions struct {
 	Picture func(ctx context.Context) status.Picture
 }
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: pathKill, Who: api.ForMembers, In: killRequest{}, Out: api.Done{}},
 	{Method: "GET", Path: pathNodeStats, Who: api.ForMembers, Out: api.NodeStats{}},
 }
 
-// Routes are the handlers of sessions and numbers. Of numbers any node answers, with or
-// without a quorum: nothing is decided by them.
+// Routes registers the handlers for sessions and statistics. Any node serves statistics, with or
+// without quorum, because no decision depends on them.
 func (se *Sessions) Routes(mux *web.Router) {
 	mux.Read(api.PathSessions, se.getSessions)
 	mux.Change("DELETE "+api.PathSessions+"/{node}/{tsih}", se.sessionKill)
-	mux.Handle("POST "+pathKill, web.Handler(se.killHandler)) // of this very node, whoever leads
+	mux.Handle("POST "+pathKill, web.Handler(se.killHandler)) // served locally, not by the leader
 	mux.Handle("GET "+api.PathStats, web.Handler(se.getStats))
 	mux.Handle("GET "+pathNodeStats, web.Handler(func(r *http.Request) (any, error) { return se.Own(r.Context()) }))
 }

@@ -15,18 +15,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Numbers and events of the storage worker. They are asked for over connections
-// of their own (link.Ask): a worker that is slow to answer, or an administrator
-// who asks often, holds up no lease and no state.
+// The statistics and events of the storage worker are fetched over separate connections (link.Ask).
+// A slow worker or frequent queries therefore never delay a lease or a state update.
 
-// pathNodeStats answers with this node's numbers alone.
+// pathNodeStats is the route that returns only this node's statistics.
 const pathNodeStats = "/v1/cluster/stats"
 
-// statsTimeout bounds the question to a worker or a node: a list that is short of
-// one node is worth more than one that comes late.
+// statsTimeout limits a query to a worker or a node. A list with one node missing is more useful
+// than a late one.
 const statsTimeout = 2 * time.Second
 
-// Own asks this node's worker.
+// Own returns the statistics of this node's storage worker.
 func (se *Sessions) Own(ctx context.Context) (api.NodeStats, error) {
 	var s api.NodeStats
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
@@ -35,12 +34,12 @@ func (se *Sessions) Own(ctx context.Context) (api.NodeStats, error) {
 	if err != nil {
 		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s: %v", se.Self().Node, err)
 	}
-	s.Node = se.Self().Node // the worker may not have been told yet
+	s.Node = se.Self().Node // the worker may not know the node name yet
 	return s, nil
 }
 
-// all asks every active storage node, or the named one. Who does not answer
-// is in the list with the error.
+// all queries every active storage node, or only the named one. A node that does not respond is
+// listed with the error.
 func (se *Sessions) all(ctx context.Context, only string) []api.NodeStats {
 	type node struct {
 		p    host.Peer
