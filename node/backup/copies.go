@@ -16,26 +16,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Which copy of a restored volume is the truth stands in the copies alone: each remembers the
-// last configuration in which it was in sync. Whoever served last had to make its own durable
-// at every in-sync member first. So of the newest one that anybody remembers every in-sync
-// member has all that was acknowledged, unless one of them knows a newer one: all of them
-// have to be heard, and nobody else.
+// Only the replicas themselves can show which replica of a restored volume is authoritative. Each
+// one stores the last configuration in which it was in sync, and the last primary had to make its
+// configuration durable on every in-sync member before serving. So every in-sync member of the
+// newest known configuration has all acknowledged writes, unless one of those members knows a newer
+// configuration. All of those members must therefore be queried, and no others need to be.
 
-// Copy is what a node's copy of a volume remembers.
+// Copy is the metadata of a node's replica of a volume.
 type Copy struct {
 	Config core.Config       `json:"config"`
 	Commit core.LSN          `json:"commit"`
 	Age    uint64            `json:"age,omitempty"`
-	Ages   map[string]uint64 `json:"ages,omitempty"` // of the others
-	// Suspect: it may have lost writes with the power that were not flushed.
+	Ages   map[string]uint64 `json:"ages,omitempty"` // data generations of the other replicas
+	// Suspect is set if the replica may have lost unflushed writes in a power failure.
 	Suspect bool `json:"suspect,omitempty"`
-	// Error says why there is no copy that counts.
+	// Error explains why the node has no usable replica.
 	Error string `json:"error,omitempty"`
 }
 
-// errDiscarded is the Error of a replica that belongs to a history that an earlier rollback discarded.
-// The other fields stay valid. It travels as an error so that a leader of any release passes it over.
+// errDiscarded is the Error of a replica that belongs to a history that an earlier rollback
+// discarded. The other fields stay valid. It is sent as an error so that a leader of any release
+// skips the replica.
 const errDiscarded = "an earlier forced quorum or restore continued without its replica"
 
 // Discarded reports whether the replica belongs to a history that an earlier rollback discarded.
@@ -44,8 +45,9 @@ func (c Copy) Discarded() bool { return c.Error == errDiscarded }
 // Readable reports whether the node has a replica, discarded or not.
 func (c Copy) Readable() bool { return c.Error == "" || c.Discarded() }
 
-// Look reads what the copies in dir, the folder of a node's volumes, remember. Given are the
-// volumes that should be there, and whether their bytes lie there, too. Boot is the kernel's.
+// Look reads the metadata of the replicas in dir, the volume directory of a node. The map volumes
+// has the UUIDs of the expected volumes, and whether the data of each is stored in dir too. The
+// argument boot is the kernel's boot ID.
 func Look(dir, boot string, volumes map[string]bool) map[string]Copy {
 	out := map[string]Copy{}
 	for id, own := range volumes {
@@ -86,17 +88,19 @@ func missing(path string, err error) error {
 	return err
 }
 
-// Verdict says which copy of a restored volume is the truth, or what that depends on.
+// Verdict names the authoritative replica of a restored volume, or states what the decision is
+// waiting for.
 type Verdict struct {
-	Node string // "": nobody can tell yet
-	Size int64  // that the volume had there
-	// Waits are the nodes whose copies have to be seen first, with the reason.
+	Node string // node with the authoritative replica; "" if undecided
+	Size int64  // size of the volume in the newest configuration
+	// Waits lists the nodes whose replicas must be examined first, with the reason.
 	Waits map[string]string
-	Best  string // of those that were seen; "": none counts
-	// Members and Epoch are those of the newest configuration that a replica remembers.
+	Best  string // node with the best replica seen; "" if none is usable
+	// Members and Epoch are those of the newest configuration that any replica has stored.
 	Members []string
 	Epoch   uint64
-	// NeedsUpgrade reports that the record lacks Best, and cannot get it in the present cluster format.
+	// NeedsUpgrade reports that Best is missing from the volume's record and cannot be added in the
+	// active cluster format.
 	NeedsUpgrade bool
 	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a discarded
 	// history.
@@ -105,7 +109,7 @@ type Verdict struct {
 	Discarded bool
 }
 
-// String is what Waits says, for people.
+// String returns Waits in human-readable form.
 func (v Verdict) String() string {
 	var s []string
 	for n, why := range v.Waits {
@@ -117,8 +121,8 @@ func (v Verdict) String() string {
 
 const notHeard = "it is away"
 
-// Waiting returns the nodes in Waits that did not answer, and those that answered without a usable
-// replica. Both are sorted.
+// Waiting returns the nodes in Waits that did not respond, and those that responded without a
+// usable replica. Both are sorted.
 func (v Verdict) Waiting() (away, unreadable []string) {
 	for _, node := range slices.Sorted(maps.Keys(v.Waits)) {
 		if v.Waits[node] == notHeard {
@@ -158,9 +162,9 @@ func chooseAny(members []string, seen map[string]Copy) string {
 	return choose(members, all).Best
 }
 
-// Choose finds the truth among the copies that were seen. Members are the nodes that the
-// volume's record names. A replica that the record does not know counts too. A replica of a discarded
-// history is only ever offered to an operator, as Best. Pure.
+// Choose selects the authoritative replica among those in seen. The argument members lists the
+// nodes in the volume's record, but a replica that the record does not list counts too. A replica
+// of a discarded history is only ever offered to an operator, as Best. Choose is a pure function.
 func Choose(members []string, seen map[string]Copy) Verdict {
 	v := choose(members, seen)
 	if away, _ := v.Waiting(); len(v.Members) > 0 || len(away) > 0 {
@@ -171,7 +175,8 @@ func Choose(members []string, seen map[string]Copy) Verdict {
 	return v
 }
 
-// WaitFor makes v, a result of Choose, wait for nodes that did not answer. Any of them may have a newer replica.
+// WaitFor makes v, a result of Choose, wait for nodes that did not respond. Any of them may have a
+// newer replica.
 func (v *Verdict) WaitFor(nodes []string) {
 	if fault.Off(fault.RestoredHearsCopies) {
 		return
@@ -218,7 +223,8 @@ func choose(members []string, seen map[string]Copy) Verdict {
 	return v
 }
 
-// reverted tells whether the others remember a copy to have been newer than it is.
+// reverted reports whether another replica has recorded a newer data generation for node than its
+// replica c has.
 func reverted(node string, c Copy, seen map[string]Copy) bool {
 	for _, o := range seen {
 		if !o.Discarded() && o.Ages[node] > c.Age {
@@ -228,8 +234,9 @@ func reverted(node string, c Copy, seen map[string]Copy) bool {
 	return false
 }
 
-// better orders in-sync copies: first those that lost nothing with the power, then by how much
-// they know to be everywhere, then the last primary.
+// better compares two in-sync replicas. It prefers the one that cannot have lost writes in a power
+// failure, then the higher commit position (the writes known to be on all replicas), then the last
+// primary.
 func better(c *core.Config, a, b string, seen map[string]Copy) int {
 	x, y := seen[a], seen[b]
 	switch {

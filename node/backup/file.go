@@ -1,5 +1,5 @@
-// Package backup is how a cluster's configuration outlives the loss of every copy of its
-// log: one file (docs/formats/backup.md), and the rules by which a new log begins from it.
+// Package backup lets a cluster's configuration survive the loss of every Raft log. It defines the
+// backup file (docs/formats/backup.md) and the rules for starting a new log from it.
 package backup
 
 import (
@@ -29,13 +29,13 @@ const (
 	Format = 2
 
 	frontLen = 32
-	// maxState bounds the state when it is unpacked.
+	// maxState limits the size of the decompressed state.
 	maxState = 1 << 30
-	// MinPassphrase is the length of the shortest passphrase, in bytes.
+	// MinPassphrase is the minimum length of a passphrase in bytes.
 	MinPassphrase = 8
 )
 
-// The errors of Decode.
+// Decode returns these errors.
 var (
 	ErrNotSaved   = errors.New("it is no saved cluster")
 	ErrNewer      = errors.New("a newer release has written it")
@@ -50,14 +50,14 @@ var ErrTooLarge = errors.New("it is too large to be restored")
 type Head struct {
 	Cluster string    `json:"cluster"`
 	UUID    string    `json:"uuid"`
-	Node    string    `json:"node"` // that wrote it
+	Node    string    `json:"node"` // the node that wrote the file
 	Saved   time.Time `json:"saved"`
 	Release string    `json:"release"`
-	Index   uint64    `json:"index"` // of the log
+	Index   uint64    `json:"index"` // Raft log index
 	Life    uint64    `json:"life"`  // incarnation of the cluster
 }
 
-// Stretch makes a key of a passphrase: Argon2id (RFC 9106).
+// Stretch holds the Argon2id parameters that derive a key from the passphrase (RFC 9106).
 type Stretch struct {
 	Salt    []byte `json:"salt"`
 	Time    uint32 `json:"time"`
@@ -69,12 +69,12 @@ type Stretch struct {
 type Keys struct {
 	Authority    string   `json:"authority"`     // certificate, PEM
 	AuthorityKey string   `json:"authority_key"` // PEM
-	Trusted      string   `json:"trusted"`       // certificates of all authorities that count, PEM
+	Trusted      string   `json:"trusted"`       // certificates of all trusted CAs, PEM
 	Gossip       []byte   `json:"gossip"`
 	Sealing      seal.Key `json:"sealing"`
 }
 
-// newStretch costs an attacker 64 MiB and some 100 ms a guess.
+// newStretch returns parameters that cost an attacker 64 MiB and about 100 ms per guess.
 func newStretch() (Stretch, error) {
 	s := Stretch{Salt: make([]byte, 16), Time: 3, Memory: 64 << 10, Threads: 4}
 	if _, err := rand.Read(s.Salt); err != nil {
@@ -83,8 +83,8 @@ func newStretch() (Stretch, error) {
 	return s, nil
 }
 
-// sane tells whether the values are ones that a release would write: those of a
-// manipulated file could cost all memory.
+// sane reports whether the parameters are in the range that a release would write. Those of a
+// tampered file could exhaust the memory.
 func (s Stretch) sane() bool {
 	return len(s.Salt) >= 16 && s.Time >= 1 && s.Time <= 64 && s.Memory >= 8<<10 && s.Memory <= 1<<20 && s.Threads >= 1
 }
@@ -230,7 +230,7 @@ func Decode(b []byte, passphrase string) (h Head, k Keys, state []byte, err erro
 	switch {
 	case err != nil:
 		return h, k, nil, damaged("its state cannot be unpacked: %v", err)
-	case keysErr != nil: // its text could quote a key
+	case keysErr != nil: // the error text could quote a key
 		return h, k, nil, damaged("its keys cannot be read")
 	}
 	return c.Head, c.Keys, state, nil

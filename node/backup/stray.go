@@ -11,14 +11,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Stray is a copy of a volume of which the log knows nothing.
+// Stray is a replica of a volume that is not in the cluster state.
 type Stray struct {
 	Copy
-	Label storage.Label `json:"label"` // zero: it has none
+	Label storage.Label `json:"label"` // zero if the replica has no label
 }
 
-// Strays finds the copies in dir, the folder of a node's volumes, that are of none of the known
-// volumes. Boot is the kernel's.
+// Strays returns the replicas in dir, the volume directory of a node, that belong to no known
+// volume. The argument boot is the kernel's boot ID.
 func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, error) {
 	files, err := os.ReadDir(dir)
 	if err != nil {
@@ -33,7 +33,7 @@ func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, err
 		var s Stray
 		b, err := os.ReadFile(filepath.Join(dir, id+storage.LabelSuffix))
 		if err == nil && json.Unmarshal(b, &s.Label) != nil {
-			s.Label = storage.Label{} // a crash cut it off
+			s.Label = storage.Label{} // truncated by a crash
 		}
 		if s.Copy, err = look(dir, boot, id, s.Label.Store == ""); err != nil {
 			s.Copy = Copy{Error: err.Error()}
