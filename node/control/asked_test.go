@@ -11,8 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 )
 
-// TestAskedEarlyAndLate: who asks while clusterd starts waits for what this node is, and who asks when it has
-// ended hears that. Both heard "this node belongs to no cluster", with the advice to make one.
+// TestAskedEarlyAndLate checks that a request during startup waits until the node's membership is
+// known, and that a request after shutdown is told about the shutdown. Neither may get "this node
+// belongs to no cluster", with the hint to create one.
 func TestAskedEarlyAndLate(t *testing.T) {
 	d := &Daemon{cfg: config.Config{Name: "n1"}, known: make(chan struct{})}
 	status := func() *httptest.ResponseRecorder {

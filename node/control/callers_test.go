@@ -44,8 +44,8 @@ var rewriteCallers = flag.Bool("rewrite-callers", false,
 
 const callersCluster = "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10"
 
-// callersMember is the node me of a cluster that has one node of each kind, as far as it
-// takes to judge who calls it.
+// callersMember returns the node me of a cluster that has one node of each kind. It is complete
+// enough to authorize callers.
 func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 	t.Helper()
 	clock := env.Real{}
@@ -56,7 +56,7 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 	all, witness := members.Roles{Storage: true, Host: true, Voter: true}, members.Roles{Witness: true, Voter: true}
 	s := members.State{Name: "demo", UUID: callersCluster, Members: map[string]*members.Record{
 		"n1": {Status: members.Member, Incarnation: 1, Roles: all},
-		"n2": {Status: members.Member, Incarnation: 2, Roles: all}, // evicted once, and back
+		"n2": {Status: members.Member, Incarnation: 2, Roles: all}, // evicted once and readmitted
 		"n3": {Status: members.Evicted, Incarnation: 3, Roles: all},
 		"s1": {Status: members.Member, Incarnation: 1, Roles: members.Roles{Storage: true, Voter: true}},
 		"w1": {Status: members.Member, Incarnation: 1, Roles: witness},
@@ -135,12 +135,12 @@ func callersKeys(t *testing.T, ca *pki.CA, role pki.Role, name string) *pki.File
 	return f
 }
 
-// unread fails the test when a refused request's body is read.
+// unread records whether a request's body was read, which must not happen to a refused request.
 type unread struct{ read bool }
 
 func (u *unread) Read([]byte) (int, error) { u.read = true; return 0, io.EOF }
 
-// callersCall says what a caller sends, beside the route.
+// callersCall describes a caller, independently of the route.
 type callersCall struct {
 	name  string
 	files *pki.Files // nil: no certificate
@@ -159,12 +159,12 @@ func (c *callersCall) request(r api.Route, body io.Reader) *http.Request {
 		q.TLS.PeerCertificates = append(q.TLS.PeerCertificates, c.files.Cert.Leaf, c.files.CA)
 	}
 	q.Header.Set(web.Incarnation, fmt.Sprint(c.inc))
-	q.Header.Set(web.Forwarded, "n1") // anybody can say that
+	q.Header.Set(web.Forwarded, "n1") // any client can set this header
 	return q
 }
 
-// TestCallers holds every route and every request of a worker against everybody who may
-// come with it: testdata/callers.txt has the answers.
+// TestCallers tries every route and every worker request with every kind of caller.
+// testdata/callers.txt has the expected results.
 func TestCallers(t *testing.T) {
 	t.Parallel()
 	ca, other := callersCA(t), callersCA(t)
@@ -178,11 +178,11 @@ func TestCallers(t *testing.T) {
 	})
 	callers := []callersCall{
 		{name: "stranger", at: n1},
-		// An administrator of the keys before these.
+		// An administrator whose certificate is from an earlier CA.
 		{name: "other-ca", files: callersKeys(t, other, pki.Admin, "root"), at: n1},
 		{name: "removed", files: node("n9"), inc: 1, at: n1},
 		{name: "former", files: node("n2"), inc: 1, at: n1},
-		{name: "former-holder", files: node("n4"), inc: 9, at: n1}, // of the name
+		{name: "former-holder", files: node("n4"), inc: 9, at: n1}, // of the node name
 		{name: "evicted", files: node("n3"), inc: 3, at: n1},
 		{name: "witness", files: node("w1"), inc: 1, at: n1},
 		{name: "storage", files: node("s1"), inc: 1, at: n1},
@@ -240,7 +240,7 @@ func TestCallers(t *testing.T) {
 		var cells []string
 		for _, c := range callers {
 			ok := c.files != nil && c.files.ID.Role == pki.Node
-			if ok { // as letIn leaves it to the request itself
+			if ok { // letIn leaves the check of each kind to mayAsk
 				who := c.request(api.Route{Method: "POST", Path: pathWorkerRequest}, nil)
 				if _, err := c.at.letIn(who, api.ForItself); err != nil {
 					ok = false
@@ -281,8 +281,8 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// TestRoutesHaveCallers: what is served stands in a table that says for whom it is, and
-// what stands there is served.
+// TestRoutesHaveCallers checks that every handler has a route that names its allowed callers, and
+// that every route has a handler.
 func TestRoutesHaveCallers(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
@@ -306,8 +306,8 @@ func TestRoutesHaveCallers(t *testing.T) {
 	}
 }
 
-// A node is let in again, taken out and so on at its own request alone, whoever it says
-// that passed the request on.
+// A node is readmitted, removed and so on only at its own request, whatever the Forwarded header
+// claims.
 func TestNodesSpeakForThemselves(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
@@ -325,7 +325,7 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 		{name: "a member", files: callersKeys(t, ca, pki.Node, "n2"), inc: 2},
 		{name: "an evicted node", files: callersKeys(t, ca, pki.Node, "n3"), inc: 3},
 		{name: "a removed node", files: callersKeys(t, ca, pki.Node, "n9"), inc: 1},
-		{name: "an administrator", files: callersKeys(t, ca, pki.Admin, "s1")}, // of the same name
+		{name: "an administrator", files: callersKeys(t, ca, pki.Admin, "s1")}, // with the same name
 		{name: "root", local: true},
 	} {
 		for pattern := range rt.Routes {
@@ -339,7 +339,7 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 	}
 }
 
-// A node that has just started refuses nobody for good, and lets nobody change anything.
+// A node that has just started refuses no caller permanently, and allows no changes.
 func TestCallersOfWhoKnowsNobody(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
@@ -359,7 +359,7 @@ func TestCallersOfWhoKnowsNobody(t *testing.T) {
 	}
 }
 
-// A witness may read the configuration, and not the passwords in it.
+// A witness may read the configuration, but not the passwords in it.
 func TestPasswordsAreForAdministrators(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "w1")

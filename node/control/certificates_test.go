@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A node whose certificate has ended gets another one over the same key, if it is a member, and
-// is heard about nothing else with the old one.
+// A member whose certificate has expired gets a new one for the same key. The expired certificate
+// is not accepted for other requests.
 func TestCertifyWhoWasOff(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)

@@ -10,13 +10,14 @@ import (
 	"time"
 )
 
-// Many who ask at once share a proof, and none gets one that began before it asked.
+// Concurrent callers share one check, and no caller gets the result of a check that began before
+// its call.
 func TestProofsAreSharedAndNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p proofs
 		var wg, callers sync.WaitGroup
-		var clock, made atomic.Int64 // an event each
-		var began atomic.Int64       // when the proof that ended last began
+		var clock, made atomic.Int64 // counters; clock ticks once per event
+		var began atomic.Int64       // start time of the most recently finished check
 		prove := func() error {
 			at := clock.Add(1)
 			time.Sleep(time.Millisecond)

@@ -16,9 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// A node that was removed while it was down finds that out when it has caught up, and
-// needs no further change for it. Before that the state may be one from before it
-// joined, and says nothing.
+// A node that was removed while it was down detects that as soon as it has caught up, without a
+// further change. Before that, its state may predate its join and proves nothing.
 func TestFollowWaitsForTheLeader(t *testing.T) {
 	c, err := machines.New(zaptest.NewLogger(t))
 	if err != nil {
@@ -56,8 +55,8 @@ func TestFollowWaitsForTheLeader(t *testing.T) {
 	}
 }
 
-// Who was admitted anew writes that down a moment after the log says it, and nothing in the log
-// need change then: that its storage worker lives is said all the same.
+// A readmitted node saves its new incarnation shortly after the Raft log records it, and no further
+// change may follow. The node must still report its storage worker.
 func TestWhoWasJustAdmittedLooksAgain(t *testing.T) {
 	c, err := machines.New(zaptest.NewLogger(t))
 	if err != nil {

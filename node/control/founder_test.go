@@ -12,8 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/identity"
 )
 
-// A founder holds its first lease before the cluster's format is in force. What is made in
-// between, a token for instance, would be void a moment later: so it is not ready before.
+// The first node of a cluster gets its first lease before the cluster format is activated. Anything
+// created in between, such as a token, would become invalid a moment later, so the node is not
+// ready until then.
 func TestAFounderIsReadyWhenTheClusterIs(t *testing.T) {
 	t.Parallel()
 	cl, err := machines.New(zap.NewNop())

@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// A node that has just started and hears nobody does not say that a volume is gone.
+// A node that has just started and has no quorum must not report that a volume does not exist.
 func TestNotFoundWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	_, err := status.Volume(status.Picture{Storage: &storage.State{}}, "v")

@@ -11,9 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Somebody stops clusterd, puts data_dir back to last week's, and starts it again, on a
-// machine that runs on. The cluster has heard since that the storage worker is dead. What the
-// control of now says of its own worker must count, or others take the volumes of a living one.
+// An operator stops clusterd, restores last week's data_dir and starts clusterd again without a
+// reboot. In the meantime the cluster has recorded the storage worker as dead. The new control
+// process's report must be accepted, or other nodes would take over the volumes of a running
+// worker.
 func TestAControlOverAnOldFolderIsHeard(t *testing.T) {
 	t.Parallel()
 	dir, at := t.TempDir(), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -35,7 +36,7 @@ func TestAControlOverAnOldFolderIsHeard(t *testing.T) {
 
 	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
 	start()
-	m.must(t, storage.WorkerSet{Node: "n2", Incarnation: 1, Control: start(), Seq: 2}) // it was stopped
+	m.must(t, storage.WorkerSet{Node: "n2", Incarnation: 1, Control: start(), Seq: 2}) // the worker was stopped
 	if err := os.WriteFile(path, backup, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +47,7 @@ func TestAControlOverAnOldFolderIsHeard(t *testing.T) {
 		t.Errorf("the living worker counts as dead: %+v", w)
 	}
 
-	// A clock that goes back costs nothing.
+	// The number also increases if the clock goes backward.
 	was := start()
 	at = at.Add(-time.Hour)
 	if n := start(); n <= was {

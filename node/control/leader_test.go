@@ -24,8 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// soleVoter is a member that leads a new log of which it is the only voter. n2, n3 and so
-// on are members, too, and are played by the test.
+// soleVoter returns a member that is the leader and only voter of a new Raft log. The nodes in
+// others are members too, and the test simulates them.
 func soleVoter(t *testing.T, clock env.Clock, others ...string) *member {
 	t.Helper()
 	m := lead(t, t.TempDir(), clock)
@@ -33,8 +33,8 @@ func soleVoter(t *testing.T, clock env.Clock, others ...string) *member {
 	return m
 }
 
-// Who was elected a moment ago has not applied the last entries yet, here an eviction and
-// much else before it. Until it has, it answers nobody from its state.
+// A newly elected leader has not applied the last entries yet, in this test an eviction and many
+// entries before it. It must not respond from its state until it has applied them.
 func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	clock, dir := env.NewManual(env.Boot(time.Hour)), t.TempDir()
 	m := lead(t, dir, clock)
@@ -98,7 +98,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	}
 }
 
-// lead opens the log in dir, of which n1 is the only voter, and returns n1 as soon as it leads.
+// lead opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the leader.
 func lead(t *testing.T, dir string, clock env.Clock) *member {
 	t.Helper()
 	h := hosttest.Lead(t, dir, clock)

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/quorum"
 )
 
-// What a machine's target promised in the fences of its former cluster binds nobody in the
-// next one, whose epochs begin anew: it would never serve there.
+// The fence promises that a node's target made in its former cluster must not carry over to the
+// next cluster. Epochs start over there, so the target would never serve.
 func TestPromisesOfAnotherClusterAreCleared(t *testing.T) {
 	dir := t.TempDir()
 	st, err := quorum.Load(dir)

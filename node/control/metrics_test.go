@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// TestMetricsAreDocumented: docs/manual/monitoring.md lists what the sources name, no less
-// and no more.
+// TestMetricsAreDocumented checks that docs/manual/monitoring.md lists exactly the metrics in the
+// source code.
 func TestMetricsAreDocumented(t *testing.T) {
 	t.Parallel()
 	doc, err := os.ReadFile("../../docs/manual/monitoring.md")
@@ -52,7 +52,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, m := range regexp.MustCompile(`"(blockhouse_[a-z_]+)"`).FindAllStringSubmatch(string(src), -1) {
-				if !strings.HasSuffix(m[1], "_sink") { // the name of a collector, of no metric
+				if !strings.HasSuffix(m[1], "_sink") { // the name of a collector, not of a metric
 					inSource[m[1]] = true
 				}
 			}
@@ -102,7 +102,7 @@ func TestStorageMetrics(t *testing.T) {
 	}
 	s.Sessions[1].Initiator = "\xff"
 	s.Sessions = append(s.Sessions, api.Session{Discovery: true, IO: &io})
-	s.Sessions = slices.Insert(s.Sessions, 1, s.Sessions[0]) // one that is being reinstated
+	s.Sessions = slices.Insert(s.Sessions, 1, s.Sessions[0]) // a session that is being reinstated
 	c := &storageMetrics{log: zap.NewNop(), ask: func(context.Context) (api.NodeStats, bool, error) { return s, true, nil }}
 	fs := gather(t, c)
 	var names []string
@@ -123,7 +123,7 @@ func TestStorageMetrics(t *testing.T) {
 	if v := fs["blockhouse_target_sessions_unlisted"].GetMetric()[0].GetGauge().GetValue(); v != maxSessionSeries+2 {
 		t.Errorf("%v are not listed", v)
 	}
-	// What the page says of cardinality.
+	// Check the cardinality that the manual states.
 	series := func(prefix string, of func(*dto.Metric) bool) (n int) {
 		for name, f := range fs {
 			if !strings.HasPrefix(name, prefix) {

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/workers"
 )
 
-// Every request that a worker may make has one part that answers it.
+// Every kind of worker request is handled by exactly one part.
 func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
@@ -31,8 +31,8 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 	}
 }
 
-// What a noun tells workers reaches those of storage, again when its part of the log has changed,
-// and no others.
+// A feature's state is sent only to storage workers, and is sent again when its state machine has
+// changed.
 func TestWorkersAreToldOfNouns(t *testing.T) {
 	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
 	m.nouns = append(m.nouns, part.Part{Name: "secrets", Machine: fsm.Members,

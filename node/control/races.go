@@ -90,7 +90,8 @@ func (d *Daemon) logConfig(id identity.Identity) raftlog.Config {
 }
 
 // reopen closes the member and opens it again on the Raft log that results from a tiebreak or
-// forced quorum. It does not shut down the workers.
+// forced quorum. The workers keep running, unless settleLog sets the log aside after a forced
+// quorum.
 func (d *Daemon) reopen() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

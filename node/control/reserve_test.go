@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestReserve: it is made where there is room, given back when there is none, and not made
-// again out of what it gave.
+// TestReserve checks that the reserve is created when there is free space, is released when the
+// disk is full, and is not recreated from the space that it released.
 func TestReserve(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

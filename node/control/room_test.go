@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/admin"
 )
 
-// TestLargestFile: the limit that was found is one, and nothing is left of the search.
+// TestLargestFile checks that the detected size is the real limit, and that the probe leaves no
+// file behind.
 func TestLargestFile(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.System) // not every filesystem supports O_TMPFILE
@@ -36,7 +37,7 @@ func TestLargestFile(t *testing.T) {
 	}
 }
 
-// TestDeletedTakeRoom: what lies on the disk of deleted volumes is told, of all their files and of no
+// TestDeletedTakeRoom checks that the space of deleted volumes includes all of their files and no
 // others.
 func TestDeletedTakeRoom(t *testing.T) {
 	t.Parallel()

@@ -106,8 +106,8 @@ func TestRestartLeaseOfEvictedNodeIsHiddenWhenItIsOver(t *testing.T) {
 	}
 }
 
-// The control process that deferred the stop renews the lease until it exits. A report before that would make it ask for
-// admission again. A stop that the cluster will never accept is not repeated.
+// The control process that deferred the stop renews the lease until it exits. An earlier report
+// would make it request admission again. A stop that the cluster will never accept is not retried.
 func TestReportFollowsTheExitOfControl(t *testing.T) {
 	t.Parallel()
 	cfg := config.Config{RunDir: t.TempDir(), DataDir: t.TempDir()}
