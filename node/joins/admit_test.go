@@ -54,8 +54,7 @@ func TestAFlappingNodeIsHeldOutTwiceAsLongEachTime(t *testing.T) {
 	}
 }
 
-// Who was rebooted, or stopped, has not flapped: neither that time nor when the next one is
-// judged.
+// A reboot or a clean stop does not count as flapping, either at that admission or at a later one.
 func TestAPlannedWayOutIsNoFlapping(t *testing.T) {
 	now := time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)
 	at := func(min int) time.Time { return now.Add(time.Duration(min-20) * time.Second) }
@@ -63,7 +62,7 @@ func TestAPlannedWayOutIsNoFlapping(t *testing.T) {
 	stopped := (&kernel.Proof{Checked: []string{"gfs2 mounts", plannedCheck}}).Clean()
 	for _, c := range []struct {
 		name string
-		back []string // the reasons of its admissions so far; it was evicted once more since
+		back []string // reasons for its admissions so far; one more eviction follows
 		want bool
 	}{
 		{"three times for no reason", []string{clean, clean}, true},
@@ -85,8 +84,8 @@ func TestAPlannedWayOutIsNoFlapping(t *testing.T) {
 	}
 }
 
-// Two kernels that speak in one name at the same time are two machines; after a reboot
-// only the new one speaks.
+// Two kernels that send requests under one name concurrently are two machines. After a reboot only
+// the new kernel sends requests.
 func TestADoubleIsNoReboot(t *testing.T) {
 	times := config.Times{TTL: 2 * time.Second, Renew: 200 * time.Millisecond}
 	var a admissions
@@ -114,8 +113,8 @@ func TestADoubleIsNoReboot(t *testing.T) {
 	}
 }
 
-// A request that was long on its way carries a proof of an earlier life: its host was
-// admitted by another one, has logged in again and was evicted again.
+// A delayed request carries a proof for an earlier incarnation. In the meantime the host was
+// admitted by another request, logged in again and was evicted again.
 func TestAProofIsOfOneIncarnation(t *testing.T) {
 	rec := members.Record{Name: "n1", Incarnation: 3, BootID: "b", Status: members.Evicted}
 	for _, c := range []struct {
@@ -138,8 +137,9 @@ func TestAProofIsOfOneIncarnation(t *testing.T) {
 	}
 }
 
-// n2 runs twice, and the one that is the member loses its network: it still reaches the disks.
-// That the copy runs is no fence of it, however long it is silent. An operator's word is.
+// Two machines run as n2, and the member loses its network but still reaches the disks. The running
+// copy does not confirm the member's fence, however long the member is silent. A manual
+// confirmation does.
 func TestACopyProvesNoFence(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
@@ -184,15 +184,15 @@ func TestACopyProvesNoFence(t *testing.T) {
 	}
 }
 
-// That there is a copy outlives the leader that saw both, and the copy's own reboot. When it
-// was switched off before, or runs on, the other machine comes back as any does.
+// The record of a copy survives a change of leader and a reboot of the copy. If the copy was
+// switched off earlier or keeps running, the original machine is readmitted as usual.
 func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
-		next     string        // the kernel that asks when the member is silent
-		off      time.Duration // before that the copy was switched off for so long
-		beside   bool          // the copy asks all the time
+		next     string        // the kernel that requests admission when the member is silent
+		off      time.Duration // how long the copy was switched off before that
+		beside   bool          // the copy keeps requesting admission
 		admitted bool
 	}{
 		{"the copy", "copy", 0, false, false},
@@ -255,7 +255,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 	}
 }
 
-// A machine that was reset asks a moment after its old kernel did.
+// A machine that was reset requests admission shortly after the last request of its old kernel.
 func TestARebootIsNoCopy(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
@@ -269,7 +269,7 @@ func TestARebootIsNoCopy(t *testing.T) {
 		m.adm.spoke("n2", "b", "", clock.Now())
 	}
 	err := ask()
-	m.adm.spoke("n2", "b", "", clock.Now()) // what it had sent is read behind that
+	m.adm.spoke("n2", "b", "", clock.Now()) // the old kernel's last request is read late
 	for range 200 {
 		if err == nil {
 			return
@@ -281,7 +281,8 @@ func TestARebootIsNoCopy(t *testing.T) {
 	t.Fatalf("a machine that was reset is not admitted: %v", err)
 }
 
-// newJoins are those of n1, which leads, and has n2 beside it; and the clock of its machine.
+// newJoins returns the Joins of the leader n1, in a cluster with the second member n2, and n1's
+// clock.
 func newJoins(t *testing.T) (*testJoins, *env.Manual) {
 	t.Helper()
 	clock := env.NewManual(env.Boot(time.Hour))

@@ -10,16 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// A node is refused a lease, looks at itself, finds nothing and asks to be admitted. Its
-// request hangs on the way. Another leader takes it for a member; it mounts a filesystem,
-// and is evicted. Then the request arrives.
+// A node is refused a lease, finds its kernel clean and requests admission. The request is delayed.
+// Another leader treats the node as a member, and the node mounts a filesystem and is evicted. Then
+// the request arrives.
 func TestAProofOlderThanTheEvictionProvesNothing(t *testing.T) {
 	for _, c := range []struct {
-		refusedIn uint64 // 0: by a leader that does not say
+		refusedIn uint64 // 0 if the leader does not report its epoch
 		want      bool
 	}{{0, true}, {6, false}, {7, true}, {9, true}} {
 		m := &Joins{}
-		m.mu.asking = true // another request is under way: its proof is not newer for this
+		m.mu.asking = true // a request is in progress, and this refusal must not redate it
 		m.mu.refusedIn = c.refusedIn
 		m.Denied(lease.Denial{Code: lease.Admit, Epoch: 20})
 

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// What keeps a node from being removed is told with the command that ends it.
+// The error that prevents the removal of a node names the command that resolves the problem.
 func TestRemovalBar(t *testing.T) {
 	t.Parallel()
 	v := storage.Volume{Name: "db", Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1"}, Others: []replica.Other{{Node: "n3"}}}}
@@ -22,7 +22,7 @@ func TestRemovalBar(t *testing.T) {
 	}{
 		{"n1", members.Member, "clusteradm leave, on n1"},
 		{"n3", members.Fenced, "clusteradm volume replica remove db n3"},
-		{"n3", members.Evicted, ""}, // the record names its fence
+		{"n3", members.Evicted, ""}, // the state machine reports the open fence
 		{"n4", members.Fenced, ""},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{c.node: {Name: c.node, Status: c.status}}}
@@ -33,12 +33,12 @@ func TestRemovalBar(t *testing.T) {
 	}
 }
 
-// Who cannot leave yet is led to where its data is safe, never to deleting it.
+// The hint for a node that cannot leave yet leads to making its data safe, never to deleting it.
 func TestLeaveBar(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, next string
-		nodes      []string // with n1, which leaves
+		nodes      []string // in addition to n1, which leaves
 		isr, stale []string
 	}{
 		{"the only node", "clusteradm token create, and join a node that can take them", nil, []string{"n1"}, nil},

@@ -13,15 +13,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// renews has n2 renew its lease from a control process.
+// renews records a lease renewal from the given control process of n2.
 func renews(m *testJoins, incarnation, control uint64) {
 	var said link.Said
 	said.Say(Process, control)
 	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: incarnation, BootID: "b", Said: said}, 1, nil)
 }
 
-// A node that says that it stops is evicted only if the process that says so is the one that renews: the word of one
-// that has ended may arrive when the next one runs.
+// A stop request evicts a node only if it comes from the process that renews the lease. The request
+// of a process that has exited may arrive while its successor runs.
 func TestALateStopEvictsNobody(t *testing.T) {
 	t.Parallel()
 	m, _ := newJoins(t)
@@ -36,7 +36,7 @@ func TestALateStopEvictsNobody(t *testing.T) {
 	if r, _ := m.Record("n2"); !r.Active() {
 		t.Fatal("evicted by a late word")
 	}
-	for range 2 { // an answer may be lost
+	for range 2 { // a response may be lost
 		q.Control = 8
 		in, err := m.evictStopped(t.Context(), q)
 		if r, _ := m.Record("n2"); err != nil || r.Status != members.Evicted || in.Epoch != r.EvictEpoch || in.Epoch == 0 {
@@ -45,7 +45,8 @@ func TestALateStopEvictsNobody(t *testing.T) {
 	}
 }
 
-// Only a full proof closes the fence of a node that was stopped, and only that of the eviction after which it was made.
+// Only a complete proof completes the fence of a stopped node, and only for the eviction after
+// which it was made.
 func TestWhatProvesAStop(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
@@ -88,7 +89,8 @@ func TestWhatProvesAStop(t *testing.T) {
 		t.Errorf("the history ends with %+v", last)
 	}
 
-	// It is back, and lost again: what it said of its former life closes nothing.
+	// The node returns and is lost again. The proof for its earlier incarnation must not complete
+	// the new fence.
 	back := admission{Node: "n2", BootID: "b", Format: 1, Incarnation: 1, Proof: clean}
 	if _, err := m.admitNode(t.Context(), back); err != nil {
 		t.Fatal(err)
@@ -104,8 +106,9 @@ func TestWhatProvesAStop(t *testing.T) {
 	}
 }
 
-// Targets may have cut off a node before its proof arrives, or the answer to that was lost on the way. Its storage worker
-// is dead all the same: else a volume on shared disks would stay with it until somebody says that it was reset.
+// Target-level fencing may complete before a node's proof arrives, or the response to the proof may
+// be lost. The storage worker must still be recorded as dead. Otherwise a volume on shared disks
+// would stay with that node until an operator confirmed a reset.
 func TestAStopFreesVolumesWhoeverClosedTheFence(t *testing.T) {
 	t.Parallel()
 	m, _ := newJoins(t)

@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/kernel"
 )
 
-// Who is fenced, runs and holds something is named with that. People were told to start it.
+// Status names what a fenced but running node still holds, instead of advising the operator to
+// start the node.
 func TestStatusSaysWhatKeepsANodeOut(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
