@@ -25,7 +25,7 @@ func TestWhoNeedsTheAuthoritysKey(t *testing.T) {
 		state *members.State
 		of    string
 		keeps bool
-		bar   bool // it may not leave
+		bar   bool // the node may not leave
 	}{
 		{"a node among equals", state(full, full), "a", true, false},
 		{"a witness beside one that signs", state(full, witness), "b", false, false},
