@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// At any moment of a change the nodes are in the present phase or in the one before it: these
-// understand each other. With one phase less between them they would not.
+// During a rotation every node is in the current phase or the previous one, and such nodes can
+// communicate. Nodes that are two phases apart cannot, so no phase can be omitted.
 func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
 	t.Parallel()
 	old := newCA(t)
@@ -28,7 +28,7 @@ func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// node is one that has done its part in the phases up to upTo.
+	// node returns the files of a node that has completed the phases up to upTo.
 	node := func(name string, upTo Phase) *pki.Files {
 		t.Helper()
 		by, trusted := old, []*x509.Certificate{old.Cert}
@@ -71,7 +71,8 @@ func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
 		}
 	}
 
-	// What is on disk can be read at each step, by who opens the folder for each connection.
+	// The files are consistent at each step, for readers that load the directory for each
+	// connection.
 	dir := folder(t, old)
 	for _, p := range []Phase{Spread, Use} {
 		c.Phase = p
@@ -95,7 +96,7 @@ func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
 	}
 }
 
-// Only the keys that the log names are taken, and the log does not tell them.
+// Only the keys that the Raft log identifies are accepted, and the log does not reveal them.
 func TestCheckOfKeys(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)
@@ -151,7 +152,8 @@ func TestCheckOfKeys(t *testing.T) {
 	}
 }
 
-// A change waits for every member; who was left out and has joined again is another one.
+// A rotation waits for every member. A node that was excluded and has rejoined counts as a new
+// node.
 func TestTakesPart(t *testing.T) {
 	t.Parallel()
 	c := Change{Without: map[string]int{"n3": 3}}
@@ -171,7 +173,8 @@ func TestTakesPart(t *testing.T) {
 	}
 }
 
-// The authority's key is replaced before its certificate comes first, or after: both can be read.
+// The CA key may be replaced before or after its certificate moves to the front. The CA can be
+// loaded in both cases.
 func TestTakeAuthority(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Nothing of a cluster's keys is left in what was set aside of it, also by an older release, and
-// everything else is.
+// No key remains in the state that was set aside from a cluster, even by an older release.
+// Everything else is kept.
 func TestNothingIsLeftOfTheKeys(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -36,7 +36,7 @@ func TestNothingIsLeftOfTheKeys(t *testing.T) {
 			}
 		}
 	}
-	// What this node has now is none of their business.
+	// The keys of the node's current cluster must not be touched.
 	own := filepath.Join(data, "pki", "ca.key")
 	if err := os.MkdirAll(filepath.Dir(own), 0o700); err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestNothingIsLeftOfTheKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for range 2 { // a machine may lose its power in between
+	for range 2 { // a power failure may cause a repeat
 		if err := DestroyLeft(data); err != nil {
 			t.Fatal(err)
 		}

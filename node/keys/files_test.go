@@ -14,7 +14,7 @@ const cluster = "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10"
 
 var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// folder is that of a node's certificates.
+// folder returns a new PKI directory of a node.
 func folder(t *testing.T, ca *pki.CA) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -55,7 +55,7 @@ func TestInstall(t *testing.T) {
 		return b
 	}
 
-	// Who signed it lives in the past: it would replace one that is over by another.
+	// The signer's clock is behind, so one expired certificate would replace another.
 	if _, err := Install(dir, again(t0), []*x509.Certificate{ca.Cert}, late); err == nil {
 		t.Error("took a certificate that has ended")
 	}
@@ -75,7 +75,7 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// Another node's word brings no authority that is not trusted already.
+// Another node cannot introduce a CA that is not already trusted.
 func TestKnown(t *testing.T) {
 	t.Parallel()
 	ca, other := newCA(t), newCA(t)
