@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/keys"
 )
 
-// During a change a node opens what is sealed with either key and hears gossip under either; it
-// sends under the new one only once all have it.
+// During a rotation a node decrypts secrets and gossip with either key. It sends with the new key
+// only once all nodes have it.
 func TestBothKeysDuringAChange(t *testing.T) {
 	t.Parallel()
 	key := func(b byte) seal.Key { return bytes.Repeat([]byte{b}, seal.KeySize) }
@@ -42,8 +42,8 @@ func TestBothKeysDuringAChange(t *testing.T) {
 	}
 }
 
-// A hint holds until the log has another address than it had when the hint came: also one
-// that the node moves back to later.
+// A hint is valid until the recorded address differs from the one at the time of the hint. The hint
+// does not come back if the node later returns to its old address.
 func TestAHintEndsWithTheNextRecord(t *testing.T) {
 	at := func(h string) host.Peer { return host.Peer{Name: "n2", API: h + ":7420", Raft: h + ":7421"} }
 	own := members.Record{Name: "n1", Addresses: members.Addresses{API: "10.0.0.1:7420"}}
@@ -60,7 +60,7 @@ func TestAHintEndsWithTheNextRecord(t *testing.T) {
 	}
 }
 
-// Leases are renewed with what stands in the file, so nobody waits while it is written.
+// Lease renewals read the identity, so readers must not wait while it is being written.
 func TestReadersDoNotWaitForTheDisk(t *testing.T) {
 	t.Parallel()
 	k := Keep(Identity{Node: "n1", Incarnation: 1}, t.TempDir())
