@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Where the file names no address the one stays that the others know. A bridge or a
-// floating address that comes first is none to move to.
+// If the configuration sets no address, the node keeps the one that the others know. It does not
+// move to a bridge or floating address that is listed first.
 func TestTheKnownAddressStays(t *testing.T) {
 	has := func(as ...string) (out []net.Addr) {
 		for _, a := range as {
@@ -60,8 +60,8 @@ func TestWhereANodeMovedTo(t *testing.T) {
 	}
 }
 
-// However the addresses were dealt out anew, each node gets its own into Raft's
-// configuration, where none may stand twice.
+// However the addresses are reassigned, each node's address reaches the Raft configuration, which
+// does not allow duplicates.
 func TestNodesSwapAddresses(t *testing.T) {
 	addrs := []string{"a:1", "b:1", "c:1", "d:1", "e:1"}
 	for seed := range 200 {
@@ -100,8 +100,9 @@ func TestNodesSwapAddresses(t *testing.T) {
 	}
 }
 
-// TestAHintEndsWithWhatTheNodeSays was elsewhere while nobody led, and is back before the log heard of it: the log never says
-// anything new, and a leader that goes on looking for n2 elsewhere keeps its log from it.
+// TestAHintEndsWithWhatTheNodeSays covers a node n2 that moved while there was no leader, and moved
+// back before the Raft log recorded it. The recorded address never changes, and a leader that kept
+// using the hint could not replicate to n2.
 func TestAHintEndsWithWhatTheNodeSays(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
@@ -117,7 +118,7 @@ func TestAHintEndsWithWhatTheNodeSays(t *testing.T) {
 		t.Fatalf("the hint is not used: %s", at)
 	}
 
-	m.Keep(t.Context()) // n2 has said nothing
+	m.Keep(t.Context()) // n2 has not reported an address yet
 	if at := m.Locate("n2"); at != "elsewhere:1" {
 		t.Errorf("n2 has not said where it is, and is looked for at %s", at)
 	}
