@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/host/hosttest"
 )
 
-// TestLockPorts hosts look at the ports for locks of those with whom they share a lockspace,
-// and at nobody else's.
+// TestLockPorts checks that hosts probe the lock ports only of hosts with which they share a
+// lockspace.
 func TestLockPorts(t *testing.T) {
 	t.Parallel()
 	h := hosttest.Lead(t, t.TempDir(), env.Real{})
@@ -43,7 +43,7 @@ func TestLockPorts(t *testing.T) {
 			t.Errorf("alone in its lockspace, n1 looks at %s", ports("n1"))
 		}
 	}
-	for _, n := range []string{"n4", "n5"} { // of clusterd's own lock manager: the kernels have no part in it
+	for _, n := range []string{"n4", "n5"} { // a lockspace of clusterd's own lock manager, not the kernel's
 		m := lockspace.Member{Node: n, Incarnation: 1, Space: lockspace.Own("jobs")}
 		hosttest.Must(t, h.Raft, lockspace.Join{Member: m})
 		if n == "n5" {

@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// An address that follows the volumes is not looked for at the node that it was given to: no
-// firewall is in its way when another node has it, or none.
+// An address that follows the volumes is not probed at the node to which it was assigned. If
+// another node has it, or none does, that is not a firewall problem.
 func TestPortsOfAddressesThatMove(t *testing.T) {
 	t.Parallel()
 	r := &members.Record{Name: "n1", Roles: members.Roles{Storage: true},

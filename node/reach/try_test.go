@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// TestPortsAreTried a port that somebody listens at is reached, any other one is named
-// after the second try.
+// TestPortsAreTried checks that a probe succeeds on a listening port and reports the reason for a
+// closed one.
 func TestPortsAreTried(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
