@@ -21,8 +21,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// port is a guarded server. /echo answers with its body, /slow when slow is closed; what
-// asks for /welcome is no stranger from then on.
+// port is a guarded server. /echo responds with the request body, /slow responds when slow is
+// closed, and /welcome marks the client as authenticated.
 type port struct {
 	*Guard
 	connect func() (net.Conn, error)
@@ -121,7 +121,7 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 	return p
 }
 
-// dial connects, as a stranger or with a certificate, and sends text.
+// dial connects with or without a certificate and sends text.
 func (p *port) dial(t *testing.T, known bool, text string) *tls.Conn {
 	cfg := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // who the server is is not the question
 	if known {
@@ -139,7 +139,8 @@ func (p *port) dial(t *testing.T, known bool, text string) *tls.Conn {
 	return c
 }
 
-// answer is what comes on c: a status, or "closed". "" is nothing, for some time.
+// answer returns the status code of the response on c, "closed" if c was closed, or "" after a
+// timeout.
 func answer(t *testing.T, c net.Conn, patience time.Duration) string {
 	if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 		t.Fatal(err)
@@ -178,7 +179,7 @@ func TestHalfRequestsEnd(t *testing.T) {
 				t.Errorf("%q: %q", text, a)
 			}
 		}
-		patient := p.dial(t, false, slow) // its request is there: it may wait
+		patient := p.dial(t, false, slow) // its request is complete, so it may wait
 		raw, err := p.connect()
 		if err != nil {
 			t.Fatal(err)
@@ -188,7 +189,7 @@ func TestHalfRequestsEnd(t *testing.T) {
 			t.Errorf("%q", a)
 		}
 
-		// Who has a certificate takes the time that it needs, and keeps the connection.
+		// A client with a certificate has no time limit and keeps its connection.
 		if _, err := io.WriteString(member, strings.Repeat("x", 96)); err != nil {
 			t.Error(err)
 		}
@@ -226,12 +227,12 @@ func TestStrangersAskOnceAndBriefly(t *testing.T) {
 	}
 }
 
-// A crowd at the port turns away neither members nor who has proved a token.
+// A flood of connections displaces neither members nor clients that have presented a valid token.
 func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
 	t.Parallel()
 	p := serve(t, long)
 	keep := []net.Conn{p.dial(t, true, slow), p.dial(t, false, "GET /welcome HTTP/1.1\r\nHost: x\r\n\r\n")}
-	for p.arriving.Len()+p.asking.Len() > 0 { // until the second one is welcome
+	for p.arriving.Len()+p.asking.Len() > 0 { // until the second one has been welcomed
 		time.Sleep(time.Millisecond)
 	}
 	first := p.dial(t, false, half)
