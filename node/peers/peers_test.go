@@ -18,7 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/peers"
 )
 
-// Workers speak to who has a name, and not to who had it before: whoever of the two calls.
+// Workers accept the current holder of a node name and reject a former holder, whichever side
+// connects.
 func TestFormerHolders(t *testing.T) {
 	t.Parallel()
 	ca, err := pki.NewCA("3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", time.Now())
@@ -49,7 +50,7 @@ func TestFormerHolders(t *testing.T) {
 	n1, _ := node("n1")
 	before, _ := node("n2")
 	now, key := node("n2")
-	older, _ := node("n3") // of a record without a key
+	older, _ := node("n3") // its record has no key
 	state.Members["n2"], state.Members["n3"] = &members.Record{Name: "n2", Key: key}, &members.Record{Name: "n3"}
 
 	for _, tc := range []struct {
@@ -75,7 +76,7 @@ func TestFormerHolders(t *testing.T) {
 	}
 }
 
-// Several protocols share a port, and each connection comes to who hears its own.
+// Several protocols share a port, and each connection reaches the listener of its protocol.
 func TestOnePortForSeveralProtocols(t *testing.T) {
 	t.Parallel()
 	ca, err := pki.NewCA("3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", time.Now())
@@ -127,7 +128,7 @@ func TestOnePortForSeveralProtocols(t *testing.T) {
 			t.Errorf("%s was called by %q: %v", alpn, name, err)
 		}
 	}
-	// Who only looks whether the port is open does so all the time: the log has none of it.
+	// Port probes are frequent and must not be logged.
 	look, err := net.Dial("tcp", ln.Addr().String())
 	if err == nil {
 		err = look.Close()
@@ -146,7 +147,7 @@ func TestOnePortForSeveralProtocols(t *testing.T) {
 	}
 }
 
-// shake gives why one of the two ends refuses the other.
+// shake performs a handshake and returns the reason why either side refuses the other.
 func shake(t *testing.T, server, client *tls.Config) error {
 	t.Helper()
 	a, b := net.Pipe()
