@@ -33,9 +33,9 @@ func TestChoose(t *testing.T) {
 	}{
 		"all were in sync": {map[string]Copy{"n1": copyOf(5, "n2", all...), "n2": copyOf(5, "n2", all...),
 			"n3": copyOf(5, "n2", all...)}, "n2", "", "n2"},
-		// The others may have gone on without it.
+		// The other replicas may have continued without it.
 		"one is there": {map[string]Copy{"n1": copyOf(5, "n1", all...)}, "", "n2,n3", "n1"},
-		// What is on disk says more than the record that was saved.
+		// The metadata on disk is newer than the saved record.
 		"n1 fell behind since": {map[string]Copy{"n1": copyOf(5, "n1", all...), "n2": copyOf(6, "n2", "n2")}, "n2", "", "n2"},
 		"who fell behind knows who did not": {map[string]Copy{"n1": copyOf(6, "n2", "n2", "n3")}, "",
 			"n2,n3", ""},
@@ -72,7 +72,7 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// TestMutation: without the rule the copy that is there first is served, however old it is.
+// TestMutation checks that, without the rule, the first replica seen is served however old it is.
 func TestMutation(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {

@@ -54,7 +54,7 @@ func TestSavedClusterReadsBack(t *testing.T) {
 	}
 }
 
-// again writes the checksum of a file that was changed.
+// again recomputes the checksum of a modified file.
 func again(b []byte) []byte {
 	n := len(b) - sha256.Size
 	sum := sha256.Sum256(b[:n])
@@ -92,7 +92,7 @@ func TestSavedClusterIsRefused(t *testing.T) {
 		"a newer format":       {front(func(c []byte) { c[11] = Format + 1 }), phrase, ErrNewer},
 		"lengths past its end": {front(func(c []byte) { c[16] = 0xff }), phrase, ErrDamaged},
 		"a wrong passphrase":   {b, phrase + "r", ErrPassphrase},
-		// Whoever can write to the file does not know the passphrase: no ACL of his gets in.
+		// An attacker who can write to the file but lacks the passphrase cannot insert an ACL.
 		"a state that somebody changed": {again(flip(len(b) / 2)), phrase, ErrPassphrase},
 	} {
 		if _, _, _, err := Decode(c.file, c.phrase); !errors.Is(err, c.want) {

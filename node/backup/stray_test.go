@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 )
 
-// TestStrays: a copy says what it is of, as far as its files are whole; those of known volumes are
-// none of it.
+// TestStrays checks that a stray replica identifies its volume as far as its files are intact, and
+// that the replicas of known volumes are not listed.
 func TestStrays(t *testing.T) {
 	t.Parallel()
 	const (
