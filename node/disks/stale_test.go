@@ -4,6 +4,9 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
 // A host that still has a shared disk open does not get it back after other hosts could write.
@@ -42,4 +45,34 @@ func TestOnlyHostOfASharedDiskContinues(t *testing.T) {
 		l.attach(web2, q)
 		l.attach(web1, open)
 	})
+}
+
+// A revocation ends a host's access like a detach does. Only the last host
+// of a shared disk continues afterwards, whichever host attached it last.
+func TestRevokedHostOfASharedDisk(t *testing.T) {
+	t.Parallel()
+	l, q := newLab(t), api.DiskAttach{Volume: "db", Shared: true}
+	lastOut := api.DiskAttach{Volume: "db", Shared: true, InUse: true, Grant: l.attach(web1, q).Grant}
+	firstOut := api.DiskAttach{Volume: "db", Shared: true, InUse: true, Grant: l.attach(web2, q).Grant}
+	for _, host := range []string{"web2", "web1"} {
+		l.must(storage.HostChange{Name: host, Key: keyOf(host), Revoke: true})
+		l.must(storage.HostSet{Name: host, Key: keyOf("new " + host)})
+	}
+	l.refused(hostCaller("web2", "new web2", ""), firstOut, api.CodeRefused, api.ReasonStaleGrant)
+	l.attach(hostCaller("web1", "new web1", ""), lastOut)
+}
+
+// A node that was removed before the other host of a shared disk is stale when it joins again.
+func TestRemovedNodeOfASharedDisk(t *testing.T) {
+	t.Parallel()
+	l, q, n2 := newLab(t), api.DiskAttach{Volume: "db", Shared: true}, root
+	n2.Principal.Name = "n2"
+	l.attach(root, q)
+	open := api.DiskAttach{Volume: "db", Shared: true, InUse: true, Grant: l.attach(n2, q).Grant}
+	l.cluster.Read(func(v machines.View) {
+		for _, node := range []string{"n2", "n1"} {
+			v.Storage.NodeChanged(v.Index, fsm.NodeEvent{What: fsm.NodeRemoved, Node: node})
+		}
+	})
+	l.refused(n2, open, api.CodeRefused, api.ReasonStaleGrant)
 }

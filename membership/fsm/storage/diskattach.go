@@ -172,9 +172,14 @@ func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffec
 // checkNewHost checks the request of a host, or of a process, that does not have the disk yet.
 func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 	if c.By.HasToken() && d.Host(c.Host) == nil && m.protected(v) {
+		next := "run clusteradm disk attach " + v.Name + " --shared --print " + c.Host +
+			" on a node, if the volume is meant to be shared"
+		if c.Process != "" { // an operator can give the disk only to the host's kernel
+			next = "run clusteradm disk serve iscsi://NODE/IQN/LUN --nbd SOCKET if the volume is a LUN whose " +
+				"access list admits this host, or serve it with --shared on a node"
+		}
 		return refuseAttach(v, fsm.ReasonAttached,
-			"a service or another target uses the volume, so a token cannot attach it",
-			"run clusteradm disk attach "+v.Name+" --shared --print "+c.Host+" on a node, if the volume is meant to be shared")
+			"a service or another target uses the volume, so a token cannot attach it", next)
 	}
 	shared := c.Shared || c.GFS2 || d.GFS2
 	others := slices.DeleteFunc(slices.Clone(d.Hosts), func(h DiskHost) bool { return h.Name == c.Host || m.isOut(&h) })
@@ -360,7 +365,7 @@ func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 		Process: c.Process, ReadOnly: c.ReadOnly, Approved: c.By.Kind == ByOperator}
 	for _, old := range slices.Clone(d.Hosts) {
 		if old.Name == c.Host || m.isOut(&old) {
-			m.diskTake(d, old.Name)
+			m.dropDiskHost(d, old.Name)
 		}
 	}
 	if len(d.Hosts) == 0 {

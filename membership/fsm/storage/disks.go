@@ -173,8 +173,20 @@ func (m *Machine) ofDisk(d *Disk, account string) bool {
 	return slices.ContainsFunc(d.Hosts, func(h DiskHost) bool { return h.Account == account })
 }
 
-// diskTake takes a host out of d, and with the last one all that was made for it.
+// diskTake ends a host's access to d. It records who may continue with cached data of a shared disk
+// (SAFETY §4.8): only the last host to leave has missed no write.
 func (m *Machine) diskTake(d *Disk, host string) {
+	if h := d.Host(host); h != nil && d.Shared {
+		if d.Last = ""; len(d.Hosts) == 1 {
+			d.Last, d.Grant = host, d.GrantOf(h)
+		}
+	}
+	m.dropDiskHost(d, host)
+}
+
+// dropDiskHost removes a host from d, and with the last host everything that was created for the
+// disk. Commands of cluster format 2 use it instead of diskTake, because their rules are frozen.
+func (m *Machine) dropDiskHost(d *Disk, host string) {
 	i := slices.IndexFunc(d.Hosts, func(h DiskHost) bool { return h.Name == host })
 	if i < 0 {
 		return
@@ -223,12 +235,11 @@ func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
 	}
 	v := m.s.renewVolume(m.s.Volumes[c.Volume])
 	d := v.Disk.clone()
-	if c.By.version() > 1 && d.Shared { // only the last host to leave has missed no write
-		if d.Last = ""; len(d.Hosts) == 1 {
-			d.Last, d.Grant = c.Host, d.GrantOf(&d.Hosts[0])
-		}
+	if c.By.version() > 1 {
+		m.diskTake(d, c.Host)
+	} else {
+		m.dropDiskHost(d, c.Host)
 	}
-	m.diskTake(d, c.Host)
 	v.Disk, v.Changed = d, index
 	return v.Clone(), nil
 }
@@ -253,7 +264,11 @@ func (m *Machine) takeDisksIf(index uint64, node string, which func(*Disk, *Disk
 		}
 		rec := m.s.renewVolume(m.s.Volumes[v.Config.UUID])
 		d := v.Disk.clone()
-		m.diskTake(d, node)
+		if d.Host(node).Grant != 0 { // only records since FormatWithTenants have a grant
+			m.diskTake(d, node)
+		} else {
+			m.dropDiskHost(d, node)
+		}
 		rec.Disk, rec.Changed = d, index
 	}
 }
