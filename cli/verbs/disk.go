@@ -150,12 +150,22 @@ holds anything.`
 
 // printScript gives a volume to a host on which nothing of ours runs, and prints what to run there.
 func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.Wish) error {
+	document := a.format == "json" || a.format == "yaml"
+	if !document {
+		// Release 0.2.0 has neither this route nor tenants. The next request reports any other error.
+		self, err := get[api.Self](ctx, a, api.PathSelf)
+		if err == nil && self.Principal.Kind == api.KindTenant {
+			return api.Errorf(api.CodeDenied, "ask an operator for the script, or add -o json to attach the volume without one",
+				"print a script for %s: a tenant does not receive the CHAP secret that the script needs", host).
+				WithReason(api.ReasonRole)
+		}
+	}
 	g, err := post[api.DiskGrant](ctx, a, api.PathDisks,
 		api.DiskAttach{Volume: volume, Host: host, Shared: w.Shared, ReadOnly: w.ReadOnly})
 	if err != nil {
 		return err
 	}
-	if a.format == "json" || a.format == "yaml" {
+	if document {
 		return a.writeDoc(a.Out, g)
 	}
 	fmt.Fprint(a.Out, hostdisk.Script(&g))

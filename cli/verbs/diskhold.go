@@ -220,10 +220,17 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 		return err
 	}
 	text := fmt.Sprintf("this host still has %s, because it could not give it back: %v", h.ask.Volume, back)
+	next := "clusteradm disk detach " + h.ask.Volume
+	if api.AsError(back).Reason == api.ReasonRevoked {
+		text = fmt.Sprintf("cannot detach %s, because this token is no longer valid; a revocation has already "+
+			"detached the disk, but a replacement of the token has not", h.ask.Volume)
+		next = "after a replacement, repeat this command with the new token, or run " + next + " --host " +
+			h.grant.Host + " on a node"
+	}
 	if err != nil {
 		text = err.Error() + "; " + text
 	}
-	return api.Errorf(api.AsError(back).Code, "clusteradm disk detach "+h.ask.Volume, "%s", text)
+	return api.Errorf(api.AsError(back).Code, next, "%s", text)
 }
 
 // detachServed gives a volume back that a process of this host has.

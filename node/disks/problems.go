@@ -47,8 +47,8 @@ func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
 			advice.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
 			advice.Command = "clusteradm disk detach " + x.Volume + " --host " + x.Host
 		case x.Served:
-			advice.Action = "restart disk serve on " + x.Host + " with the new token"
-			advice.Command = "clusteradm disk serve " + x.Volume + " --token FILE"
+			advice.Action = "restart disk serve on " + x.Host + " with the new token and its previous options"
+			advice.Command = "clusteradm disk serve " + x.Volume + " --token FILE --nbd SOCKET"
 		}
 		out = append(out, advice)
 	}
