@@ -257,12 +257,16 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	if err := h.mayChange(ctx, &w, &before, &was); err != nil {
 		return Disk{}, err
 	}
+	first, undo := was.Grant == 0 && before.Volume == "", c
+	if first {
+		undo = clusterForUndo(ctx, c, &w)
+	}
 	d, g, err := h.attach(ctx, c, &w, &was)
-	if err != nil && was.Grant == 0 && before.Volume == "" && g.Volume != "" {
-		h.log("gives %s back", w.Volume)
+	if err != nil && first && g.Volume != "" {
+		h.log("undoing the attachment of %s", w.Volume)
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 		defer cancel()
-		if back := h.detach(end, c, w.Volume, false); back != nil {
+		if back := h.detach(end, undo, w.Volume, false); back != nil {
 			e := api.AsError(err)
 			err = api.Errorf(e.Code, "clusteradm disk detach "+w.Volume,
 				"%s; this host still has the volume, because it could not give it back: %v",
@@ -271,6 +275,26 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	}
 	return d, err
 }
+
+// clusterForUndo returns the cluster through which a failed first attach is undone. If an operator
+// has already attached the volume for this host with disk attach --print, the host keeps the volume,
+// because its token may be unable to attach it again. A service always gives its volume back.
+func clusterForUndo(ctx context.Context, c Cluster, w *Wish) Cluster {
+	if !w.Boot {
+		return c
+	}
+	ask, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	if _, err := c.Attach(ask, api.DiskAttach{Volume: w.Volume, Held: true}); err != nil {
+		return c
+	}
+	return keepsVolume{c}
+}
+
+// keepsVolume is a Cluster whose Detach leaves the volume attached.
+type keepsVolume struct{ Cluster }
+
+func (keepsVolume) Detach(context.Context, string) error { return nil }
 
 // applyReadOnly adds the mount option of a read-only disk, and refuses what would write to the disk.
 func (w *Wish) applyReadOnly() error {
