@@ -79,7 +79,8 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	c.who = principalOf(r)
 	switch {
 	case c.who.Tenant != "" && c.Node != "":
-		return requireAdmin(c.who, "choose the nodes of a volume")
+		return api.Errorf(api.CodeDenied, "leave out --node",
+			"%v may not choose the nodes of a volume: that needs the role operator", c.who).WithReason(api.ReasonRole)
 	case c.who.Tenant == "" && c.Tenant != "":
 		if err := requireAdmin(c.who, "create a volume for a tenant"); err != nil {
 			return err
@@ -169,7 +170,8 @@ func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
 	return v, nil
 }
 
-// differences describes how v differs from the request. Additional labels are not a difference.
+// differences describes how v differs from the request. Additional labels are not a difference,
+// and neither are the nodes, because replicas move.
 func (c *creation) differences(v *storage.Volume) (out []string) {
 	compare := func(what string, has, wanted any) {
 		if has != wanted {
@@ -181,14 +183,8 @@ func (c *creation) differences(v *storage.Volume) (out []string) {
 	compare("integrity", v.Integrity, c.Integrity)
 	compare("the backing store", v.Store, c.Store)
 	compare("the tenant", v.Owner, c.Tenant)
-	nodes := v.Config.Members()
-	if has := len(nodes) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
+	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
 		compare("the number of replicas", has, c.Replicas)
-	}
-	for _, node := range c.nodes {
-		if !slices.Contains(nodes, node) && !v.Reaches() {
-			out = append(out, node+" has no replica")
-		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.labels)) {
 		if value, set := v.Labels[key]; set {
@@ -257,9 +253,25 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 		}
 		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Starting }) ||
 			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
-			return nodes, absent, err
+			return nodes, absent, c.explainNoNodes(err)
 		}
 	}
+}
+
+// explainNoNodes gives an error about too few nodes the advice that the caller can follow. It returns
+// any other error unchanged.
+func (c *creation) explainNoNodes(err error) error {
+	if err == nil || api.AsError(err).Reason != api.ReasonNoNodes {
+		return err
+	}
+	refusal := *api.AsError(err)
+	if c.who.Tenant != "" {
+		refusal.Next = "clusteradm capacity, which counts the nodes that are online"
+	}
+	if c.Replicas > 1 && c.MinReplicas == 0 && c.Store == "" {
+		refusal.Next += "; while a node is down, add --min-replicas"
+	}
+	return &refusal
 }
 
 // lostStorageNodes returns the storage nodes that were evicted or fenced, and may return.

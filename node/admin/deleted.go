@@ -24,10 +24,14 @@ func (m *Admin) deletedRoutes(mux *web.Router) {
 }
 
 // backUntil ends the answer to a deletion: how to take the volume back, if that is possible.
-func (m *Admin) backUntil(id string) (text string) {
+func (m *Admin) backUntil(who api.Principal, id string) (text string) {
 	m.Cluster().Read(func(v machines.View) {
 		if d := v.Storage.Shared().Deleted[id]; d != nil {
-			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " it can be taken back: clusteradm volume undelete " + d.Name
+			how := "it can be taken back"
+			if who.Tenant != "" {
+				how = "an operator can undelete it"
+			}
+			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": clusteradm volume undelete " + d.Name
 		}
 	})
 	return text

@@ -219,7 +219,7 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(id) })
 		if !there {
 			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
-				Message: "volume " + v.Name + " is removed" + m.backUntil(id)}, nil
+				Message: "volume " + v.Name + " is removed" + m.backUntil(who, id)}, nil
 		}
 		select {
 		case <-next:

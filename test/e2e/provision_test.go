@@ -94,7 +94,10 @@ func TestCreateWithNodeDown(t *testing.T) {
 	if again := p.create(before); again.UUID != first.UUID {
 		t.Errorf("the repeated creation returns %s, want %s", again.UUID, first.UUID)
 	}
-	p.fails("refused no_nodes", "POST", api.PathVolumes, api.VolumeCreate{Name: "v1", Size: 1 << 20, Replicas: 3})
+	refusal := p.fails("refused no_nodes", "POST", api.PathVolumes, api.VolumeCreate{Name: "v1", Size: 1 << 20, Replicas: 3})
+	if !strings.Contains(refusal.Next, "--min-replicas") {
+		t.Errorf("the advice is %q", refusal.Next)
+	}
 	create := "clusteradm lun create v1 --target disks --lun 1 --size 8M --replicas 3 --min-replicas 2 --integrity --if-not-exists"
 	for range 2 {
 		if out, err := lead.Command(ctx, create); err != nil || !strings.Contains(out, "2 of its 3 replicas are in sync") {
@@ -174,7 +177,6 @@ func TestProvisioningAPI(t *testing.T) {
 		func(q *api.VolumeCreate) { q.Replicas = 2 },
 		func(q *api.VolumeCreate) { q.Integrity = true },
 		func(q *api.VolumeCreate) { q.Store = "mem:" },
-		func(q *api.VolumeCreate) { q.Node = "n2" },
 		func(q *api.VolumeCreate) { q.Labels = &api.Labels{"app": "web"} },
 		func(q *api.VolumeCreate) { q.Labels = &api.Labels{"other": ""} },
 	} {
@@ -183,6 +185,13 @@ func TestProvisioningAPI(t *testing.T) {
 		p.fails("conflict mismatch", "POST", api.PathVolumes, q)
 		q.RequestID, q.IfNotExists = "", true
 		p.fails("conflict mismatch", "POST", api.PathVolumes, q)
+	}
+	// Replicas move, so a repetition may name a node that has none.
+	for _, q := range []api.VolumeCreate{{RequestID: "r"}, {IfNotExists: true}} {
+		q.Name, q.Size, q.Node = "a", 1<<20, "n2"
+		if again := p.create(q); again.UUID != a.UUID {
+			t.Errorf("%+v returns %s, want %s", q, again.UUID, a.UUID)
+		}
 	}
 	for want, q := range map[string]api.VolumeCreate{
 		"conflict mismatch": {Name: "b", Size: 1 << 20, RequestID: "r"},
@@ -205,6 +214,8 @@ func TestProvisioningAPI(t *testing.T) {
 	for _, q := range []api.LUNCreate{
 		{Target: iqn, Volume: "b", Size: 1 << 20, LUN: 1, RequestID: "lun"},
 		{Target: iqn, Volume: "b", Size: 1 << 20, LUN: 1, IfNotExists: true},
+		{Target: iqn, Volume: "b", Size: 1 << 20, LUN: 1, RequestID: "lun", Node: "n2"},
+		{Target: iqn, Volume: "b", Size: 1 << 20, LUN: 1, IfNotExists: true, Node: "n2"},
 		{Target: iqn, Volume: "c", LUN: -1, RequestID: "map"},
 		{Target: iqn, Volume: "c", LUN: -1, IfNotExists: true},
 		{Target: iqn, Volume: "c", LUN: 2, IfNotExists: true},

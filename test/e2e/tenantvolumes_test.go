@@ -113,6 +113,11 @@ func TestTenantVolumes(t *testing.T) {
 			t.Errorf("the message names a hidden volume: %s", got.Message)
 		}
 	}
+	// An operator may choose nodes, so the refusal names that role.
+	e := blue.fails("denied role", "POST", api.PathVolumes, api.VolumeCreate{Name: "blue.c", Size: size, Node: lead.Name})
+	if !strings.Contains(e.Message, "role operator") {
+		t.Errorf("the refusal of a node is %q", e.Message)
+	}
 	red.fails("refused quota", "POST", api.PathVolumes+"/red.b/resize", api.VolumeResize{Size: 2 * size})
 	red.fails("denied role", "DELETE", api.PathVolumes+"/red.a?now=1", nil)
 	red.fails("denied role", "GET", api.PathVolumes+"?tenant=blue", nil)
@@ -130,7 +135,10 @@ func TestTenantVolumes(t *testing.T) {
 	}
 
 	// A tenant's deletion frees the quota, and is reversible although keep_deleted is 0.
-	red.ok("DELETE", api.PathVolumes+"/red.b", nil, nil)
+	var done api.Done
+	if red.ok("DELETE", api.PathVolumes+"/red.b", nil, &done); !strings.Contains(done.Message, "an operator can undelete") {
+		t.Errorf("the answer to the deletion is %q", done.Message)
+	}
 	var capacity api.Capacity
 	red.ok("GET", api.PathCapacity+"?replicas=3", nil, &capacity)
 	if capacity.Provisioned != 2*size || capacity.Largest != size || capacity.QuotaLeft == nil || *capacity.QuotaLeft != size {
