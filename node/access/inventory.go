@@ -22,8 +22,8 @@ type inventory struct {
 	now     time.Time
 	// authorities has the KeyIDs of the authorities that this node trusts.
 	authorities []string
-	// hostsEnded is the log index of the last key rotation if that rotation ended the tokens of
-	// hosts, which it does in cluster format 2. Otherwise it is 0.
+	// hostsEnded is the log index of the last key rotation that invalidated the tokens of hosts,
+	// or 0.
 	hostsEnded uint64
 }
 
@@ -33,9 +33,8 @@ func (a *Access) inventory() *inventory {
 		in.State, in.storage, in.format = v.Access.State(), v.Storage.Shared(), v.Settings.Format()
 		in.joins = v.Members.State().ListTokens()
 	})
-	if c, setting := a.Keys.Change(); c.Number > 0 && !c.Open() && c.Succession == "" {
-		in.hostsEnded = setting.Changed
-	}
+	rotation, setting := a.Keys.Change()
+	in.hostsEnded = rotation.HostsEndedAt(setting.Changed)
 	return in
 }
 

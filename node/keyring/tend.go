@@ -153,6 +153,9 @@ func (kr *Ring) begin(ctx context.Context, last keys.Change, x settings.Value, w
 	if c.Succession, err = kr.succession(last, c); err != nil {
 		return err
 	}
+	if c.Succession != "" {
+		c.HostsEnded = last.HostsEndedAt(x.Changed)
+	}
 	c.Without = maps.Clone(without)
 	delete(c.Without, rec.Name)
 	if err := kr.ID.Amend(func(id *identity.Identity) bool { id.Next = &s; return true }); err != nil {

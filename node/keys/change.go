@@ -50,6 +50,19 @@ type Change struct {
 	// Succession links the earlier CAs to the new one (pki.CA.Succeed). It is PEM, and it is empty
 	// before cluster format 3.
 	Succession string `json:"succession,omitempty"`
+	// HostsEnded keeps the result of HostsEndedAt for the rotations before this one. It is 0 before
+	// cluster format 3.
+	HostsEnded uint64 `json:"hosts_ended,omitempty"`
+}
+
+// HostsEndedAt returns the log index before which the tokens of hosts are invalid, or 0. Only a
+// rotation without a succession invalidates them. The argument changed is the index at which c was
+// last stored.
+func (c Change) HostsEndedAt(changed uint64) uint64 {
+	if c.Number > 0 && !c.Open() && c.Succession == "" {
+		return changed
+	}
+	return c.HostsEnded
 }
 
 // ParseChange decodes the setting. An empty text means that there has been no rotation, and yields

@@ -197,6 +197,7 @@ func openStoredCluster(t *testing.T, name string) {
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
 	intact("after the restore")
+	checkRotationInFormat2(t, c)
 	stop()
 }
 
@@ -301,6 +302,31 @@ func checkHostTokens(t *testing.T, c *cluster.Cluster, want stored) {
 	if _, err := grant("revoked.token"); err == nil || api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("the revoked token is not denied: %v", err)
 	}
+}
+
+// checkRotationInFormat2 checks that a rotation in cluster format 2 names the host token that it
+// invalidates, and that status keeps reporting the token after an upgrade and another rotation.
+func checkRotationInFormat2(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	n1 := c.Nodes[0]
+	ends := changeKeys(t, c, n1, api.RotateKeys{}).Ends
+	if len(ends) != 1 || ends[0].Kind != api.KindHost {
+		t.Fatalf("the rotation ends %+v", ends)
+	}
+	reported := func() {
+		t.Helper()
+		waitKeys(t, c, n1, "the rotation is done", done)
+		c.Wait("status reports the token", time.Minute, func() (bool, string) {
+			s, err := n1.Status()
+			return strings.Contains(cluster.JSON(s.Problems), "host token create "+ends[0].Name), fmt.Sprint(err, s.Problems)
+		})
+	}
+	reported()
+	if out, err := n1.Type(t.Context(), "clusteradm upgrade run"); err != nil {
+		t.Fatal(out)
+	}
+	changeKeys(t, c, n1, api.RotateKeys{})
+	reported()
 }
 
 // checkTokenAfterRotation checks that the cluster has recorded the expiry of the release's host
