@@ -16,18 +16,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroupName is the file of a holder that names the cgroup of its service.
+// cgroupName is the file in a supervisor's directory that contains the path of the service's
+// cgroup.
 const cgroupName = "cgroup"
 
-// cgroup is that of a service (version 2), below the one in which the unit of clusterd runs. With it what a
-// service runs can be ended also when its holder was killed.
+// cgroup is the cgroup (version 2) of a service, below the cgroup of clusterd's systemd unit. It
+// allows the service's processes to be killed even if their supervisor was killed.
 type cgroup struct {
 	dir string
-	f   *os.File // starts programs in it
+	f   *os.File // used to start processes in the cgroup
 }
 
-// newCgroup makes the cgroup of a service, and notes it in the holder's folder before anything runs there.
-// nil: nobody has left one to us, and the tree of processes does without.
+// newCgroup creates the cgroup of a service and records its path in the supervisor's directory
+// before any process runs in it. It returns nil if no cgroup is delegated to this process. The
+// supervisor then relies on the process tree alone.
 func newCgroup(holder *os.Root, service string) (*cgroup, error) {
 	parent := delegated("/proc/self")
 	if parent == "" {
@@ -48,10 +50,12 @@ func newCgroup(holder *os.Root, service string) (*cgroup, error) {
 	return &cgroup{dir, f}, nil
 }
 
-// Cgroups tells whether services that this process's unit runs have a cgroup each.
+// Cgroups reports whether each service that runs under this process's systemd unit gets its own
+// cgroup.
 var Cgroups = sync.OnceValue(func() bool { return delegated("/proc/self") != "" })
 
-// delegated is the cgroup of a process if systemd leaves what is below it to the unit (Delegate=), else "".
+// delegated returns the cgroup directory of a process if systemd delegates that subtree to the unit
+// (Delegate=). Otherwise it returns "".
 func delegated(proc string) string {
 	own, err := os.ReadFile(filepath.Join(proc, "cgroup"))
 	if err != nil {
@@ -83,7 +87,8 @@ func delegated(proc string) string {
 	return ""
 }
 
-// killCgroup ends everything in a cgroup and in those below it, and tells whether nothing is left.
+// killCgroup kills all processes in a cgroup and its descendants. It reports whether the cgroup was
+// already empty.
 func killCgroup(dir string) (empty bool, err error) {
 	events, err := os.ReadFile(filepath.Join(dir, "cgroup.events"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -103,7 +108,8 @@ func killCgroup(dir string) (empty bool, err error) {
 	return false, nil
 }
 
-// endCgroup is killCgroup until nothing is left, and gives what still lives after limit.
+// endCgroup repeats killCgroup until the cgroup is empty, and then removes the cgroup. It returns
+// the PIDs of the processes that are still alive after limit.
 func endCgroup(ctx context.Context, dir string, limit time.Duration) (left []int, err error) {
 	for until := time.Now().Add(limit); ; {
 		empty, err := killCgroup(dir)
@@ -120,7 +126,8 @@ func endCgroup(ctx context.Context, dir string, limit time.Duration) (left []int
 	}
 }
 
-// pidsOf are the processes in a cgroup and below it; 0 if there are some that cannot be listed.
+// pidsOf returns the PIDs in a populated cgroup and its descendants. If it cannot list any process,
+// it returns the single PID 0.
 func pidsOf(dir string) (out []int) {
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.Name() != "cgroup.procs" {
@@ -140,7 +147,7 @@ func pidsOf(dir string) (out []int) {
 	return out
 }
 
-// removeCgroup removes an empty cgroup with those that a service has made in it.
+// removeCgroup removes an empty cgroup, including the child cgroups that the service created.
 func removeCgroup(dir string) error {
 	var dirs []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -1,15 +1,16 @@
-// Package hold keeps what one service runs on a machine together, in a process of its own, the
-// holder. Whatever agents and init scripts start becomes its child when its own parent ends
-// (PR_SET_CHILD_SUBREAPER), however it detaches itself: so "nothing is left" can be known, and
-// needs neither root nor a cgroup. What other daemons start on its behalf (cron, docker, a
-// systemd unit) is not among it.
+// Package hold implements the service supervisor (the "holder" in identifiers), a separate process
+// that tracks all processes of one service on a node. Any process that an agent or init script
+// starts becomes a child of the supervisor when its own parent exits (PR_SET_CHILD_SUBREAPER), no
+// matter how it daemonizes. The supervisor can therefore tell when no process is left, and needs
+// neither root nor a cgroup to do so. It does not track processes that other daemons start on the
+// service's behalf (cron, docker, a systemd unit).
 //
-// Where the unit of clusterd delegates its cgroup, what runs is in one of its own besides, so that
-// it can be ended when the holder itself was killed.
+// If clusterd's systemd unit delegates its cgroup, the service also runs in its own cgroup, so that
+// its processes can be killed even if the supervisor itself was killed.
 //
-// The holder outlives the worker that started it, and control. When the node's lease is over
-// it takes the service's addresses away and kills all of it by itself: nobody else has to live
-// for that (SAFETY §8.4).
+// The supervisor outlives both the worker that started it and the control process. When the node's
+// lease expires, the supervisor removes the service's addresses and kills all its processes,
+// without depending on any other process (SAFETY §8.4).
 //
-// node/services starts holders and asks them; cmd/clusterd runs them.
+// node/runner starts supervisors and sends them requests. They run as a subcommand of cmd/clusterd.
 package hold

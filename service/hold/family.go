@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
 )
 
-// Family is a command and all that it starts, however that detaches itself. The process that has one
-// starts nothing else, and waits for no other child.
+// Family is a command and all its descendants, including those that daemonize. A process that has a
+// Family must not start or wait for any other child.
 type Family struct {
 	tree  *tree
 	ended <-chan syscall.WaitStatus
@@ -21,13 +21,13 @@ type Family struct {
 	wg    sync.WaitGroup
 }
 
-// StartFamily runs a program, which finds argv and all else as syscall.ForkExec gives it.
+// StartFamily starts a program. The arguments have the same meaning as for syscall.ForkExec.
 func StartFamily(path string, argv []string, attr *syscall.ProcAttr) (*Family, error) {
 	t, err := newTree()
 	if err != nil {
 		return nil, err
 	}
-	t.mu.Lock() // so that collect does not meet its end before it is known here
+	t.mu.Lock() // collect must not reap the child before it is registered in t.waits
 	defer t.mu.Unlock()
 	pid, err := syscall.ForkExec(path, argv, attr)
 	if err != nil {
@@ -41,7 +41,7 @@ func StartFamily(path string, argv []string, attr *syscall.ProcAttr) (*Family, e
 	return f, nil
 }
 
-// reap collects the dead until nothing is left.
+// reap reaps exited processes until none is left or the family is closed.
 func (f *Family) reap() {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGCHLD)
@@ -60,16 +60,17 @@ func (f *Family) reap() {
 	}
 }
 
-// Close stops looking after the family, whatever is left of it.
+// Close stops reaping the family, even if some of its processes are still running.
 func (f *Family) Close() {
 	close(f.done)
 	f.wg.Wait()
 }
 
-// Ended gets how the command itself ended.
+// Ended returns a channel that receives the exit status of the command itself.
 func (f *Family) Ended() <-chan syscall.WaitStatus { return f.ended }
 
-// Alone is closed when nothing of the family is left. Ended has its value by then.
+// Alone returns a channel that is closed when no process of the family is left. The channel of
+// Ended has its value by then.
 func (f *Family) Alone() <-chan struct{} { return f.alone }
 
 // Left returns the PIDs of the processes that are alive, or nil if /proc cannot be read.
@@ -84,5 +85,5 @@ func (f *Family) Signal(sig syscall.Signal) {
 	_, _ = proctree.Signal(proctree.IsChild, sig) // without /proc no process can be found
 }
 
-// End kills all of the family, and gives what still lives after limit.
+// End kills the whole family and returns the PIDs that are still alive after limit.
 func (f *Family) End(limit time.Duration) ([]int, error) { return f.tree.end(limit) }

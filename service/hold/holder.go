@@ -22,69 +22,71 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 )
 
-// The files of a holder, in the folder of its service.
+// These are the files of a supervisor, in the directory of its service.
 const (
 	socketName = "hold"
-	endedName  = "ended"  // nothing is left of what this holder had
-	leaseName  = ".lease" // of the node, in the folder above: no service is called so
+	endedName  = "ended"  // marks that no process of this supervisor is left
+	leaseName  = ".lease" // the node's lease, in the parent directory; not a valid service name
 )
 
 const (
-	// look is how often the lease is looked at.
+	// look is the interval at which the supervisor polls the lease.
 	look = 50 * time.Millisecond
-	// grace is what an action gets between SIGTERM and SIGKILL when its time is over.
+	// grace is the time between SIGTERM and SIGKILL for an action that has timed out.
 	grace = 5 * time.Second
-	// killTime is how long an end waits for the dead.
+	// killTime is how long the supervisor waits for killed processes to exit.
 	killTime = 3 * time.Second
-	// maxOutput of an action is kept, the last of it.
+	// maxOutput is how many bytes are kept from the end of an action's output.
 	maxOutput = 4096
 )
 
-// request is one line to a holder.
+// request is a request to a supervisor, sent as one line of JSON.
 type request struct {
 	Do        string        `json:"do"` // run, end, hello or answer; serve, await or quit
 	Args      []string      `json:"args,omitempty"`
 	Env       []string      `json:"env,omitempty"`
 	Timeout   time.Duration `json:"timeout_ns,omitempty"`
-	Addresses []netip.Addr  `json:"addresses,omitempty"` // of hello: that go with the lease
-	Name      string        `json:"name,omitempty"`      // of a server
+	Addresses []netip.Addr  `json:"addresses,omitempty"` // for hello: removed when the lease expires
+	Name      string        `json:"name,omitempty"`      // name of a server
 	Log       string        `json:"log,omitempty"`       // file to which a server writes
 }
 
-// reply is the line that answers it.
+// reply is the response to a request, sent as one line of JSON.
 type reply struct {
 	Result
 	Left  []int  `json:"left,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
-// Result is how an action ended.
+// Result is the outcome of an action.
 type Result struct {
-	Exit     int    `json:"exit"` // 128 + the signal that ended it
+	Exit     int    `json:"exit"` // exit code, or 128 + the fatal signal
 	TimedOut bool   `json:"timed_out,omitempty"`
-	Output   string `json:"output,omitempty"` // its tail, of both streams
+	Output   string `json:"output,omitempty"` // tail of stdout and stderr
 }
 
 type holder struct {
 	dir  string
-	root *os.Root // dir as it was: another holder may have one of that name by now
+	root *os.Root // the original dir; another supervisor may have recreated that path
 	tree *tree
-	in   *cgroup // of what it runs; nil: there is none
+	in   *cgroup // the service's cgroup, or nil
 	drop func(netip.Addr) error
 
 	journal *journal
 
-	mu        sync.Mutex // guards all below, and the start of each action
+	mu        sync.Mutex // guards the fields below and the start of each action
 	addresses []netip.Addr
-	over      bool // everything is being ended: nothing may begin
+	over      bool // the service is being killed, so no process may start
 	servers   map[string]*server
 }
 
-// Run is the holder's process, for a service that was begun in that incarnation of the node. It
-// returns when the service has ended, by word or with the lease.
+// Run is the main function of the supervisor process, for a service that was started in the given
+// incarnation of the node. It returns when the service has been stopped, either on request or
+// because the lease expired.
 func Run(ctx context.Context, dir string, incarnation uint64) error {
-	// Its worker ends it, or the lease: what it holds must not go on without it. Signals that were ignored
-	// would be so in all that it starts, too, and no init script could end its daemon.
+	// Only the worker or lease expiry may stop the supervisor, because the service must not run
+	// unsupervised. The signals are caught instead of ignored, because children inherit ignored
+	// signals, and an init script could then not stop its daemon.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGPIPE)
 	t, err := newTree()
 	if err != nil {
@@ -99,7 +101,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lease.Close() }() // the process ends with it
+	defer func() { _ = lease.Close() }() // the process is about to exit
 	in, err := newCgroup(root, filepath.Base(dir))
 	if err != nil {
 		return err
@@ -111,7 +113,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	if err != nil {
 		return fmt.Errorf("hold %s: %w", dir, err)
 	}
-	ln.SetUnlinkOnClose(false) // by then the path may be the next holder's
+	ln.SetUnlinkOnClose(false) // by then the path may belong to the next supervisor
 
 	h := &holder{dir: dir, root: root, tree: t, in: in, drop: floating.Drop, journal: newJournal(filepath.Base(dir), os.Stderr),
 		servers: map[string]*server{}}
@@ -121,8 +123,8 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	ended := make(chan struct{})
 	wg.Go(func() { h.serve(ln, ended) })
 	err = h.watch(ctx, lease, incarnation, ended)
-	if err == nil { // else it stays, and says that a holder was lost
-		_ = root.Remove(socketName) // or the folder is gone
+	if err == nil { // otherwise the socket remains as the sign of a lost supervisor
+		_ = root.Remove(socketName) // fails if the directory is gone
 	}
 	_ = ln.Close()
 	close(done)
@@ -130,7 +132,8 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	return err
 }
 
-// watch ends the service with the lease, or waits until it was ended.
+// watch kills the service when the lease expires. It returns when the service has been killed,
+// either for that reason or on request.
 func (h *holder) watch(ctx context.Context, lease *leasefile.Lease, incarnation uint64, ended <-chan struct{}) error {
 	tick := time.NewTicker(look)
 	defer tick.Stop()
@@ -147,30 +150,31 @@ func (h *holder) watch(ctx context.Context, lease *leasefile.Lease, incarnation 
 		}
 		if left, err := h.end(); err == nil && len(left) == 0 {
 			return nil
-		} // else again: nobody else does it
+		} // otherwise retry, because no other process will
 	}
 }
 
-// end takes the addresses away, kills everything, and notes that nothing is left.
+// end removes the service's addresses, kills all its processes, and records that none is left. It
+// returns the PIDs of any survivors.
 func (h *holder) end() ([]int, error) {
 	h.mu.Lock()
 	h.over = true
 	addresses := h.addresses
 	h.mu.Unlock()
 	var errs []error
-	for _, a := range addresses { // first: clients go where the service will be
+	for _, a := range addresses { // first, so that clients reach the service's next node
 		errs = append(errs, h.drop(a))
 	}
 
 	left, err := h.tree.end(killTime)
-	if err == nil && len(left) == 0 && h.in != nil { // who has left the tree, and not the cgroup
+	if err == nil && len(left) == 0 && h.in != nil { // processes that left the tree but not the cgroup
 		left, err = endCgroup(context.Background(), h.in.dir, killTime)
 	}
 	if err := errors.Join(append(errs, err)...); err != nil || len(left) > 0 {
 		return left, err
 	}
 	err = h.root.WriteFile(endedName, nil, 0o600)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // of a folder that is gone nobody asks
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a removed directory needs no marker
 		return nil, fmt.Errorf("note that nothing is left: %w", err)
 	}
 	return nil, nil
@@ -183,16 +187,16 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 		if err != nil {
 			return
 		}
-		go func() { // it ends with the process, which has nothing else to do then
+		go func() { // runs at most until the process exits
 			defer c.Close()
 			var q request
 			if json.NewDecoder(c).Decode(&q) != nil {
 				return
 			}
-			left := make(chan struct{}) // who asked waits no more
+			left := make(chan struct{}) // closed when the client disconnects
 			go func() {
 				defer close(left)
-				_, _ = io.Copy(io.Discard, c) // nothing more is said
+				_, _ = io.Copy(io.Discard, c) // the client sends nothing more
 			}()
 			var r reply
 			var err error
@@ -216,7 +220,7 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 			if err != nil {
 				r.Error = err.Error()
 			}
-			_ = json.NewEncoder(c).Encode(r) // who asked may be gone
+			_ = json.NewEncoder(c).Encode(r) // the client may be gone
 			if q.Do == "end" && err == nil && len(r.Left) == 0 {
 				once.Do(func() { close(ended) })
 			}
@@ -224,7 +228,8 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 	}
 }
 
-// plain undoes what a daemon of the cluster has and a service must not inherit.
+// plain is a shell wrapper that resets the process attributes which a service must not inherit from
+// the cluster's daemons.
 const plain = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"`
 
 // run executes one action, for as long as the client waits for it.
@@ -251,7 +256,7 @@ func (h *holder) run(q request, left <-chan struct{}) (Result, error) {
 	return r, nil
 }
 
-// start begins a program of the service. h.mu is held.
+// start starts a process of the service. The caller holds h.mu.
 func (h *holder) start(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
 	if h.over {
 		return 0, nil, errors.New("the service has ended")
@@ -278,7 +283,8 @@ func resultOf(ws syscall.WaitStatus) Result {
 	return Result{Exit: ws.ExitStatus()}
 }
 
-// await waits for an action, and ends its process group when its time is over, or nobody waits.
+// await waits for an action to exit. It terminates the action's process group if the limit expires
+// or the client disconnects.
 func await(pid int, ended <-chan syscall.WaitStatus, limit time.Duration, left <-chan struct{}) (
 	ws syscall.WaitStatus, late bool) {
 	for _, next := range []struct {
@@ -292,11 +298,11 @@ func await(pid int, ended <-chan syscall.WaitStatus, limit time.Duration, left <
 			return ws, late
 		case <-left:
 			t.Stop()
-			left = nil // SIGKILL has its time
+			left = nil // wait the full grace period before SIGKILL
 		case <-t.C:
 		}
 		late = true
-		_ = syscall.Kill(-pid, next.sig) // its leader is not collected yet, or has just ended
+		_ = syscall.Kill(-pid, next.sig) // the group leader is not reaped yet, or has just exited
 	}
 	return <-ended, late
 }

@@ -39,7 +39,7 @@ func newOutput(j *journal, masker Masker) (*output, *os.File, error) {
 		return nil, nil, errors.Join(err, r.Close(), w.Close())
 	}
 	o := &output{pipe: pipe, journal: j, masker: masker, buf: make([]byte, 32<<10)}
-	go func() { // it ends with the last writer, and the holder kills every writer before it exits
+	go func() { // exits after the last writer; the supervisor kills all writers before it exits
 		defer r.Close()
 		for eof := false; !eof; {
 			err := pipe.Read(func(fd uintptr) bool {
@@ -96,14 +96,15 @@ func (o *output) finish() string {
 	return text
 }
 
-// The journal of a service takes burstLines lines and then one per lineEvery. journald limits the
-// rate of the whole unit, so a talkative service would otherwise suppress the log of clusterd.
+// The journal of a service accepts burstLines lines and then one per lineEvery. journald limits the
+// rate of the whole unit, so a noisy service would otherwise suppress the log of clusterd.
 const (
 	burstLines = 200
 	lineEvery  = 50 * time.Millisecond
 )
 
-// journal writes the output of a service's daemons to the holder's log. It never blocks a daemon.
+// journal writes the output of a service's daemons to the supervisor's log. It never blocks a
+// daemon.
 type journal struct {
 	lines   chan string
 	dropped atomic.Int64

@@ -8,10 +8,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
-// secretsEntry begins the entry of an environment that lists secrets, one on each line.
+// secretsEntry is the prefix of the environment entry that lists the secrets, one per line.
 const secretsEntry = "BLOCKHOUSE_SECRETS="
 
-// Hiding returns env with an entry that makes the holder mask the secrets in the output of the
+// Hiding returns env with an entry that makes the supervisor mask the secrets in the output of the
 // action and of the daemons that it starts. The action itself does not get the entry.
 func Hiding(env, secrets []string) []string {
 	if len(secrets) == 0 {
@@ -29,7 +29,8 @@ type Masker struct {
 // NewMasker returns a Masker for each line of the secrets, because output is logged by lines.
 func NewMasker(secrets []string) (m Masker) {
 	lines := strings.Split(strings.Join(secrets, "\n"), "\n")
-	slices.SortFunc(lines, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // one may begin with another
+	// one secret may be a prefix of another
+	slices.SortFunc(lines, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 	var pairs []string
 	for _, line := range lines {
 		if line = strings.TrimSpace(line); strings.Trim(line, "*") != "" { // a text may be masked repeatedly

@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// server is a program that stays for as long as the service runs.
+// server is a process that keeps running for as long as the service runs.
 type server struct {
 	pid   int
 	ended chan struct{}
-	how   Result // once ended is closed
+	how   Result // valid once ended is closed
 }
 
-// begin starts a server. It is a child of the holder, so its number is nobody else's while it is
-// not known to have ended.
+// begin starts a server. The server is a child of the supervisor, so its PID cannot be reused until
+// the supervisor has reaped it.
 func (h *holder) begin(q request) error {
 	if len(q.Args) == 0 || q.Name == "" {
 		return fmt.Errorf("serve %q: no name, or nothing to run", q.Name)
 	}
-	// The folder may belong to the user of the server, who must not write to other files through a link.
+	// The directory may belong to the server's user, who must not be able to redirect the output to
+	// another file through a symbolic link.
 	out, err := os.OpenFile(q.Log, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o640)
 	if err != nil {
 		return fmt.Errorf("serve %s: %w", q.Name, err)
@@ -38,7 +39,7 @@ func (h *holder) begin(q request) error {
 	}
 	s := &server{pid: pid, ended: make(chan struct{})}
 	h.servers[q.Name] = s
-	go func() { // until the holder ends, which ends all it has before
+	go func() { // does not leak, because the supervisor kills all servers before it exits
 		s.how = resultOf(<-ended)
 		close(s.ended)
 	}()
@@ -54,8 +55,8 @@ func (s *server) over() bool {
 	}
 }
 
-// await waits for the end of a server, for as long as somebody waits for the answer; quit asks it to
-// end before. TimedOut: it still runs.
+// await waits until a server exits, the timeout expires, or the client disconnects. For a quit
+// request it first sends SIGTERM. Result.TimedOut means that the server is still running.
 func (h *holder) await(q request, left <-chan struct{}) (Result, error) {
 	h.mu.Lock()
 	s := h.servers[q.Name]
@@ -64,7 +65,7 @@ func (h *holder) await(q request, left <-chan struct{}) (Result, error) {
 		return Result{}, fmt.Errorf("nothing was started that is called %s", q.Name)
 	}
 	if q.Do == "quit" && !s.over() {
-		_ = syscall.Kill(s.pid, syscall.SIGTERM) // or it has just ended
+		_ = syscall.Kill(s.pid, syscall.SIGTERM) // fails if the server has just exited
 	}
 	t := time.NewTimer(q.Timeout)
 	defer t.Stop()

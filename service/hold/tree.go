@@ -14,10 +14,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
 )
 
-// tree is all that descends from this process. One that loses its parent becomes our child.
+// tree tracks all descendants of this process. An orphaned descendant becomes a child of this
+// process.
 type tree struct {
 	mu    sync.Mutex
-	waits map[int]chan syscall.WaitStatus // children that somebody started and waits for
+	waits map[int]chan syscall.WaitStatus // by PID: children whose exit status a caller awaits
 }
 
 func newTree() (*tree, error) {
@@ -27,9 +28,10 @@ func newTree() (*tree, error) {
 	return &tree{waits: map[int]chan syscall.WaitStatus{}}, nil
 }
 
-// start runs a program. The channel gets how it ended, whoever else it has left behind.
+// start starts a program. The channel receives its exit status, even if its descendants are still
+// running.
 func (t *tree) start(argv []string, attr *syscall.ProcAttr) (int, <-chan syscall.WaitStatus, error) {
-	t.mu.Lock() // so that reap does not meet its end before it is known here
+	t.mu.Lock() // reap must not collect the child before it is registered in t.waits
 	defer t.mu.Unlock()
 	pid, err := syscall.ForkExec(argv[0], argv, attr)
 	if err != nil {
@@ -40,7 +42,7 @@ func (t *tree) start(argv []string, attr *syscall.ProcAttr) (int, <-chan syscall
 	return pid, ended, nil
 }
 
-// reap collects the dead until done is closed.
+// reap reaps exited children until done is closed.
 func (t *tree) reap(done <-chan struct{}) {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGCHLD)
@@ -74,9 +76,10 @@ func (t *tree) collect() {
 	}
 }
 
-// childless tells whether nothing is left below this process: the first of those that live is our
-// child, or becomes it when its parent ends. A list of processes does not tell: one may fork and
-// end while it is made.
+// childless reports whether this process has no descendants. Checking for children is enough,
+// because the topmost live descendant is a child of this process, or becomes one when its parent
+// exits. A process listing would be unreliable, because a process can fork and exit during the
+// scan.
 func childless() (bool, error) {
 	err := unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT|unix.WALL, nil)
 	switch {
@@ -88,7 +91,7 @@ func childless() (bool, error) {
 	return false, nil
 }
 
-// end kills everything below this process, and gives what still lives after limit.
+// end kills all descendants of this process and returns the PIDs that are still alive after limit.
 func (t *tree) end(limit time.Duration) ([]int, error) {
 	for until := time.Now().Add(limit); ; {
 		if none, err := childless(); err != nil || none {
