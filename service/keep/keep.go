@@ -1,8 +1,9 @@
-// Package keep decides what a node does about the services that the log has placed on it, and
-// what it tells the log of them. It compares what the log says with what the node remembers,
-// so that words which are lost, late or repeated change nothing.
+// Package keep decides what a node does with the services that are placed on it, and what it
+// reports about them to the Raft log. It reconciles the cluster state with the node's local state,
+// so lost, late or repeated messages are harmless.
 //
-// It is pure. The worker for services (node/services) does what it says, and remembers.
+// The package is pure. The services worker (node/runner) executes the steps and stores the local
+// state.
 package keep
 
 import (
@@ -13,43 +14,46 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// View is what a node knows of the cluster.
+// View is a node's view of the cluster.
 type View struct {
 	Node        string
-	Incarnation uint64 // 0: it is no member
+	Incarnation uint64 // 0 if the node is not a member
 	Leased      bool
-	Leaves      bool // the node's part in the cluster ends: nothing starts, and what runs stops
+	Leaves      bool // the node is shutting down: nothing starts, and running services stop
 	Services    map[string]*service.Service
 }
 
-// Local is what a node remembers of a service. It outlives the worker, and goes with the
-// processes: when the machine is booted there is none.
+// Local is a node's local state for one service. It survives a restart of the worker. Like the
+// service's processes, it does not survive a reboot.
 //
-// It says Starting before anything is started, and Stopped when nothing is left.
+// The phase is set to Starting before any resource is started, and to Stopped when nothing of the
+// service is left.
 type Local struct {
-	Seq         uint64           `json:"seq"` // of the last ownership that began here
+	Seq         uint64           `json:"seq"` // number of the last ownership that was started on this node
 	Incarnation uint64           `json:"incarnation"`
-	Spec        service.Spec     `json:"spec"` // it is stopped as it was started
+	Spec        service.Spec     `json:"spec"` // as started; the stop uses the same configuration
 	Phase       service.Phase    `json:"phase"`
-	Failure     *service.Failure `json:"failure,omitempty"` // that led to the phase
+	Failure     *service.Failure `json:"failure,omitempty"` // cause of the phase
 }
 
-// Lives tells whether something of the service may be on the node.
+// Lives reports whether any part of the service may still be active on the node.
 func (l *Local) Lives() bool { return l != nil && l.Phase != service.Stopped }
 
-// Started is l when its start has succeeded.
+// Started returns the state that follows l after a successful start.
 func (l Local) Started() *Local { return l.now(service.Started, nil) }
 
-// Ended is l when nothing is left of it. f is the failure of its start, nil after a stop.
+// Ended returns the state that follows l when nothing of the service is left. f is the failure of
+// the start, or nil after a normal stop.
 func (l Local) Ended(f *service.Failure) *Local { return l.now(service.Stopped, f) }
 
-// Left is l when not all of it could be ended.
+// Left returns the state that follows l when part of the service could not be stopped.
 func (l Local) Left(f *service.Failure) *Local { return l.now(service.Stuck, f) }
 
-// Unwell is l when a check of what has started says so.
+// Unwell returns the state that follows l when a check of the running service fails.
 func (l Local) Unwell(f *service.Failure) *Local { return l.now(service.Failed, f) }
 
-// Reloading returns l when the changed resources have stopped and those of spec are about to start.
+// Reloading returns the state that follows l when the changed resources have stopped and those of
+// spec are about to start.
 func (l Local) Reloading(spec *service.Spec) *Local {
 	l.Spec = *spec
 	return l.now(service.Starting, nil)
@@ -60,29 +64,31 @@ func (l Local) now(p service.Phase, f *service.Failure) *Local {
 	return &l
 }
 
-// Do is what a node does about a service.
+// Do is an action that a node takes on a service.
 type Do string
 
-// What a node does.
+// These are the actions of a node.
 const (
 	Nothing Do = ""
-	Start   Do = "start"  // also of what a former worker was starting
-	Stop    Do = "stop"   // in order
-	Kill    Do = "kill"   // at once: others may be about to start it
+	Start   Do = "start"  // also if a previous worker was starting the service
+	Stop    Do = "stop"   // stop gracefully
+	Kill    Do = "kill"   // stop immediately; another node may be about to start it
 	Reload  Do = "reload" // restart the resources that an edit has changed
 )
 
-// Step is what is next with one service.
+// Step is the next action and report for one service.
 type Step struct {
 	Name string
 	Do   Do
-	Why  string          // of Stop and Kill
-	As   *Local          // of Start: what is to be remembered before it begins
-	To   *service.Spec   // of Reload: the new configuration
-	Say  *service.Report // to the log, for as long as it is given; Now is missing
+	Why  string        // for Stop and Kill: the reason
+	As   *Local        // for Start: the state to save before starting
+	To   *service.Spec // for Reload: the new configuration
+	// Say is a report to send to the Raft log for as long as Next returns it. Its Now field is not
+	// set.
+	Say *service.Report
 }
 
-// Next gives the steps of all services about which there is something to do or to say.
+// Next returns a step for each service that needs an action or a report.
 func Next(v View, have map[string]*Local) (out []Step) {
 	names := maps.Clone(have)
 	if names == nil {
@@ -129,12 +135,12 @@ func next(v View, name string, l *Local) Step {
 		}
 	case ours:
 	case l.Lives():
-		// What is left of an earlier ownership is in the way of this one, and the log has to know.
+		// Leftovers of an earlier ownership block this one, and the cluster needs to know that.
 		if l.Phase == service.Stuck && o.Phase != service.Stuck {
 			say(service.Stuck, l.Failure)
 		}
 	case o.Stop != "" || o.Incarnation != v.Incarnation || v.Leaves:
-		say(service.Stopped, nil) // nothing of it has ever been here, or it went with the former kernel
+		say(service.Stopped, nil) // the service never ran here, or the node has rebooted
 	case v.Leased:
 		out.Do, out.As = Start, begin(o, s)
 	}
@@ -170,12 +176,12 @@ func begin(o *service.Owner, s *service.Service) *Local {
 	return &Local{Seq: o.Seq, Incarnation: o.Incarnation, Spec: s.Spec, Phase: service.Starting}
 }
 
-// living is what is next with what is on the node. o is nil where the log says that the
-// service is another's, or nobody's.
+// living returns the next action, and its reason, for a service that is active on the node. o is
+// nil if the cluster state shows another owner or no owner.
 func living(v View, l *Local, o *service.Owner) (Do, string) {
 	const leaves = "the node is being stopped"
 	switch {
-	case v.Leaves && v.Node == "": // it has not been told whose it is
+	case v.Leaves && v.Node == "": // the worker has not received the cluster state yet
 		return Stop, leaves
 	case !v.Leased && !fault.Off(fault.ServiceEndsWithLease):
 		return Kill, "the node lease is over"
