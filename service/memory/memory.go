@@ -1,5 +1,6 @@
-// Package memory is the file in which a node keeps what it knows of its services
-// (service/keep): for its next worker, and for whoever has to prove that nothing of them is left.
+// Package memory reads and writes the file in which a node stores the local state of its services
+// (service/keep). The file is read by the node's next worker, and by code that must verify that no
+// service is still active.
 package memory
 
 import (
@@ -15,20 +16,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/keep"
 )
 
-// Dir is the folder of a node's services in its run_dir. Each has one below it.
+// Dir returns the directory for services in a node's run_dir. Each service has a subdirectory in
+// it.
 func Dir(runDir string) string { return filepath.Join(runDir, "services.d") }
 
-// path is no folder of a service: no name of those begins with a dot.
+// path returns the path of the state file. It cannot collide with the directory of a service,
+// because service names do not begin with a dot.
 func path(dir string) string { return filepath.Join(dir, ".memory.json") }
 
-// file is what is written. What another kernel ran has ended with it, also where the folder
-// outlives that.
+// file is the format of the state file. It has the boot ID because services do not survive a
+// reboot, even if the directory does.
 type file struct {
 	Boot     string                 `json:"boot_id"`
 	Services map[string]*keep.Local `json:"services"`
 }
 
-// Read gives what was written since the kernel was booted.
+// Read returns the stored state, or an empty map if none was written during the given boot.
 func Read(dir, boot string) (map[string]*keep.Local, error) {
 	var f file
 	b, err := os.ReadFile(path(dir))
@@ -44,7 +47,7 @@ func Read(dir, boot string) (map[string]*keep.Local, error) {
 	return f.Services, nil
 }
 
-// Write returns when it is on the disk.
+// Write stores the state and returns once it is durable.
 func Write(dir, boot string, services map[string]*keep.Local) error {
 	b, err := json.Marshal(file{boot, services})
 	if err == nil {
@@ -56,7 +59,7 @@ func Write(dir, boot string, services map[string]*keep.Local) error {
 	return nil
 }
 
-// Left are the services of which something may live on this machine, one line each.
+// Left returns one line of text for each service that may still be active on this node.
 func Left(runDir, boot string) (out []string, err error) {
 	all, err := Read(Dir(runDir), boot)
 	for _, n := range slices.Sorted(maps.Keys(all)) {
