@@ -17,8 +17,8 @@ func (p *picker) indexConstraints(s *service.Service) {
 	}
 }
 
-// waitsForOther returns the wait for the first required service that does not run. A frozen
-// service counts as running while it has a node, because an operator is working on it.
+// waitsForOther returns a Wait for the first required service that is not running. A frozen service
+// counts as running while it has a node, because an operator is working on it.
 func (p *picker) waitsForOther(s *service.Service) Wait {
 	for _, name := range s.Requires() {
 		other := p.c.Services.Services[name]

@@ -12,12 +12,12 @@ const (
 	// DefaultRestarts is how often a service without a restart limit is restarted on one node
 	// within Retry before it moves. If no other node can take it, it keeps restarting.
 	DefaultRestarts = 2
-	// firstRetry is when a failed start is repeated if no other node can take the service. The
-	// delay doubles with each failure, up to Retry.
+	// firstRetry is the delay before a failed start is retried if no other node can take the
+	// service. The delay doubles with each failure, up to Retry.
 	firstRetry = time.Minute
 )
 
-// recover is what follows when a service is not well where it runs.
+// recover returns the step that applies the recovery policy to a service whose check has failed.
 func (p *picker) recover(s *service.Service) *Step {
 	o := s.Owner
 	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastWhy(s)}
@@ -26,14 +26,14 @@ func (p *picker) recover(s *service.Service) *Step {
 	case s.Recovery == service.Disable, s.Recovery == service.RestartDisable && over:
 		out.Disable = true
 	case s.Recovery == service.Relocate, over:
-		// Whoever is chosen when it has stopped; this node is worn out.
+		// The next node is chosen after the service has stopped. The failures exclude this node.
 	default:
 		out.To = cmp.Or(p.refuge(s), o.Node)
 	}
 	return out
 }
 
-// worn tells whether a service has failed on a node more often than it may be restarted there.
+// worn reports whether a service has exceeded its restart limit on a node.
 func (p *picker) worn(s *service.Service, node string) bool {
 	n, most := 0, s.MaxRestarts
 	for i := range s.Failures {
@@ -45,21 +45,21 @@ func (p *picker) worn(s *service.Service, node string) bool {
 	return most > 0 && n > most
 }
 
-// recent tells whether a failure is not older than a limit. One that seems to come from the
-// future does not count either, beyond that limit: whoever noted it had a wrong clock.
+// recent reports whether a failure is less than limit old. A failure dated further than limit in
+// the future does not count either, because it was recorded with a wrong clock.
 func (p *picker) recent(f *service.Failure, limit time.Duration) bool {
 	return p.c.Now.Sub(f.At).Abs() < limit
 }
 
-// failed tells whether a service has failed on a node since that was admitted: it does not go back
-// there by itself, or it would be interrupted again and again.
+// failed reports whether a service has failed on a node in the node's current incarnation. The
+// service does not fail back to such a node, because it would be interrupted repeatedly.
 func (p *picker) failed(s *service.Service, node string) bool {
 	return slices.ContainsFunc(s.Failures, func(f service.Failure) bool {
 		return f.Node == node && f.Incarnation == p.nodes[node].Incarnation
 	})
 }
 
-// left tells whether a service has gone from a node because it failed there, a while ago.
+// left reports whether a service recently moved off a node because it failed there.
 func (p *picker) left(s *service.Service, node string) bool {
 	if s.Owner != nil && s.Owner.Node == node || len(s.Failures) == 0 {
 		return false
@@ -69,7 +69,7 @@ func (p *picker) left(s *service.Service, node string) bool {
 		(s.Recovery == service.Relocate || p.worn(s, node))
 }
 
-// Retry is when a failed start is forgotten, so that the node is tried again.
+// Retry is how long a failed start excludes a node before the node is tried again.
 const Retry = 10 * time.Minute
 
 // RecentFailures returns the failed checks of a service within the last Retry, oldest first.

@@ -1,10 +1,10 @@
-// Package plan says what is to be done about services now: which starts where, which stops,
-// and for each that does not run why, in one sentence. It is rgmanager's model, a failover
-// domain for each service, without its traps: a move is one act and no rule, failures are
-// forgotten, and equal nodes share the services.
+// Package plan decides which services to start on which nodes and which to stop. For each service
+// that is not running, it explains why in one sentence. It follows rgmanager's model of one
+// failover domain per service, but avoids its pitfalls: a move is a one-time action and not a
+// constraint, failures expire, and services are spread across nodes of equal rank.
 //
-// It is pure, and it never says that anybody lost a service: that is for the log alone
-// (membership/fsm/service). Whoever leads proposes the steps (node/leader).
+// The package is pure, and it never ends a node's ownership of a service. Only the state machine
+// (membership/fsm/service) does that. The leader proposes the steps (node/leader).
 package plan
 
 import (
@@ -18,45 +18,45 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// Node is a member as services see it.
+// Node describes a cluster member for the purpose of placing services.
 type Node struct {
 	Name        string
 	Incarnation uint64
-	Member      bool   // it is one now, in that incarnation
-	Up          bool   // its worker for services answers, too
-	Down        string // why it takes no more services, if that is known: "n1 is being stopped"
-	Power       bool   // a fence device can switch it off
+	Member      bool   // the node is currently a member, in that incarnation
+	Up          bool   // its services worker also responds
+	Down        string // why it accepts no services, if known: "n1 is being stopped"
+	Power       bool   // a fence device can power it off
 	Leaving     bool   // the node is shutting down, so its services must stop
 }
 
-// Cluster is what a plan is made of.
+// Cluster is the input from which a plan is computed.
 type Cluster struct {
-	Nodes    []Node // by name
+	Nodes    []Node // sorted by name
 	Services *service.State
-	Locked   bool // no service starts, anywhere
+	Locked   bool // no service may start on any node
 	Now      time.Time
 	Site     Site // the zero value puts no limit on a plan
 }
 
-// Do is what a step does.
+// Do is the action of a step.
 type Do string
 
-// The steps.
+// These are the actions of a step.
 const (
 	Start Do = "start"
 	Stop  Do = "stop"
 	Fence Do = "fence" // the node could not stop a service
 )
 
-// Step is one thing to be done now.
+// Step is one action to take now.
 type Step struct {
 	Do      Do
 	Service string
-	Seq     uint64 // of the owner; of the last one for Start
+	Seq     uint64 // the ownership number; for Start, that of the last owner
 	Node    string
-	To      string // of a Stop: where it goes then
+	To      string // for Stop: the node on which the service starts next
 	Why     string
-	Disable bool // of a Stop: it is not to run anywhere any more
+	Disable bool // for Stop: also disable the service
 }
 
 func (s Step) String() string {
@@ -70,50 +70,52 @@ func (s Step) String() string {
 	return out
 }
 
-// Plan is what is to be done, and why the rest does not run.
+// Plan lists the steps to take and the reasons why services are waiting.
 type Plan struct {
 	Steps []Step
 	Waits map[string]Wait // by service
 }
 
-// Wait is why a service does not run, or not where or as it should.
+// Wait explains why a service is not running, or not running where or as it should.
 type Wait struct {
-	Why  string // one sentence
-	For  For
-	Next string // the command that helps; "": it goes on by itself, or the sentence says what to do
+	Why string // one sentence
+	For For
+	// Next is the command that resolves the wait. It is "" if the wait ends automatically or if Why
+	// says what to do.
+	Next string
 }
 
-// For is what a service waits for, for programs, which read no sentences.
+// For identifies what a service is waiting for, in machine-readable form.
 type For string
 
-// What services wait for.
+// These are the conditions that a service can wait for.
 const (
-	ForNothing For = "nothing"  // it is being done
-	ForFence   For = "fence"    // its last node is not known to be harmless yet
-	ForPerson  For = "person"   // only somebody who has looked can say that it does not run
-	ForStart   For = "start"    // it was disabled
-	ForThaw    For = "unfreeze" // it is frozen
+	ForNothing For = "nothing"  // the action is in progress
+	ForFence   For = "fence"    // its last node is not confirmed to be fenced yet
+	ForPerson  For = "person"   // an operator must confirm that it is not running
+	ForStart   For = "start"    // the service is disabled
+	ForThaw    For = "unfreeze" // the service is frozen
 	ForUnlock  For = "unlock"   // all services are locked
-	ForOther   For = "other"    // the service on which it depends
-	ForNode    For = "node"     // one that can take it
+	ForOther   For = "other"    // a service on which it depends
+	ForNode    For = "node"     // a node that can run it
 	ForVolume  For = "volume"   // no running node has an in-sync replica of its volume
 )
 
 func soon(format string, v ...any) Wait { return Wait{Why: fmt.Sprintf(format, v...), For: ForNothing} }
 
-// word is the operator's command for a node that has been reset.
+// word returns the command with which an operator confirms that a node has been reset.
 func word(node string) string { return "clusteradm fence_manual " + node }
 
 // picker chooses nodes.
 type picker struct {
 	c     Cluster
-	all   []*service.Service // the first to be placed first
+	all   []*service.Service // in placement order
 	nodes map[string]Node
-	load  map[string]int    // services on a node, or on their way there
-	alone map[string]string // an exclusive one among them
+	load  map[string]int    // by node: services that run there or are moving there
+	alone map[string]string // by node: the exclusive service among those
 
 	claims map[string][]service.Claim          // by service
-	has    map[string]map[service.Claim]string // by node: whose it is there
+	has    map[string]map[service.Claim]string // by node and claim: the service that holds the claim
 
 	at         map[string]string             // by service: the node where it runs, or where it is going
 	apart      map[string][]string           // by service: the services with which it must not share a node
@@ -122,7 +124,7 @@ type picker struct {
 	lastResort bool                          // no node can take the service, so failed starts expire sooner
 }
 
-// newPicker knows what runs where.
+// newPicker returns a picker that is initialized with the current placement of all services.
 func newPicker(c Cluster) *picker {
 	p := &picker{c: c, all: c.Services.List(), nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
 		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{},
@@ -136,7 +138,7 @@ func newPicker(c Cluster) *picker {
 		if s.Owner != nil {
 			p.take(s, s.Owner.Node)
 			if p.moving(s) {
-				p.take(s, s.To) // an earlier plan has promised that node
+				p.take(s, s.To) // an earlier plan has reserved that node
 			}
 		}
 	}
@@ -150,7 +152,7 @@ func (p *picker) moving(s *service.Service) bool {
 	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.here(o) && !s.Disabled && !s.Frozen
 }
 
-// Next makes the plan of now.
+// Next returns the plan for the current state of the cluster.
 func Next(c Cluster) Plan {
 	out, p := Plan{Waits: map[string]Wait{}}, newPicker(c)
 	for _, s := range p.all {
@@ -186,13 +188,14 @@ func (p *picker) take(s *service.Service, node string) {
 	}
 }
 
-// here tells whether the owner is still the member that it was when it became so.
+// here reports whether the owner's node is up and still in the incarnation in which it became the
+// owner.
 func (p *picker) here(o *service.Owner) bool {
 	n := p.nodes[o.Node]
 	return n.Up && n.Incarnation == o.Incarnation
 }
 
-// owned is what is next with a service that somebody owns.
+// owned returns the next step and the wait for a service that has an owner.
 func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	o := s.Owner
 	switch {
@@ -215,7 +218,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 
 	stop := func(why, to string) *Step {
 		if to != "" && to != o.Node {
-			p.take(s, to) // others see it coming
+			p.take(s, to) // reserve the node, so that later placements account for it
 		}
 		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, To: to, Why: why}
 	}
@@ -223,7 +226,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 		return stop("it is disabled", ""), soon("it is being disabled")
 	}
 	if p.c.Locked && !p.requiredIsStopping(s) {
-		return nil, p.lockedOn(o, s) // what stops now would not start again
+		return nil, p.lockedOn(o, s) // a service that is stopped now could not start again
 	}
 	if w := p.waitsForOther(s); w.Why != "" {
 		return stop(w.Why, o.Node), w
@@ -243,7 +246,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	return p.better(s, stop)
 }
 
-// better is whether a service that runs well goes to another node.
+// better decides whether a healthy service moves to another node.
 func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*Step, Wait) {
 	o := s.Owner
 	var wait Wait
@@ -285,17 +288,18 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 	return nil, wait
 }
 
-// passed tells whether a node has been there since an operator preferred another one: a failback
-// would undo the move at once.
+// passed reports whether an operator's move passed over the node, and the node has been available
+// ever since. A failback to that node would undo the move immediately.
 func (p *picker) passed(s *service.Service, node string) bool {
 	inc, was := s.Passed[node]
 	return was && inc == p.nodes[node].Incarnation
 }
 
-// unlock ends a lock of all services.
+// unlock is the command that releases the lock on all services.
 const unlock = "clusteradm service unlock"
 
-// lockedOn is what is said of a service that has a node while all are locked: it stays there.
+// lockedOn returns the wait for a service that has an owner while all services are locked. The
+// service stays on its node.
 func (p *picker) lockedOn(o *service.Owner, s *service.Service) Wait {
 	switch o.Phase {
 	case service.Starting:
@@ -306,8 +310,8 @@ func (p *picker) lockedOn(o *service.Owner, s *service.Service) Wait {
 	return Wait{}
 }
 
-// stuck is what is next with a service that its owner could not stop. Nothing but the end of
-// that machine proves that it does not run.
+// stuck returns the next step and the wait for a service that its owner could not stop. Only a
+// reset or power-off of the node proves that the service is no longer running.
 func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	o := s.Owner
 	n := p.nodes[o.Node]
@@ -322,7 +326,7 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 			Wait{o.Node + " could not stop it, and is being fenced", ForFence, ""}
 	case member:
 		why := fmt.Sprintf("%s could not stop it, and no fence device can switch %s off: reset it", o.Node, o.Node)
-		if len(s.Failures) > 0 { // all that show would tell is said
+		if len(s.Failures) > 0 { // the message already has all that "service show" would print
 			return nil, Wait{why + "; its last failure: " + lastWhy(s), ForPerson, "reboot, on " + o.Node}
 		}
 		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
@@ -337,7 +341,7 @@ func lastWhy(s *service.Service) string {
 	return s.Failures[len(s.Failures)-1].Text()
 }
 
-// free is what is next with a service that nobody owns.
+// free returns the next step and the wait for a service that has no owner.
 func (p *picker) free(s *service.Service) (*Step, Wait) {
 	start := "clusteradm service start " + s.Name
 	switch {
@@ -357,7 +361,7 @@ func (p *picker) free(s *service.Service) (*Step, Wait) {
 	if to == "" || p.refuses(s, to) != "" {
 		to, why = p.pick(s)
 	}
-	if to == "" && s.To != "" { // it was stopped to run again, and standby does not end that
+	if to == "" && s.To != "" { // it was stopped for a restart or move, so a standby node will do
 		for _, n := range []string{s.Last, s.To} {
 			if n != "" && p.cannot(s, n) == "" {
 				to = n
@@ -374,11 +378,11 @@ func (p *picker) free(s *service.Service) (*Step, Wait) {
 	return &Step{Do: Start, Seq: s.Seq, Node: to}, soon("it is about to start on %s", to)
 }
 
-// nowhere is what is said of a service that no node can take.
+// nowhere returns the wait for a service that no node can take.
 func (p *picker) nowhere(s *service.Service, why string) Wait {
 	w := Wait{cmp.Or(why, "no node with the role host is there"), ForNode, "clusteradm node list"}
 	if len(s.Failures) > 0 {
-		w.Next = "clusteradm service start " + s.Name // it forgets what has failed
+		w.Next = "clusteradm service start " + s.Name // this command clears the failures
 		return w
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.c.Services.Standby)) {
@@ -399,7 +403,7 @@ func (p *picker) frozen(s *service.Service) Wait {
 // outside is the rank of nodes that are not in a domain.
 const outside = 1 << 20
 
-// rank of a node in a domain; lower is better.
+// rank returns the rank of a node in a domain. Lower is better.
 func rank(d *service.Domain, node string) int {
 	if len(d.Nodes) == 0 {
 		return 0
@@ -416,7 +420,7 @@ func rank(d *service.Domain, node string) int {
 	return 0
 }
 
-// refuses says why a node does not take a service.
+// refuses returns why a node does not accept a service, or "" if it does.
 func (p *picker) refuses(s *service.Service, node string) string {
 	if why := p.cannot(s, node); why != "" || !p.c.Services.Standby[node] {
 		return why
@@ -424,7 +428,7 @@ func (p *picker) refuses(s *service.Service, node string) string {
 	return node + " is in standby"
 }
 
-// cannot says why a node cannot take a service, also if it were not in standby.
+// cannot is like refuses, but ignores whether the node is in standby.
 func (p *picker) cannot(s *service.Service, node string) string {
 	n, known := p.nodes[node]
 	own := s.Owner != nil && s.Owner.Node == node
@@ -462,10 +466,11 @@ func (p *picker) cannot(s *service.Service, node string) string {
 	return ""
 }
 
-// whys are reasons of nodes, each said once.
+// whys collects the reasons why nodes refuse a service, without duplicates.
 type whys []struct{ nodes, why string }
 
-// add takes "n1: no such file" apart, so that it can be so on n2, too.
+// add records a reason. It splits the node off a reason such as "n1: no such file", so that nodes
+// with the same reason are listed together.
 func (w *whys) add(node, why string) {
 	rest, own := strings.CutPrefix(why, node+": ")
 	if !own {
@@ -491,7 +496,7 @@ func (w whys) String() string {
 	return strings.Join(out, "; ")
 }
 
-// pick is the best node that can take a service, other than its owner; or why there is none.
+// pick returns the best node for a service other than its owner, or the reason why there is none.
 func (p *picker) pick(s *service.Service) (node, why string) {
 	ok, why := p.takers(s)
 	if len(ok) == 0 {
@@ -500,7 +505,7 @@ func (p *picker) pick(s *service.Service) (node, why string) {
 	return ok[0], ""
 }
 
-// takers are all nodes that pick chooses from, the best one first; or why there is none.
+// takers returns all nodes from which pick chooses, best first, or the reason why there are none.
 func (p *picker) takers(s *service.Service) (ok []string, why string) {
 	not := whys{}
 	for _, n := range slices.Sorted(maps.Keys(p.nodes)) {

@@ -9,7 +9,7 @@ import (
 
 // Site describes the parts of the cluster on which all services depend.
 type Site struct {
-	// Up has an entry for every member, also for those that run no services.
+	// Up has an entry for every member, including those that run no services.
 	Up map[string]bool
 	// Voters are the members that vote in Raft.
 	Voters []string

@@ -10,9 +10,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// If is the cluster after something has happened, or several things, separated by commas: "n1 down",
-// when it has failed and is fenced as far as the cluster can do that alone; "n1 standby"; "n1 up", when it is back, or its standby
-// over; "locked" and "unlocked" of all services.
+// If returns the cluster as it would be after a comma-separated list of hypothetical events:
+//
+//   - "n1 down": the node has failed and is fenced as far as possible without an operator.
+//   - "n1 standby": the node is put in standby.
+//   - "n1 up": the node is back, or has left standby.
+//   - "locked" or "unlocked": all services are locked or unlocked.
 func If(c Cluster, what string) (Cluster, error) {
 	out := c
 	out.Services, out.Nodes, out.Site.Up = c.Services.Clone(), slices.Clone(c.Nodes), maps.Clone(c.Site.Up)
@@ -63,7 +66,7 @@ func (c *Cluster) happens(w []string) error {
 			o.Fenced = c.Site.TargetFencing
 		}
 	}
-	if w[1] == "standby" || !was.Up && n.Up { // or it is back, in an incarnation that nobody knows yet
+	if w[1] == "standby" || !was.Up && n.Up { // or it is back, in an incarnation that is not known yet
 		st.Away(n.Name)
 	}
 	return nil
@@ -74,8 +77,8 @@ func (c *Cluster) takesOver(s *service.Service, lost *Node) bool {
 	return lost.Power || c.Site.TargetFencing && s.Owner.Phase != service.Stuck && s.InUse().ForeignDisk() == ""
 }
 
-// Settled is the cluster when every step is done and has worked, and the plan that is left: why
-// what does not run does not.
+// Settled returns the state that results if all steps are executed and succeed. It also returns the
+// remaining plan, which explains why services are not running.
 func Settled(c Cluster) (*service.State, Plan) {
 	st := c.Services.Clone()
 	c.Services = st
@@ -127,7 +130,7 @@ func interrupted(c Cluster) Plan {
 	return left
 }
 
-// incarnation is that of a node that is up, else 0.
+// incarnation returns the incarnation of a node, or 0 if the node is not up.
 func (c *Cluster) incarnation(name string) uint64 {
 	if n := c.node(name); n.Up {
 		return n.Incarnation
@@ -143,5 +146,5 @@ func (c *Cluster) node(name string) *Node {
 	return &Node{}
 }
 
-// Refuses says why a node does not take a service now; "": it does.
+// Refuses returns why a node does not currently accept a service, or "" if it does.
 func Refuses(c Cluster, s *service.Service, node string) string { return newPicker(c).refuses(s, node) }
