@@ -126,7 +126,7 @@ func List(spec *service.Spec) (names []string) {
 // id names a parameter within its service. The name of a resource has no colon.
 func id(r *service.Resource, key string) string { return r.Name + ":" + key }
 
-// clearValues returns the secrets that a configuration has in clear, by id.
+// clearValues returns the secrets that a configuration has in cleartext, by id.
 func clearValues(spec *service.Spec) map[string]string {
 	values := map[string]string{}
 	each(spec.Resources, func(r *service.Resource) {
