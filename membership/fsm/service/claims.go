@@ -7,18 +7,19 @@ import (
 	"strings"
 )
 
-// Claim is what a resource has on its node for itself alone: its stop takes that away, whoever else uses it.
+// Claim is something that a resource needs exclusively on its node. Stopping the resource removes
+// the claimed object, even if another service uses it.
 type Claim struct {
-	Kind string // folder, volume or address
+	Kind string // "folder" (a directory), "volume" or "address"
 	Name string
 }
 
 const kindVolume = "volume"
 
-// String is what people call it.
+// String returns a description of the claim for messages.
 func (c Claim) String() string { return "the " + c.Kind + " " + c.Name }
 
-// Claims are those of a service.
+// Claims returns the claims of all resources of the service.
 func (s *Spec) Claims() []Claim { return claims(s.Resources, "") }
 
 func claims(rs []Resource, volume string) (out []Claim) {
@@ -32,7 +33,7 @@ func claims(rs []Resource, volume string) (out []Claim) {
 	return out
 }
 
-// UserOf is a service that has a volume, by one of its names; "" if none has.
+// UserOf returns a service that uses a volume with one of the given names, or "" if there is none.
 func (s *State) UserOf(volume ...string) string {
 	for _, n := range slices.Sorted(maps.Keys(s.Services)) {
 		if slices.ContainsFunc(s.Services[n].Volumes(), func(v string) bool { return slices.Contains(volume, v) }) {
@@ -49,7 +50,7 @@ func (s *Spec) Shares(volume ...string) bool {
 	})
 }
 
-// Volumes are those that a service has, by name or UUID.
+// Volumes returns the names or UUIDs of the volumes that the service uses.
 func (s *Spec) Volumes() (out []string) {
 	for _, c := range s.Claims() {
 		if c.Kind == kindVolume {
@@ -59,7 +60,8 @@ func (s *Spec) Volumes() (out []string) {
 	return out
 }
 
-// Claims are those of a resource below a volume, or none (""). Agents of others count where we know what they do.
+// Claims returns the claims of a resource. volume is the volume of the enclosing volume resource,
+// or "" if there is none. Third-party agents have claims only if their behavior is known.
 func (r *Resource) Claims(volume string) (out []Claim) {
 	p := r.Params
 	if v := p["volume"]; v != "" {

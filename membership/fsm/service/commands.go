@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// format is the cluster format that knows this machine.
+// format is the cluster format that introduced this state machine.
 const format = 2
 
-// Kind numbers of machine 6. Append only.
+// These are the command kinds of state machine 6. Append only.
 const (
 	kindDefine uint16 = iota + 1
 	kindRemove
@@ -28,31 +28,34 @@ const (
 	kindSeal
 )
 
-// Define makes a service, or changes the configuration of one that nobody runs. A repetition
-// of the last one is no change. Value: Service.
+// Define creates a service or changes its configuration. Unless Live is set, the service must have
+// no owner. Repeating the last Define has no effect. Value: Service.
 type Define struct {
 	Request  string `json:"request"`
 	Spec     Spec   `json:"spec"`
-	Version  uint64 `json:"version,omitempty"` // that it changes; 0: there is no such service
+	Version  uint64 `json:"version,omitempty"` // the version to replace; 0 creates the service
 	Disabled bool   `json:"disabled,omitempty"`
 	// Live allows the change while the service has an owner, which then restarts the changed resources.
 	Live bool `json:"live,omitempty"`
 }
 
-// Remove forgets a service that nobody runs. One that is not there: no change. Value: nil.
+// Remove deletes a service that has no owner. It has no effect if the service does not exist.
+// Value: nil.
 type Remove struct {
 	Name string `json:"name"`
 }
 
-// Wish is an operator's. What is nil stays as it is. Value: Service.
+// Wish changes the desired state of a service at an operator's request. Nil fields are left
+// unchanged. Value: Service.
 type Wish struct {
 	Name     string  `json:"name"`
-	Disabled *bool   `json:"disabled,omitempty"` // false also forgets its failures
+	Disabled *bool   `json:"disabled,omitempty"` // false also clears the service's failures
 	Frozen   *bool   `json:"frozen,omitempty"`
 	To       *string `json:"to,omitempty"`
 }
 
-// Place makes a node the owner, if nobody is and Seq was the last one. Value: Service.
+// Place makes a node the owner of a service, provided that the service has no owner and Seq is its
+// last ownership number. Value: Service.
 type Place struct {
 	Name        string    `json:"name"`
 	Seq         uint64    `json:"seq"`
@@ -61,39 +64,43 @@ type Place struct {
 	Now         time.Time `json:"now"`
 }
 
-// Stop tells the owner with that number to stop. To is where it goes then, if it can.
-// One that is gone already: no change. Value: nil.
+// Stop requests that the owner with ownership number Seq stop the service. To is the node on which
+// the service starts next, if possible. Stop has no effect if that ownership has already ended.
+// Value: nil.
 type Stop struct {
 	Name    string `json:"name"`
 	Seq     uint64 `json:"seq"`
 	Why     string `json:"why"`
 	To      string `json:"to,omitempty"`
-	Disable bool   `json:"disable,omitempty"` // it is not to run anywhere any more
+	Disable bool   `json:"disable,omitempty"` // also disable the service
 }
 
-// Report is how far the owner is. It counts only from the owner with that number, in the
-// incarnation in which it became so; else it is late, and no change. Value: nil.
+// Report updates the phase of a service's owner. It applies only if it has the current ownership
+// number and the incarnation in which the node became the owner. Any other report is stale and has
+// no effect. Value: nil.
 type Report struct {
-	Name        string    `json:"name"`
-	Seq         uint64    `json:"seq"`
-	Node        string    `json:"node"`
-	Incarnation uint64    `json:"incarnation"`
-	Phase       Phase     `json:"phase"`
-	Failure     *Failure  `json:"failure,omitempty"` // what led to it; node and time are those of the report
-	Now         time.Time `json:"now"`
+	Name        string `json:"name"`
+	Seq         uint64 `json:"seq"`
+	Node        string `json:"node"`
+	Incarnation uint64 `json:"incarnation"`
+	Phase       Phase  `json:"phase"`
+	// Failure is the cause of the phase. Its node and time are taken from the report.
+	Failure *Failure  `json:"failure,omitempty"`
+	Now     time.Time `json:"now"`
 	// Applied is the Service.Version of an edit that the owner has applied.
 	Applied uint64 `json:"applied,omitempty"`
 }
 
-// Lapse says of a node that was fenced, but not by power, that its lease and KillTime after it
-// are over: what it ran it has ended. Value: nil.
+// Lapse records that the lease of a node and the following KillTime have expired, so the node has
+// killed its services. It is for a node that was fenced by a method other than power fencing.
+// Value: nil.
 type Lapse struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"`
 }
 
-// Release is an operator's word that nothing of a service runs on its owner, which may be
-// wrong. Value: nil.
+// Release records an operator's manual confirmation that no part of a service runs on its owner.
+// The cluster cannot verify this. Value: nil.
 type Release struct {
 	Name   string `json:"name"`
 	Seq    uint64 `json:"seq"`
@@ -101,7 +108,7 @@ type Release struct {
 	Reason string `json:"reason"`
 }
 
-// Standby takes a node out of the choice for services, or back into it. Value: nil.
+// Standby excludes a node from service placement, or includes it again. Value: nil.
 type Standby struct {
 	Node string `json:"node"`
 	On   bool   `json:"on"`
@@ -153,16 +160,17 @@ func (*Machine) Kinds() []fsm.Kind {
 	}
 }
 
-// names are those of services and resources: they become names of files and cgroups.
+// names matches valid service and resource names, which are used in the names of files and cgroups.
 var names = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,63}$`)
 
 const (
 	maxDepth = 8
-	// MaxWhy is the longest reason that goes into the log, in bytes.
+	// MaxWhy is the maximum length of a reason in the Raft log, in bytes.
 	MaxWhy = 500
 )
 
-// Short is a reason as the log takes it. A letter that is cut in two would come back longer than it was.
+// Short truncates a reason to at most MaxWhy bytes. It drops an incomplete UTF-8 character, because
+// encoding would replace that with a longer sequence.
 func Short(why string) string { return strings.ToValidUTF8(why[:min(len(why), MaxWhy)], "") }
 
 // Validate implements fsm.Validator.

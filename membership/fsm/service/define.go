@@ -44,7 +44,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 		s.Owner.Previous = &previous
 	}
 	s.Spec, s.Version, s.Request = c.Spec, index, c.Request
-	if s.Owner == nil || s.Owner.Phase != Failed { // the planner needs the reason of a present failure
+	if s.Owner == nil || s.Owner.Phase != Failed { // the planner needs the reason for a current failure
 		s.Failures = nil
 	}
 	m.s.Services[name] = s

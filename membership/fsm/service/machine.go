@@ -11,11 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Members is what this machine needs of machine 1, inside the same Apply.
+// Members is the part of state machine 1 that this state machine queries during Apply.
 type Members interface {
-	// Host is the node number of an active member, and its incarnation.
+	// Host returns the node number and incarnation of an active member.
 	Host(node string) (index int, incarnation uint64, ok bool)
-	// Standing is the state of a node in a word, "left" for one that nobody knows.
+	// Standing returns the member status of a node as one word. It is "left" for an unknown node.
 	Standing(node string) string
 }
 
@@ -25,10 +25,10 @@ type Machine struct {
 	members Members
 }
 
-// New makes the machine with empty state.
+// New returns a state machine with an empty state.
 func New(m Members) *Machine { return &Machine{s: newState(), members: m} }
 
-// State is a copy; call it inside fsm.FSM.View.
+// State returns a copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 
 // ID implements fsm.Machine.
@@ -37,7 +37,7 @@ func (*Machine) ID() fsm.ID { return fsm.Service }
 // Version implements fsm.Machine. Version 2 has the fields that FormatWithEdits added.
 func (*Machine) Version() uint32 { return 2 }
 
-// SectionVersion implements fsm.Sectioned: the first format knows no services.
+// SectionVersion implements fsm.Sectioned. Cluster format 1 has no services.
 func (*Machine) SectionVersion(f uint32) uint32 {
 	switch {
 	case f < format:
@@ -108,7 +108,7 @@ func (m *Machine) get(op, name string) (*Service, error) {
 	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: name, Why: "no such service", Next: "run clusteradm service list"}
 }
 
-// member refuses a node that is none of the cluster.
+// member returns an error if the node does not belong to the cluster.
 func (m *Machine) member(op, object, node string) error {
 	if m.members.Standing(node) == "left" {
 		return &fsm.Error{
@@ -118,7 +118,8 @@ func (m *Machine) member(op, object, node string) error {
 	return nil
 }
 
-// owned refuses what would take the configuration from under who runs by it.
+// owned returns an error if the service has an owner, which still depends on the service's
+// configuration.
 func owned(op string, s *Service) error {
 	if s.Owner == nil {
 		return nil
@@ -184,7 +185,7 @@ func (m *Machine) wish(c *Wish) (any, error) {
 		s.To = *c.To
 	}
 	if o := s.Owner; o != nil && o.Node == s.To && o.Stop == "" {
-		s.To = "" // it is there; later moves have a goal of their own
+		s.To = "" // already there; a later move chooses its own destination
 	}
 	s.Asked = s.To != "" && (s.Asked || c.To != nil)
 	return *s.Clone(), nil
@@ -202,7 +203,7 @@ func (m *Machine) place(c *Place) (any, error) {
 	case fault.Off(fault.ServiceOneOwner):
 	case s.Owner != nil:
 		why = "it is " + s.Owner.Node + "'s"
-	case s.Seq != c.Seq: // the plan is older than the last owner
+	case s.Seq != c.Seq: // the plan predates the last ownership
 		why = fmt.Sprintf("it had owner %d since", s.Seq)
 	case !active || inc != c.Incarnation:
 		why = fmt.Sprintf("%s is no member in incarnation %d", c.Node, c.Incarnation)
@@ -219,7 +220,7 @@ func (m *Machine) place(c *Place) (any, error) {
 	return *s.Clone(), nil
 }
 
-// incarnation is that of an active member, else 0.
+// incarnation returns the incarnation of an active member, or 0 for any other node.
 func (m *Machine) incarnation(node string) uint64 {
 	if _, inc, active := m.members.Host(node); active {
 		return inc
@@ -264,7 +265,7 @@ func (m *Machine) report(c *Report) {
 	}
 }
 
-// failed notes a failure. The list is never changed in place: readers have it.
+// failed records a failure. It never modifies the slice in place, because readers share it.
 func (s *Service) failed(f Failure) {
 	all := append(slices.Clone(s.Failures), f)
 	s.Failures = all[max(0, len(all)-max(maxFailures, s.MaxRestarts+1)):]
@@ -288,7 +289,7 @@ func (m *Machine) release(c *Release) error {
 	case err != nil:
 		return err
 	case s.Owner == nil || s.Owner.Seq != c.Seq:
-		return nil // it is gone already
+		return nil // that ownership has already ended
 	}
 	if _, inc, ok := m.members.Host(s.Owner.Node); ok && inc == s.Owner.Incarnation {
 		return &fsm.Error{
@@ -308,7 +309,7 @@ func (m *Machine) standby(c *Standby) error {
 	if !c.On {
 		delete(m.s.Standby, c.Node)
 		if len(m.s.Standby) == 0 {
-			m.s.Standby = nil // one form of nothing, also after a snapshot
+			m.s.Standby = nil // empty is always nil, as after restoring a snapshot
 		}
 		return nil
 	}
@@ -323,11 +324,12 @@ func (m *Machine) standby(c *Standby) error {
 	return nil
 }
 
-// NodeChanged implements fsm.NodeWatcher: a fence by power ends what the node owned; any other
-// says only that it reaches no storage, while its processes live until its lease is over.
+// NodeChanged implements fsm.NodeWatcher. Power fencing ends the node's ownerships. Any other
+// fencing method only proves that the node cannot reach storage, and its processes keep running
+// until its lease expires.
 func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 	if e.What == fsm.NodeRemoved {
-		_ = m.standby(&Standby{Node: e.Node}) // taking back is never refused
+		_ = m.standby(&Standby{Node: e.Node}) // leaving standby never fails
 	}
 	if e.What != fsm.NodeFenced {
 		return

@@ -15,7 +15,7 @@ const FormatWithSecrets = 3
 
 // Sealed has the encrypted values of a service's secret parameters (package service/secret).
 type Sealed struct {
-	// ID is a random name for the values. It changes with them, but not in a key rotation.
+	// ID is a random identifier of the values. It changes with them, but not in a key rotation.
 	ID string `json:"id"`
 	// Key is the ID of the sealing key.
 	Key string `json:"key"`
@@ -34,7 +34,8 @@ func SameSecrets(a, b *Spec) bool {
 	return a.Sealed.ID == b.Sealed.ID
 }
 
-// validateSealed checks that a configuration has sealed values exactly if it lists secret parameters.
+// validateSealed checks that a configuration has sealed values if and only if it lists secret
+// parameters.
 func (s *Spec) validateSealed() error {
 	if s.listsSecrets() != (s.Sealed != nil) {
 		return fmt.Errorf("service %s: secret parameters and their sealed values belong together", s.Name)
@@ -51,8 +52,8 @@ func (s *Spec) listsSecrets() bool {
 	return anyResource(s.Resources, func(r *Resource) bool { return len(r.Secret) > 0 })
 }
 
-// Seal replaces the secrets that an earlier cluster format stored in clear by their sealed form.
-// The values stay the same, so the service is not restarted. Value: nil.
+// Seal replaces the secrets that an earlier cluster format stored in cleartext with their sealed
+// form. The values stay the same, so the service is not restarted. Value: nil.
 type Seal struct {
 	Name string `json:"name"`
 	// Version is the Service.Version from which Resources were derived.

@@ -1,17 +1,21 @@
-// Package service is sub-machine 6: what services there are, what operators want of them,
-// and who may run each now.
+// Package service is sub-machine 6 of the cluster state. It stores the services, their desired
+// state, and the node that may currently run each service (its owner).
 //
-// A service has at most one owner, and each owner a number of its own. It begins with Place
-// and ends in one of three ways: the owner said that nothing of the service is left on it; it
-// was fenced, and no process of it lives; or it was fenced otherwise, and its lease and
-// KillTime after it are over (SAFETY §8).
+// A service has at most one owner, and each ownership has a unique number. An ownership begins with
+// Place and ends in one of three ways (SAFETY §8):
+//
+//   - The owner reports that nothing of the service is left on it.
+//   - The owner is fenced by a method that kills all its processes.
+//   - The owner is fenced by another method, and its lease and the following KillTime have expired.
+//
+// The diagram shows these paths:
 //
 //	Place ──▶ starting ──▶ started ──▶ (Stop) ──▶ Report stopped ─────────────┐
-//	              └────────────┴──▶ evicted ──▶ Fenced, dead ─────────────────┴▶ nobody's
+//	              └────────────┴──▶ evicted ──▶ Fenced, dead ─────────────────┴▶ no owner
 //	                                    └─────▶ Fenced, not dead ──▶ Lapse ───┘
 //
-// It is pure, and decides nothing: service/plan says what is next, service/keep what a node
-// does about it.
+// The package is pure and makes no placement decisions. service/plan decides the next step for the
+// cluster, and service/keep decides what each node does.
 package service
 
 import (
@@ -22,37 +26,40 @@ import (
 	"time"
 )
 
-// KillTime is how long after the end of its lease a node may need to end what it runs.
+// KillTime is how long a node may take to kill its services after its lease expires.
 const KillTime = 5 * time.Second
 
-// State is all of machine 6.
+// State is the complete state of state machine 6.
 type State struct {
-	// Last is the number of the last owner; numbers are never used twice, also not by another service.
+	// Last is the most recent ownership number. Numbers are never reused, not even by another
+	// service.
 	Last     uint64              `json:"last"`
 	Services map[string]*Service `json:"services"`
-	// Standby are nodes that get no service, and give away theirs where another can run it.
+	// Standby is the set of nodes that receive no services, and that hand over their services if
+	// another node can run them.
 	Standby map[string]bool `json:"standby,omitempty"`
 }
 
-// Service is one service.
+// Service is the configuration and state of one service.
 type Service struct {
 	Spec
-	Version uint64 `json:"version"` // log index of the last Define
-	Request string `json:"request"` // that made this version
+	Version uint64 `json:"version"` // Raft log index of the last Define
+	Request string `json:"request"` // ID of the request that created this version
 
-	// What operators want.
+	// These fields are the desired state that operators set.
 	Disabled bool   `json:"disabled,omitempty"`
-	Frozen   bool   `json:"frozen,omitempty"` // nothing is done about it, whatever happens
-	To       string `json:"to,omitempty"`     // where it goes next, if it can; one place, not a rule
-	Asked    bool   `json:"asked,omitempty"`  // To is an operator's word
-	// Passed are the nodes that were there when an operator moved it last, with their
-	// incarnations: none of them is one that came back. The map is never changed in place.
+	Frozen   bool   `json:"frozen,omitempty"` // the cluster takes no action on the service
+	To       string `json:"to,omitempty"`     // preferred node for the next start only
+	Asked    bool   `json:"asked,omitempty"`  // an operator chose To
+	// Passed has the nodes that were available when an operator last moved the service, with their
+	// incarnations. These nodes do not count as having come back, so they cause no failback. The
+	// map is never changed in place.
 	Passed map[string]uint64 `json:"passed,omitempty"`
 
-	Seq   uint64 `json:"seq"` // number of the last owner
+	Seq   uint64 `json:"seq"` // the service's last ownership number
 	Owner *Owner `json:"owner,omitempty"`
-	Last  string `json:"last,omitempty"` // node of the last owner that is none any more
-	// Failures are the last ones, oldest first.
+	Last  string `json:"last,omitempty"` // node of the last ownership that ended
+	// Failures lists the most recent failures, oldest first.
 	Failures []Failure `json:"failures,omitempty"`
 }
 
@@ -62,13 +69,14 @@ type Spec struct {
 	Resources []Resource `json:"resources"`
 	Domain    Domain     `json:"domain,omitzero"`
 	Recovery  Recovery   `json:"recovery,omitempty"`
-	// MaxRestarts in Window are made on one node before the service goes to another. With 0, the
-	// service moves after repeated failures only if another node can take it (plan.DefaultRestarts).
+	// MaxRestarts is how often the service is restarted on one node within Window before it moves
+	// to another node. With 0, the service moves after repeated failures only if another node can
+	// take it (plan.DefaultRestarts).
 	MaxRestarts int           `json:"max_restarts,omitempty"`
-	Window      time.Duration `json:"window_ns,omitempty"` // 0: a restart is never forgotten
-	Exclusive   bool          `json:"exclusive,omitempty"` // runs only where nothing else does
-	Depend      string        `json:"depend,omitempty"`    // a service that must be started, anywhere
-	Priority    int           `json:"priority,omitempty"`  // lower ones are placed first
+	Window      time.Duration `json:"window_ns,omitempty"` // 0: restarts never expire
+	Exclusive   bool          `json:"exclusive,omitempty"` // shares its node with no other service
+	Depend      string        `json:"depend,omitempty"`    // a service that must be running, on any node
+	Priority    int           `json:"priority,omitempty"`  // lower values are placed first
 
 	// Interval is the time between two checks. Zero selects the default.
 	Interval time.Duration `json:"interval_ns,omitempty"`
@@ -84,7 +92,7 @@ type Spec struct {
 	Sealed *Sealed `json:"sealed,omitempty"`
 }
 
-// Resource is a part of a service. It starts after its parent, and stops before it.
+// Resource is a component of a service. It starts after its parent and stops before it.
 type Resource struct {
 	Type     string            `json:"type"` // ip, fs, script, systemd, ocf:PROVIDER:AGENT …
 	Name     string            `json:"name"` // unique in the service
@@ -95,56 +103,57 @@ type Resource struct {
 	Secret []string `json:"secret,omitempty"`
 }
 
-// Domain is where a service may run.
+// Domain is a failover domain, which determines where a service may run.
 type Domain struct {
-	Nodes      map[string]int `json:"nodes,omitempty"`      // members, with their priority: 1 is the best, 0 the last
-	Ordered    bool           `json:"ordered,omitempty"`    // priorities count
-	Restricted bool           `json:"restricted,omitempty"` // nobody else may run it
-	Failback   bool           `json:"failback,omitempty"`   // it goes to a better member that is back
+	Nodes      map[string]int `json:"nodes,omitempty"`      // priority by member: 1 is the highest, 0 ranks last
+	Ordered    bool           `json:"ordered,omitempty"`    // priorities apply
+	Restricted bool           `json:"restricted,omitempty"` // only members may run the service
+	Failback   bool           `json:"failback,omitempty"`   // move to a preferred member when it returns
 }
 
-// Recovery is what follows when a service fails where it runs.
+// Recovery is the policy for a running service that fails.
 type Recovery string
 
-// The ways, as rgmanager has them. Empty is Restart.
+// The recovery policies are those of rgmanager. The empty value means Restart.
 const (
 	Restart        Recovery = "restart"
 	Relocate       Recovery = "relocate"
 	Disable        Recovery = "disable"
-	RestartDisable Recovery = "restart-disable" // as Restart, and disabled where that would move it
+	RestartDisable Recovery = "restart-disable" // like Restart, but disables instead of moving
 )
 
-// Owner is who may run a service. Nobody else may before it is gone.
+// Owner is the node that may run a service. No other node may run the service until this ownership
+// has ended.
 type Owner struct {
 	Node        string    `json:"node"`
 	Incarnation uint64    `json:"incarnation"`
 	Seq         uint64    `json:"seq"`
 	Phase       Phase     `json:"phase"`
-	Since       time.Time `json:"since"`          // of the phase
-	Stop        string    `json:"stop,omitempty"` // why it shall stop; empty: it shall run
-	// Fenced: the node reaches no storage any more, but its processes may live.
+	Since       time.Time `json:"since"`          // when the phase began
+	Stop        string    `json:"stop,omitempty"` // reason for a requested stop, or empty
+	// Fenced means that the node can no longer reach storage, but its processes may still run.
 	Fenced bool `json:"fenced,omitempty"`
 	// Previous is the configuration from before an edit, until the owner has applied that edit.
 	Previous *Spec `json:"previous,omitempty"`
 }
 
-// Phase is how far an owner is.
+// Phase is the state of a service on its owner.
 type Phase string
 
-// The phases. An owner that says Stopped is none any more.
+// These are the phases. Reporting Stopped ends the ownership.
 const (
 	Starting Phase = "starting"
 	Started  Phase = "started"
-	Failed   Phase = "failed" // started, and not well
-	Stuck    Phase = "stuck"  // it could not be stopped: nobody knows what still runs
+	Failed   Phase = "failed" // started, but a check has failed
+	Stuck    Phase = "stuck"  // the stop failed, so parts may still be running
 	Stopped  Phase = "stopped"
 )
 
-// ours is in the names below /dev/disk/by-id of every disk that the cluster serves (scsi.NAA6).
+// ours is part of the /dev/disk/by-id name of every disk that the cluster serves (scsi.NAA6).
 const ours = "602424b"
 
-// Uncut is a disk that the service mounts and that our targets may not serve, "" if there is none:
-// a fence by them does not keep the owner from writing to it.
+// Uncut returns a disk that the service mounts and that the cluster's targets may not serve, or ""
+// if there is none. Target-level fencing does not stop the owner from writing to such a disk.
 func (s *Spec) Uncut() string { return uncut(s.Resources) }
 
 func uncut(rs []Resource) string {
@@ -162,14 +171,14 @@ func uncut(rs []Resource) string {
 	return ""
 }
 
-// Lapses tells whether an ownership ends with the node's lease and KillTime. What could not be
-// stopped when it was tried may well outlive both, and so may what is still to be written to a
-// disk of others.
+// Lapses reports whether the ownership ends once the node's lease and KillTime have expired. It
+// does not end for a stuck service, whose processes have already survived a stop. Nor does it end
+// for a service on a foreign disk, because pending writes can reach that disk later.
 func (s *Service) Lapses() bool {
 	return s.Owner != nil && s.Owner.Fenced && s.Owner.Phase != Stuck && s.InUse().Uncut() == ""
 }
 
-// Failure is one of a service.
+// Failure describes one failure of a service.
 type Failure struct {
 	Node        string    `json:"node"`
 	Incarnation uint64    `json:"incarnation"`
@@ -177,23 +186,25 @@ type Failure struct {
 	During      Phase     `json:"during"`   // Starting, Started or Stuck
 	Resource    string    `json:"resource"` // "ip:192.0.2.50"
 	Why         string    `json:"why"`
-	// Hard: the node can never run it as it is, something is missing there.
+	// Hard means that the node cannot run the service until it is repaired, because something is
+	// missing on the node.
 	Hard bool `json:"hard,omitempty"`
 }
 
 const (
-	// maxFailures are kept of each service, and more where it may be restarted more often: they are counted.
+	// maxFailures is the number of failures kept per service. More are kept if the service has a
+	// higher restart limit, because restarts are counted from this list.
 	maxFailures = 16
-	// MaxRestarts is the most that Spec.MaxRestarts can be.
+	// MaxRestarts is the upper limit of Spec.MaxRestarts.
 	MaxRestarts = 100
 )
 
 func newState() *State { return &State{Services: map[string]*Service{}} }
 
-// Used tells whether a service was ever placed: then nodes may have something of one.
+// Used reports whether any service was ever placed, in which case nodes may have state for one.
 func (s *State) Used() bool { return s.Last > 0 }
 
-// List is every service, the first to be placed first.
+// List returns all services in placement order.
 func (s *State) List() []*Service {
 	return slices.SortedFunc(maps.Values(s.Services), func(a, b *Service) int {
 		if d := a.Priority - b.Priority; d != 0 {
@@ -206,11 +217,11 @@ func (s *State) List() []*Service {
 	})
 }
 
-// Arrive notes that a service goes to a node now. member is the incarnation of a node, 0 if it is
-// no active member.
+// Arrive records that a service is being placed on a node. member returns the incarnation of a
+// node, or 0 if the node is not an active member.
 func (s *State) Arrive(x *Service, node string, member func(node string) uint64) {
 	asked := x.Asked && x.To == node
-	if inc, was := x.Passed[node]; asked || was && inc == member(node) { // the last move is outdone, or undone
+	if inc, was := x.Passed[node]; asked || was && inc == member(node) { // the last move is superseded or undone
 		x.Passed = nil
 	}
 	x.To, x.Asked = "", false
@@ -227,7 +238,8 @@ func (s *State) Arrive(x *Service, node string, member func(node string) uint64)
 	}
 }
 
-// Away notes that a node takes no services for a while: a move has not passed it over when it is back.
+// Away records that a node is temporarily unavailable for services. It removes the node from
+// Service.Passed, so that services can fail back when the node returns.
 func (s *State) Away(node string) {
 	for _, x := range s.Services {
 		if _, was := x.Passed[node]; !was {
@@ -236,12 +248,12 @@ func (s *State) Away(node string) {
 		x.Passed = maps.Clone(x.Passed)
 		delete(x.Passed, node)
 		if len(x.Passed) == 0 {
-			x.Passed = nil // one form of nothing, also after a snapshot
+			x.Passed = nil // empty is always nil, as after restoring a snapshot
 		}
 	}
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := &State{Last: s.Last, Services: make(map[string]*Service, len(s.Services)), Standby: maps.Clone(s.Standby)}
 	for n, x := range s.Services {
@@ -250,7 +262,7 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// Clone is a deep copy, but for the configuration, which is never changed in place.
+// Clone returns a deep copy, except for the configuration, which is never changed in place.
 func (s *Service) Clone() *Service {
 	c := *s
 	c.Failures = slices.Clone(s.Failures)
@@ -261,7 +273,7 @@ func (s *Service) Clone() *Service {
 	return &c
 }
 
-// Text is what a failure says to people: "n1: start of ip:192.0.2.50: no such interface".
+// Text returns the failure as a message: "n1: start of ip:192.0.2.50: no such interface".
 func (f *Failure) Text() string {
 	verb := "check"
 	switch f.During {
