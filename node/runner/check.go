@@ -14,11 +14,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// check is the work of checking a service that runs. The node schedules it without the leader.
+// check is the action that monitors a running service. The node schedules it without the leader.
 const check keep.Do = "check"
 
-// slowCheck is when status begins to report a check that has not finished. The check itself may
-// take longer, because a restart does not help against a disk that stalls for a while.
+// slowCheck is the time after which status reports an unfinished check. The check itself may take
+// longer, because a restart does not help against a disk that stalls for a while.
 const slowCheck = 20 * time.Second
 
 // check starts the checks that are due, and reports those that take long or find a degraded
@@ -75,8 +75,8 @@ func (r *runner) monitor(ctx context.Context, h hold.Holder, x *work) *keep.Loca
 }
 
 // ignores reports whether the result of a check is discarded. A resource that fails while its
-// service is frozen is under maintenance. The loss of the holder still counts, because nothing
-// would then stop the service with the lease.
+// service is frozen is under maintenance. The loss of the supervisor still counts, because nothing
+// would then stop the service when the lease expires.
 func (x *work) ignores() bool {
 	return x.do == check && x.frozen && x.next.Failure != nil && x.next.Failure.Resource != ""
 }

@@ -21,19 +21,23 @@ import (
 )
 
 const (
-	// attachTime limits an attach whose context has no deadline. The repair of a filesystem may outlast both.
+	// attachTime limits an attach whose context has no deadline. The repair of a filesystem may
+	// outlast both this limit and a deadline.
 	attachTime = 10 * time.Minute
-	// detachTime limits a detach whose context has no deadline. The last writes have to reach the disk in that time.
+	// detachTime limits a detach whose context has no deadline. The last writes have to reach the
+	// disk in that time.
 	detachTime = time.Minute
-	// backTime is how long an attempt to give a volume back may take.
+	// backTime limits one attempt to release a volume to the cluster.
 	backTime = 5 * time.Second
 )
 
-// disks are volumes as disks of this machine (hostdisk), for services.
+// disks attaches volumes as local disks of this node (hostdisk), for use by services.
 //
-// When a service has ended here its disk is gone from this machine. That the cluster takes it back may
-// have to wait, for a leader or until this node is a member again: until then owed remembers it, and
-// nobody else is let in. It does so from the attach on, and through a reboot, which takes disks away unasked.
+// When a service stops here, its disk is removed from this node. Releasing the volume in the
+// cluster state may have to wait until there is a leader or until this node is a member again.
+// Until then a marker file in the owed directory records the pending release, and no other node can
+// attach the volume. The marker is written before the attach and survives a reboot, which removes
+// disks without a detach.
 type disks struct {
 	host interface { // hostdisk.Host
 		Attach(ctx context.Context, c hostdisk.Cluster, w hostdisk.Wish) (hostdisk.Disk, error)
@@ -43,10 +47,11 @@ type disks struct {
 		Follow(ctx context.Context, c hostdisk.Cluster, volume string) error
 	}
 	cluster hostdisk.Cluster
-	has     func(ctx context.Context, volume string) (host string, err error) // "": nobody but us, or who is lost
+	// has returns another host that has attached the volume exclusively and is not lost, or "".
+	has func(ctx context.Context, volume string) (host string, err error)
 
 	locks sync.Map // a *sync.Mutex for each volume, so that a slow volume delays no other
-	owed  string   // folder: a file for each volume that is still to be given back
+	owed  string   // directory with a marker file for each volume that is not released yet
 }
 
 // lockOf returns the mutex that serializes the changes to one volume.
@@ -55,7 +60,7 @@ func (d *disks) lockOf(volume string) *sync.Mutex {
 	return mu.(*sync.Mutex)
 }
 
-// newDisks asks the cluster through the control of this node.
+// newDisks returns a disks that reaches the cluster through this node's control process.
 func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	c, node := api.Dial(cfg.Socket()), cfg.Name
 	host := &hostdisk.Host{Socket: cfg.Socket(),
@@ -77,7 +82,8 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	return d, nil
 }
 
-// Attach implements resource.Disks. Who had the volume before may not have given it back yet.
+// Attach implements resource.Disks. It retries for a while if the previous node has not released
+// the volume yet.
 func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -101,7 +107,8 @@ func (d *disks) Attach(ctx context.Context, w resource.Disk) error {
 	}
 }
 
-// handover is how long the node before may take to give a volume back, once its service has ended there.
+// handover is how long the previous node may take to release a volume after the service has stopped
+// there.
 const handover = 30 * time.Second
 
 func (d *disks) attach(ctx context.Context, w hostdisk.Wish) error {
@@ -134,7 +141,7 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 		defer cancel()
 	}
 	err := d.host.DetachWithin(ctx, limit, later{}, volume, force)
-	if denied(err) { // who may not take disks away could not attach one either, unless he was root then
+	if denied(err) { // attaching needs the same privileges, but the worker may have been root then
 		if on, unknown := d.host.Has(volume); unknown == nil && !on {
 			err = nil
 		}
@@ -142,7 +149,7 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 	if err != nil {
 		return err
 	}
-	_ = d.back(ctx, volume) // else giveBack does it
+	_ = d.back(ctx, volume) // on failure, giveBack retries
 	return nil
 }
 
@@ -151,10 +158,11 @@ func (d *disks) Attached(volume string) (bool, error) { return d.host.Has(volume
 
 func (d *disks) mark(volume string) string { return filepath.Join(d.owed, filepath.Base(volume)) }
 
-// back gives a volume back that is gone from this machine. The caller holds the volume's lock.
+// back releases a volume to the cluster if it is no longer attached on this node. The caller holds
+// the volume's lock.
 func (d *disks) back(ctx context.Context, volume string) error {
 	if on, err := d.host.Has(volume); err != nil || on {
-		return err // its service runs, or somebody has attached it anew, by hand
+		return err // its service is running, or an operator has attached it again
 	}
 	ctx, cancel := context.WithTimeout(ctx, backTime)
 	defer cancel()
@@ -167,7 +175,8 @@ func (d *disks) back(ctx context.Context, volume string) error {
 	return nil
 }
 
-// maintain keeps the disks of services up to date and returns unused volumes to the cluster, until ctx ends.
+// maintain keeps the disks of services up to date and releases unused volumes to the cluster, until
+// ctx is done.
 func (d *disks) maintain(ctx context.Context, log *zap.Logger) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -192,7 +201,7 @@ func (d *disks) volumes() ([]string, error) {
 	return names, err
 }
 
-// giveBack gives back what could not be before, until ctx ends.
+// giveBack periodically retries the pending releases of volumes until ctx is done.
 func (d *disks) giveBack(ctx context.Context, log *zap.Logger) {
 	for (env.Real{}).Sleep(ctx, backTime) == nil {
 		owed, err := os.ReadDir(d.owed)
@@ -208,14 +217,16 @@ func (d *disks) giveBack(ctx context.Context, log *zap.Logger) {
 	}
 }
 
-// kernels is a cluster to which only disks of this machine's kernel are given back.
+// kernels wraps a hostdisk.Cluster so that it releases only volumes that were attached as kernel
+// disks of this node.
 type kernels struct {
 	hostdisk.Cluster
 	c    *api.Client
 	node string
 }
 
-// Detach leaves a volume to the program that has it here (disk serve): no service has got that one.
+// Detach releases a volume, unless a "disk serve" process on this node uses it. In that case the
+// attachment does not belong to a service.
 func (k kernels) Detach(ctx context.Context, volume string) error {
 	l, err := api.Get[api.List[api.Disk]](ctx, k.c, api.PathDisks)
 	served := func(x api.Disk) bool { return x.Volume == volume && x.Host == k.node && x.Served }
@@ -225,7 +236,7 @@ func (k kernels) Detach(ctx context.Context, volume string) error {
 	return k.Cluster.Detach(ctx, volume)
 }
 
-// later is a cluster that is told afterwards.
+// later is a hostdisk.Cluster that does nothing. The caller notifies the real cluster afterward.
 type later struct{}
 
 func (later) Attach(context.Context, api.DiskAttach) (api.DiskGrant, error) {

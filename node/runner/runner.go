@@ -1,10 +1,9 @@
-// Package runner is the worker of a node for services. It starts, checks and stops those that
-// the log places on the node (service/keep says what is next), and tells the log how far it is.
-// It has no orphan time: when the node lease is over, each service's holder ends it.
+// Package runner is a node's services worker. It starts, checks and stops the services that are
+// placed on the node, as decided by service/keep, and reports their phases to the Raft log. This
+// worker has no orphan time. When the node lease expires, each service's supervisor kills the
+// service.
 //
-// What runs outlives it: the next worker reads what this one remembered.
-//
-// Only cmd/clusterd imports it.
+// Services outlive the worker. The next worker adopts them by reading the state file.
 package runner
 
 import (
@@ -36,12 +35,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// Run is the worker process. It returns when ctx ends or control says so.
+// Run is the main function of the worker process. It returns when ctx is done or the control
+// process requests a shutdown.
 func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
 		log.Warn("cannot return to normal priority", zap.Error(err))
 	}
-	unix.Umask(0o022) // folders that are made for mounts are for everybody
+	unix.Umask(0o022) // mount points must be accessible to all users
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the own program: %w", err)
@@ -68,7 +68,8 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	}, log)
 }
 
-// run is Run on a machine; holder gives the command of a new holder.
+// run implements Run for a given resource.Machine. holder returns the command that starts a new
+// supervisor.
 func run(ctx context.Context, runDir string, m *resource.Machine, holder func(string, uint64) *exec.Cmd, log *zap.Logger) error {
 	dir := memory.Dir(runDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -86,7 +87,7 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lease.Close() }() // the process ends with it
+	defer func() { _ = lease.Close() }() // the process is about to exit
 
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
 	return link.Run(ctx, runDir, link.Services, w, func(ctx context.Context, srv *link.Server) error {
@@ -101,23 +102,23 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 	}, log)
 }
 
-// worker is what control speaks to.
+// worker handles the messages from the control process.
 type worker struct {
 	clock env.Clock
-	kick  chan struct{} // something that it was told is new
+	kick  chan struct{} // signals new input from the control process
 
 	mu     sync.Mutex
 	state  link.State
 	end    env.Boot
 	opens  uint64
-	leaves bool             // the node's part ends: what runs here is to stop
-	lease  *leasefile.Lease // as holders see it, and the next worker
+	leaves bool             // the node is shutting down, so its services must stop
+	lease  *leasefile.Lease // shared with the supervisors and the next worker
 	detail Detail
 }
 
-// Detail is what this worker reports beside its gate.
+// Detail is what this worker reports in addition to the state of its gate.
 type Detail struct {
-	Services map[string]service.Phase `json:"services,omitempty"` // that may run here
+	Services map[string]service.Phase `json:"services,omitempty"` // services that may be active here
 	link.ServiceWarnings
 }
 
@@ -133,7 +134,7 @@ func (w *worker) OnState(s link.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if s.Incarnation != w.state.Incarnation {
-		w.end = w.lease.End(s.Incarnation) // of a worker before this one, or none
+		w.end = w.lease.End(s.Incarnation) // the lease that a previous worker stored, if any
 		w.lease.Set(s.Incarnation, w.end)
 	}
 	w.state = s
@@ -171,7 +172,7 @@ func (w *worker) Report(r *link.Report) {
 	if w.clock.Now() < w.end {
 		r.Gate = "serving"
 	}
-	r.Detail, _ = json.Marshal(w.detail) // strings in maps: it cannot fail
+	r.Detail, _ = json.Marshal(w.detail) // maps of strings always marshal
 }
 
 // view returns the state that service/keep needs, and the key of the secrets in that state.
@@ -190,36 +191,37 @@ func (w *worker) view() (keep.View, seal.Key, error) {
 	return v, w.state.SealingKey, nil
 }
 
-// runner does what service/keep says.
+// runner executes the steps that service/keep returns.
 type runner struct {
 	w      *worker
 	srv    *link.Server
 	dir    string
-	boot   string // of the kernel
+	boot   string // the kernel's boot ID
 	m      *resource.Machine
 	holder func(dir string, incarnation uint64) *exec.Cmd
 	log    *zap.Logger
 
 	mem     map[string]*keep.Local
-	unsaved bool                // something in mem is not on the disk
+	unsaved bool                // mem has changes that are not on disk
 	busy    map[string]*work    // by service
-	saying  map[string]bool     // services of which something is on its way to the log
-	looked  map[string]env.Boot // when each was checked last
-	// stopAsked is since when each service has been waiting for its dependents to stop.
+	saying  map[string]bool     // services with a report in flight
+	looked  map[string]env.Boot // when each service was last checked
+	// stopAsked is the time at which each service began to wait for its dependents to stop.
 	stopAsked map[string]env.Boot
 	// toResume has, by service, the resources that an edit has yet to start. A new worker does not
 	// know them, and restarts the whole service.
 	toResume map[string]*service.Spec
 	// degraded has work.degraded of each service whose last check found something.
 	degraded map[string]string
-	// unrun has work.unrun of each stuck service, for the repetition of its stop.
+	// unrun has work.unrun of each stuck service, for use when its stop is retried.
 	unrun map[string][]string
 	ended chan *work
 	said  chan string
 	wg    sync.WaitGroup
 }
 
-// pause is how long nothing is done at most: leases end without a word.
+// pause is the longest interval between two steps. The runner must poll, because no message
+// announces that a lease has expired.
 const pause = 100 * time.Millisecond
 
 func (r *runner) run(ctx context.Context) error {
@@ -235,7 +237,7 @@ func (r *runner) run(ctx context.Context) error {
 		select {
 		case x := <-r.ended:
 			r.done(x)
-			for more := true; more; { // a write is for all that have ended
+			for more := true; more; { // batch all finished work into one write
 				select {
 				case x := <-r.ended:
 					r.done(x)
@@ -251,15 +253,15 @@ func (r *runner) run(ctx context.Context) error {
 		case <-r.w.kick:
 		case <-tick.C:
 		case <-ctx.Done():
-			return nil // what runs goes on within the lease, and the next worker adopts it
+			return nil // services keep running within the lease, and the next worker adopts them
 		}
 	}
 }
 
-// note changes what is known of a service. Nothing is built on it before it is saved.
+// note updates the local state of a service. No action may rely on the change until it is saved.
 func (r *runner) note(name string, l *keep.Local) { r.mem[name], r.unsaved = l, true }
 
-// save writes what was noted, and tells control.
+// save writes the changed local state to disk and notifies the control process.
 func (r *runner) save() error {
 	if !r.unsaved {
 		return nil
@@ -281,15 +283,15 @@ func (r *runner) save() error {
 	return nil
 }
 
-// step begins what is next with every service. left: the node leaves, nothing runs here any more, and
-// the log knows that, or nobody can tell it.
+// step begins the next action for every service. left is true if the node is shutting down, no
+// service is active on it, and the node has either reported that or can no longer report it.
 func (r *runner) step(ctx context.Context) (left bool, err error) {
 	v, key, err := r.w.view()
 	if err != nil {
 		return false, err
 	}
 	if v.Node == "" && !v.Leaves {
-		return false, nil // nothing is known yet; holders look at the lease by themselves
+		return false, nil // no state yet; the supervisors watch the lease themselves
 	}
 	r.openSecrets(v, key)
 	steps := keep.Next(v, r.mem)
@@ -309,7 +311,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 				r.do(ctx, x)
 			}
 		case s.Do == keep.Kill && x.do != keep.Kill, s.Do == keep.Stop && (x.do == keep.Start || x.do == check):
-			x.cancel() // it follows when this has been given up
+			x.cancel() // the stop or kill begins once this work has been aborted
 		}
 	}
 	if err := r.save(); err != nil {
@@ -343,7 +345,7 @@ func (r *runner) waitsForDependents(v keep.View, name string) bool {
 	return r.w.clock.Now().Sub(r.stopAsked[name]) < limit
 }
 
-// lives tells whether something of a service may be here.
+// lives reports whether any service may still be active on this node.
 func (r *runner) lives() bool {
 	for _, l := range r.mem {
 		if l.Lives() {
@@ -353,17 +355,17 @@ func (r *runner) lives() bool {
 	return false
 }
 
-// say tells the log how far a service is.
+// say reports the phase of a service to the Raft log in the background.
 func (r *runner) say(ctx context.Context, s keep.Step) {
 	r.saying[s.Name] = true
-	if f := s.Say.Failure; f != nil { // such as a long list of processes that do not end
+	if f := s.Say.Failure; f != nil { // the reason may be too long, such as a list of surviving processes
 		short := *f
 		short.Why = service.Short(f.Why)
 		s.Say.Failure = &short
 	}
 	r.wg.Go(func() {
-		// The answer comes when the log has it; until the state here shows that, it is said again,
-		// which changes nothing.
+		// The reply arrives when the report is committed. The report is repeated until the local
+		// view of the cluster state reflects it, which is harmless.
 		_, err := r.srv.Request(ctx, link.ServiceReport, link.ServiceSaid{Report: *s.Say})
 		if err != nil && ctx.Err() == nil {
 			r.log.Warn("cannot tell how far a service is", zap.String("service", s.Name), zap.Error(err))

@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// The worker has the secret parameters of its services in clear only in memory. Its state file has
-// the sealed form, which the next worker opens again.
+// The worker keeps the secret parameters of its services in cleartext only in memory. Its state
+// file has the sealed form, which the next worker opens again.
 
 // lockedWarning is reported for a service whose secrets the node cannot open.
 const lockedWarning = "it is neither started nor checked, because the node does not have the key of its secret parameters yet"

@@ -24,28 +24,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// work is one thing that is being done about a service.
+// work is one action in progress on a service.
 type work struct {
 	name   string
 	do     keep.Do
-	fresh  bool // a start that nobody has begun before
+	fresh  bool // a start that no previous worker has attempted
 	l      *keep.Local
 	began  env.Boot
-	frozen bool // of a check: the service was frozen at some time during it
+	frozen bool // for a check: the service was frozen at some time during it
 	// degraded describes the degraded resources that a check has found.
 	degraded string
 	// to is the new configuration of a reload. For the start that follows, it has the resources to start.
 	to *service.Spec
-	// here are the other services that may be on this machine, and rivals are those that may have
-	// mounted a disk anywhere. Only a start and a reload have them.
+	// here lists the other services that may be active on this node, and rivals lists those that
+	// may have mounted a disk on any node. They are set only for a start and a reload.
 	here, rivals []*service.Spec
 	// unrun names the resources whose start never ran, so that they cannot have left anything.
 	unrun  []string
 	cancel context.CancelFunc
-	next   *keep.Local // what is known when it has ended; nil: as before
+	next   *keep.Local // the local state after the work; nil if unchanged
 }
 
-// begin notes what is next with a service.
+// begin prepares the work for a step and updates the local state.
 func (r *runner) begin(v keep.View, s keep.Step) *work {
 	x := &work{name: s.Name, do: s.Do, l: r.mem[s.Name], to: cmp.Or(s.To, r.toResume[s.Name])}
 	delete(r.toResume, s.Name)
@@ -56,19 +56,19 @@ func (r *runner) begin(v keep.View, s keep.Step) *work {
 	} else {
 		x.unrun = r.unrun[s.Name]
 	}
-	if s.Do == keep.Stop && x.to != nil { // the stop has overtaken the second half of an edit
+	if s.Do == keep.Stop && x.to != nil { // the stop preempts the start phase of an edit
 		for _, part := range resource.Ordered(x.to) {
 			x.unrun = append(x.unrun, part.Name)
 		}
 	}
 	if s.Do == keep.Start || s.Do == keep.Reload {
-		for n, l := range r.mem { // each is noted there before anything of it starts
+		for n, l := range r.mem { // every service is recorded in r.mem before any of its resources starts
 			if n != s.Name && l.Lives() {
 				x.here = append(x.here, &l.Spec)
 			}
 		}
 		for n, other := range v.Services {
-			// Of two services that start at once, the one that was placed later gives way.
+			// If two services start concurrently, the one that was placed later yields.
 			if o := other.Owner; n != s.Name && o != nil && (s.Do == keep.Reload || o.Seq < x.l.Seq || o.Previous != nil) {
 				x.rivals = append(x.rivals, resource.KnownOn(other.InUse(), v.Node))
 			}
@@ -113,7 +113,7 @@ func (r *runner) do(ctx context.Context, x *work) {
 	})
 }
 
-// done takes in how something went.
+// done records the result of finished work.
 func (r *runner) done(x *work) {
 	delete(r.busy, x.name)
 	r.looked[x.name] = r.w.clock.Now()
@@ -138,17 +138,18 @@ func (r *runner) done(x *work) {
 	r.note(x.name, x.next)
 }
 
-// holderTime is how long a holder may take to be there, on a machine that has too much to do.
+// holderTime is how long a supervisor may take to start on an overloaded node.
 const holderTime = time.Minute
 
-// start starts a service; nil: it was given up, and is to be killed.
+// start starts a service and returns its new state. It returns nil if the start was canceled, in
+// which case the service still has to be killed.
 func (r *runner) start(ctx context.Context, h hold.Holder, x *work) *keep.Local {
 	spec := cmp.Or(x.to, &x.l.Spec)
 	var err error
-	if x.to != nil { // the holder keeps the resources that an edit has not changed
+	if x.to != nil { // the supervisor keeps the resources that an edit has not changed
 		err = h.SetAddresses(ctx, resource.AddressesOf(&x.l.Spec))
 	} else {
-		if !x.fresh { // a worker before this one was at it: nobody knows how far it came
+		if !x.fresh { // a previous worker began the start, and its progress is unknown
 			if l := r.end(ctx, h, x.l, nil, false); l == nil || l.Phase != service.Stopped {
 				return l
 			}
@@ -170,7 +171,7 @@ func (r *runner) start(ctx context.Context, h hold.Holder, x *work) *keep.Local 
 		return nil
 	}
 	if !x.fresh && x.to == nil {
-		x.unrun = nil // the worker before may have run them
+		x.unrun = nil // the previous worker may have started them
 	}
 	return r.stop(ctx, h, x.l, f, x.unrun)
 }
@@ -187,7 +188,7 @@ func (r *runner) obstacle(ctx context.Context, spec *service.Spec, x *work) *ser
 // them does not stop cleanly, the whole service stops, because only that proves that nothing is left.
 func (r *runner) reload(ctx context.Context, h hold.Holder, x *work) *keep.Local {
 	hasIPv6 := func(s *service.Spec) bool { return slices.ContainsFunc(resource.AddressesOf(s), netip.Addr.Is6) }
-	if hasIPv6(x.to) && !hasIPv6(&x.l.Spec) { // a holder of release 0.2.0 would not remove it with the lease
+	if hasIPv6(x.to) && !hasIPv6(&x.l.Spec) { // a supervisor of release 0.2.0 would not remove it on lease expiry
 		return r.stop(ctx, h, x.l, nil, nil)
 	}
 	old, changed := resource.Changed(&x.l.Spec, x.to)
@@ -215,7 +216,7 @@ type loggingHolder struct {
 	masker hold.Masker
 }
 
-// logged returns a holder for the actions of a service with the open configuration spec.
+// logged returns a loggingHolder for the actions of a service with the open configuration spec.
 func (r *runner) logged(h hold.Holder, spec *service.Spec) loggingHolder {
 	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), resource.MaskerOf(spec)}
 }
@@ -229,8 +230,8 @@ func (h loggingHolder) Run(ctx context.Context, timeout time.Duration, env []str
 	return res, err
 }
 
-// stop ends a service in order. f is the failure of its start, nil after one that succeeded; unrun is what
-// resource.Machine.Try gave with it.
+// stop stops a service gracefully. f is the failure of its start, or nil if the start succeeded.
+// unrun is the list that resource.Machine.Try returned with f.
 func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure,
 	unrun []string) *keep.Local {
 	err := r.m.Stop(ctx, r.logged(h, &l.Spec), &l.Spec)
@@ -258,8 +259,8 @@ func (r *runner) stop(ctx context.Context, h hold.Holder, l *keep.Local, f *serv
 	return next
 }
 
-// kill ends a service at once. Its agents are asked afterwards: what they had the kernel or a daemon do has not
-// ended with its processes.
+// kill stops a service immediately. It runs the service's agents afterward, because whatever they
+// set up in the kernel or in another daemon survives the service's processes.
 func (r *runner) kill(ctx context.Context, h hold.Holder, l *keep.Local) *keep.Local {
 	next := r.end(ctx, h, l, nil, true)
 	if next == nil || resource.Contained(&l.Spec) {
@@ -273,17 +274,18 @@ func (r *runner) kill(ctx context.Context, h hold.Holder, l *keep.Local) *keep.L
 		return l.Left(&service.Failure{During: service.Stuck, Why: "its agents cannot be asked: " + err.Error()})
 	case remains != nil:
 		return l.Left(remains)
-	case next.Phase != service.Stopped: // it may have been in the way of a mount
+	case next.Phase != service.Stopped: // an agent's resource may have blocked an unmount
 		return r.end(ctx, h, l, nil, true)
 	}
 	return next
 }
 
-// askTime is how long the agents of a service that was killed may take together.
+// askTime limits the total run time of the agents of a killed service.
 const askTime = time.Hour
 
-// ask has the agents of a service that was killed take away what is left. The node's lease is over, most likely, so
-// they run in a holder with a lease of its own. Both lie in the folder of the service.
+// ask runs the agents of a killed service to clean up what is left. The node's lease has most
+// likely expired, so the agents run under a separate supervisor with its own lease. The files of
+// that supervisor and its lease are in the service's directory.
 func (r *runner) ask(ctx context.Context, h hold.Holder, l *keep.Local) (remains *service.Failure, err error) {
 	if err := os.MkdirAll(h.Dir, 0o700); err != nil {
 		return nil, err
@@ -294,10 +296,10 @@ func (r *runner) ask(ctx context.Context, h hold.Holder, l *keep.Local) (remains
 	}
 	defer func() {
 		lease.Set(0, 0)
-		_ = lease.Close() // nothing is written by it
+		_ = lease.Close() // closing writes no data
 	}()
 	a := hold.Holder{Dir: filepath.Join(h.Dir, "ask")}
-	if left, _ := a.End(ctx); len(left) > 0 { // of an attempt before; one that was killed itself hinders nobody
+	if left, _ := a.End(ctx); len(left) > 0 { // from an earlier attempt; a supervisor that was killed is no obstacle
 		return nil, fmt.Errorf("processes %v do not end", left)
 	}
 	lease.Set(l.Incarnation, r.w.clock.Now().Add(askTime))
@@ -307,7 +309,7 @@ func (r *runner) ask(ctx context.Context, h hold.Holder, l *keep.Local) (remains
 		return nil, err
 	}
 
-	if l.Phase == service.Stuck { // that a part did not stop is not forgotten with the lease
+	if l.Phase == service.Stuck { // a failed stop still counts after the lease has expired
 		remains = r.m.Remains(ctx, a, &l.Spec, true)
 	} else {
 		remains = r.m.Outlives(ctx, a, &l.Spec, l.Phase != service.Starting)
@@ -319,11 +321,12 @@ func (r *runner) ask(ctx context.Context, h hold.Holder, l *keep.Local) (remains
 	return remains, err
 }
 
-// clearTime is how long a node tries to take away what is left of a service before it says that it cannot:
-// for that it is fenced.
+// clearTime is how long a node tries to clean up the remains of a service before it reports the
+// service as stuck, which gets the node fenced.
 const clearTime = 10 * time.Second
 
-// end kills what is left of a service, and looks whether anything is. late: it is another node's by now.
+// end kills the remaining processes of a service, cleans up, and verifies that nothing is left.
+// late means that another node may own the service by now.
 func (r *runner) end(ctx context.Context, h hold.Holder, l *keep.Local, f *service.Failure, late bool) *keep.Local {
 	stuck := func(why string) *keep.Local { return l.Left(&service.Failure{During: service.Stuck, Why: why}) }
 	left, err := h.End(ctx)
