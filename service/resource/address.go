@@ -22,7 +22,7 @@ type linked interface {
 	Route(a netip.Addr) error
 }
 
-// network implements Addresses and linked with the interfaces of this machine.
+// network implements Addresses and linked with the network interfaces of this node.
 type network struct{ floating.Link }
 
 func (network) Has(a netip.Addr) (bool, error) { return floating.Has(a) }
@@ -53,11 +53,12 @@ func (m *Machine) links(s *service.Spec) iter.Seq2[netip.Addr, linked] {
 	}
 }
 
-// ip is an IPv4 or IPv6 address, in `address`. The optional `interface` names the interface for it.
+// ip is the resource type for an IPv4 or IPv6 address, which the parameter `address` specifies. The
+// optional parameter `interface` names its interface.
 type ip struct{}
 
 func addressOf(r placed) (netip.Addr, error) {
-	text, _, _ := strings.Cut(r.Params["address"], "/") // the interface knows the prefix
+	text, _, _ := strings.Cut(r.Params["address"], "/") // the prefix comes from the interface
 	a, err := netip.ParseAddr(text)
 	if err != nil || a.Is6() && (a.Is4In6() || a.Zone() != "" || !a.IsGlobalUnicast()) {
 		return a, fmt.Errorf("%s: %q is not an IPv4 address or a global IPv6 address", label(r), r.Params["address"])
@@ -128,7 +129,8 @@ func (ip) clear(_ context.Context, m *Machine, r placed, _ bool) error {
 	if err := m.Addresses.Drop(a); err != nil {
 		return err
 	}
-	// One that a person has put there with another prefix stays, and is his.
+	// An address that an operator added with another prefix is not the cluster's, so it is left in
+	// place.
 	if has, err := m.Addresses.Has(a); err != nil || !has {
 		return err
 	}

@@ -23,15 +23,16 @@ import (
 
 const (
 	path = "/usr/sbin:/usr/bin:/sbin:/bin"
-	// actionTime is what an action gets whose agent asks for less, or for nothing.
+	// actionTime is the timeout of an action whose agent advertises a shorter timeout or none.
 	actionTime = time.Minute
-	// checkLevel is the parameter that says how thoroughly an agent checks: 0, 10 or 20, as it describes.
+	// checkLevel is the parameter that selects the depth of an agent's check: 0, 10 or 20, as
+	// described in its metadata.
 	checkLevel = "OCF_CHECK_LEVEL"
-	// reason begins the line in which an agent says why it failed.
+	// reason is the prefix of the line in which an agent reports why it failed.
 	reason = "ocf-exit-reason:"
 )
 
-// outcome is the error of a program that was run.
+// outcome converts the result of a program into an error. It returns nil if the program succeeded.
 func outcome(what string, r hold.Result, err error) error {
 	switch {
 	case err != nil:
@@ -44,7 +45,8 @@ func outcome(what string, r hold.Result, err error) error {
 	return nil
 }
 
-// because is what a program said last, or gave as its reason.
+// because returns a suffix for an error message with the exit reason in a program's output, or else
+// with its last line.
 func because(output string) string {
 	lines := strings.Split(strings.TrimSpace(output), "\n")
 	for _, l := range slices.Backward(lines) {
@@ -58,7 +60,7 @@ func because(output string) string {
 	return ""
 }
 
-// script is an init script (LSB), in `path`.
+// script is the resource type for an LSB init script, which the parameter `path` specifies.
 type script struct{}
 
 func (script) check(r placed) error { return absolute(r, "path") }
@@ -88,7 +90,7 @@ func (s script) stop(ctx context.Context, _ *Machine, j job) error {
 	return outcome("stop", r, err)
 }
 
-// agent is one of OCF.
+// agent is the resource type for an OCF resource agent.
 type agent struct{ provider, name string }
 
 func agentOf(kind string) (a agent, ok bool) {
@@ -113,14 +115,16 @@ func (agent) check(r placed) error {
 	return nil
 }
 
-// variable is what can be the end of a variable's name.
+// variable matches the parameter names that are valid as the suffix of an environment variable's
+// name.
 var variable = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 
 func (a agent) file(m *Machine) string {
 	return filepath.Join(m.OCF, "resource.d", a.provider, a.name)
 }
 
-// env is what the OCF resource agent API 1.1 gives an agent, and what Debian's ask for besides.
+// env returns the environment that the OCF resource agent API 1.1 defines, plus the variables that
+// Debian's agents expect.
 func (a agent) env(m *Machine, j job, action string, limit time.Duration) []string {
 	out := []string{
 		"PATH=" + path, "LC_ALL=C", "HA_LOGFACILITY=none",
@@ -151,13 +155,13 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 	return j.hiding(out)
 }
 
-// exits are the codes that no repetition on the same machine mends.
+// exits describes the OCF exit codes for hard errors, which a retry on the same node cannot fix.
 var exits = map[int]string{
 	2: "a parameter is wrong", 3: "the agent cannot do that", 4: "it lacks a right", 5: "a program is not installed", 6: "its configuration is wrong",
 }
 
-// probe is a monitor that asks whether something runs which may not: agents know it by its interval, and some
-// call what has stopped a failure without.
+// probe is a monitor action on a resource that may not be running. Agents recognize a probe by its
+// interval of 0. In a regular monitor action, some agents report a stopped resource as failed.
 const probe = "probe"
 
 func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
@@ -199,30 +203,35 @@ func (a agent) monitor(ctx context.Context, m *Machine, j job) error {
 
 func (a agent) stop(ctx context.Context, m *Machine, j job) error { return a.do(ctx, m, j, "stop") }
 
-// asked is a kind that others have written: what it had the kernel do only it can tell.
+// asked is implemented by third-party resource types. Only the agent or script itself can report
+// what it has set up in the kernel.
 type asked interface {
-	// remains asks it to stop when no process of the service lives any more. The error says why something of
-	// it may be left. ran: its start had succeeded.
+	// remains runs the stop action after all processes of the service are gone. It returns an error
+	// if part of the resource may be left. ran is true if the start had succeeded.
 	remains(ctx context.Context, m *Machine, j job, ran bool) error
-	// gone tells whether it says that it does not run, or has gone itself with a filesystem of the service.
+	// gone reports whether the resource reports that it is stopped, or its script has disappeared
+	// along with a filesystem of the service.
 	gone(ctx context.Context, m *Machine, j job) bool
 }
 
-// Remains asks the agents and scripts of a service whose stop has failed, when no process of it lives any
-// more: what they had the kernel do, such as exports, mounts and volume groups, outlives those. nil: each has
-// stopped now, or says that it does not run. Who cannot tell may have left something.
+// Remains checks the agents and scripts of a service whose stop has failed, after all its processes
+// are gone. Kernel state that they set up, such as exports, mounts and volume groups, outlives
+// those processes. Remains returns nil if each resource has now stopped or reports that it is not
+// running. A resource whose state is unknown counts as a failure, because it may have left
+// something behind.
 func (m *Machine) Remains(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
 	return m.remains(ctx, h, s, ran, false, nil)
 }
 
-// RemainsBut is Remains without the resources that Try has named.
+// RemainsBut is like Remains, but skips the resources in unrun, as returned by Try.
 func (m *Machine) RemainsBut(ctx context.Context, h Holder, s *service.Spec, ran bool,
 	unrun []string) *service.Failure {
 	return m.remains(ctx, h, s, ran, false, unrun)
 }
 
-// Outlives is Remains for a service that was killed, and never asked to stop. It may run elsewhere by now, so nobody
-// is stopped who says that it does not run.
+// Outlives is like Remains, but for a service that was killed without running its stop actions. The
+// service may be running on another node by now, so Outlives does not stop a resource that reports
+// that it is not running.
 func (m *Machine) Outlives(ctx context.Context, h Holder, s *service.Spec, ran bool) *service.Failure {
 	return m.remains(ctx, h, s, ran, true, nil)
 }
@@ -232,7 +241,7 @@ func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, k
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
 		if err != nil || slices.Contains(unrun, r.Name) {
-			continue // it never did anything
+			continue // the resource never ran
 		}
 		a, ok := k.(asked)
 		j := job{placed: r, service: s.Name, holder: h}
@@ -258,12 +267,13 @@ func (s script) gone(ctx context.Context, _ *Machine, j job) bool {
 	return err == nil && dead(r)
 }
 
-// dead tells whether the status of a script says so, with or without files that it has left (LSB).
+// dead reports whether the LSB status code of a script means "not running", with or without stale
+// files.
 func dead(r hold.Result) bool { return !r.TimedOut && r.Exit >= 1 && r.Exit <= 3 }
 
 func (a agent) remains(ctx context.Context, m *Machine, j job, ran bool) error {
 	if _, err := os.Stat(a.file(m)); err != nil && !ran {
-		return nil // it never did anything
+		return nil // the agent never ran
 	}
 	failed := a.stop(ctx, m, j)
 	if failed == nil {
@@ -300,8 +310,8 @@ func (s script) remains(ctx context.Context, _ *Machine, j job, ran bool) error 
 	}
 }
 
-// clear takes away what outlives the processes of an agent, whose stop may have failed, or was never
-// asked for: a second machine that mounts the filesystem destroys it.
+// clear removes the mount or address that outlives the processes of an agent whose stop failed or
+// never ran. A leftover filesystem would be corrupted when a second node mounts it.
 func (a agent) clear(ctx context.Context, m *Machine, r placed, late bool) error {
 	switch a.name {
 	case "Filesystem":
@@ -316,7 +326,8 @@ func (a agent) clear(ctx context.Context, m *Machine, r placed, late bool) error
 	return nil
 }
 
-// limit is how long an action may take: as long as its agent says, and not less than actionTime.
+// limit returns the timeout of an action. That is the value in the agent's metadata, but at least
+// actionTime.
 func (a agent) limit(ctx context.Context, m *Machine, j job, action string) time.Duration {
 	if action == probe {
 		action = "monitor"
@@ -333,8 +344,8 @@ func (a agent) limit(ctx context.Context, m *Machine, j job, action string) time
 	return max(actionTime, timeoutOf(doc.(string), action))
 }
 
-// timeoutOf reads an action's timeout from the end of an agent's metadata: `20s`, or `20`. The
-// list of actions is at the end of all of them.
+// timeoutOf returns an action's timeout (`20s` or `20`) from an agent's metadata. The tail of the
+// metadata is sufficient, because all agents list their actions at the end.
 func timeoutOf(metadata, action string) time.Duration {
 	i := strings.Index(metadata, "<actions")
 	if i < 0 {
@@ -356,7 +367,7 @@ func timeoutOf(metadata, action string) time.Duration {
 		if n, err := strconv.Atoi(x.Timeout); err == nil {
 			return time.Duration(n) * time.Second
 		}
-		d, _ := time.ParseDuration(x.Timeout) // one that cannot be read asks for nothing
+		d, _ := time.ParseDuration(x.Timeout) // an invalid timeout counts as none
 		return d
 	}
 	return 0

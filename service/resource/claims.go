@@ -8,7 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// claims are what a resource has on this machine for itself alone.
+// claims returns the exclusive claims of a resource on this node, with symbolic links in
+// directories resolved.
 func claims(r placed) []service.Claim {
 	out := r.Claims(r.volume)
 	for i := range out {
@@ -19,7 +20,7 @@ func claims(r placed) []service.Claim {
 	return out
 }
 
-// folderOf is where a resource mounts something, "": nowhere.
+// folderOf returns the mount point of a resource, or "" if it mounts nothing.
 func folderOf(r placed) string {
 	if r.Mounts() {
 		return r.Params["directory"]
@@ -27,9 +28,10 @@ func folderOf(r placed) string {
 	return ""
 }
 
-// Taken says what is in the way of a service before anything of it has started: what lies where it would
-// mount its filesystems is somebody else's, and so are a volume that is attached already, and what one of the
-// services has that are here. A stop would take it away from them. nil: nothing.
+// Taken returns the conflict that prevents a service from starting on this node, or nil. Call it
+// before any resource has started. Conflicts include an existing mount on one of the service's
+// mount points, a volume that is already attached, and anything claimed by one of the services in
+// here. Stopping the service would take these away from their real users.
 func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure {
 	theirs := map[service.Claim]string{}
 	for _, o := range here {
@@ -67,7 +69,8 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 	return nil
 }
 
-// unitTaken refuses a systemd unit that another service runs on this machine. A stop would end it.
+// unitTaken returns an error if another service runs the resource's systemd unit on this node.
+// Stopping the resource would stop that unit.
 func unitTaken(r placed, here []*service.Spec) error {
 	for _, other := range here {
 		if unitOf(r) != "" && slices.ContainsFunc(ordered(other.Resources, ""), r.resembles) {
@@ -77,7 +80,8 @@ func unitTaken(r placed, here []*service.Spec) error {
 	return nil
 }
 
-// configuredByHand refuses an address that this machine already has. A stop could not remove it.
+// configuredByHand returns an error if this node already has the resource's address. Stopping the
+// resource could not remove that address.
 func (m *Machine) configuredByHand(r placed) error {
 	a, err := addressOf(r)
 	if r.Type != "ip" || err != nil {
@@ -90,7 +94,8 @@ func (m *Machine) configuredByHand(r placed) error {
 	return err
 }
 
-// attachedByHand refuses volumes that are disks of this machine before their service has started.
+// attachedByHand returns an error if a claimed volume is already attached to this node before its
+// service has started.
 func (m *Machine) attachedByHand(all []service.Claim) error {
 	for _, c := range all {
 		if c.Kind != "volume" || m.Disks == nil {

@@ -17,13 +17,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// database is a MariaDB or MySQL server. Neither can read the other's data.
+// database is the resource type for a MariaDB or MySQL server. Neither can read the other's data.
 //
-// The parameter `datadir` names the data directory, which is initialized if it is missing. `config` names an
-// additional configuration file, `user` the account that the server runs as (mysql), and `socket` its Unix socket
-// (/run/mysqld/SERVICE.sock). Every other parameter is an option of the server, such as `innodb_buffer_pool_size`.
+// The parameter `datadir` names the data directory, which is initialized if it is missing. `config`
+// names an additional configuration file, `user` the account that the server runs as (mysql), and
+// `socket` its Unix socket (/run/mysqld/SERVICE.sock). Every other parameter is an option of the
+// server, such as `innodb_buffer_pool_size`.
 //
-// Acknowledged transactions survive the loss of the node, unless an option of the service weakens that.
+// Acknowledged transactions survive the loss of the node, unless an option of the service weakens
+// that.
 type database struct {
 	name  string
 	needs string // needs is the package that contains the server.
@@ -38,22 +40,23 @@ var (
 const (
 	// prepareTime limits each step before the start, such as the initialization of the data directory.
 	prepareTime = 10 * time.Minute
-	// silence limits how long a start may continue without a sign of progress. A crash recovery reports its
-	// progress all the time, so it is never interrupted.
+	// silence limits how long a start may continue without a sign of progress. A crash recovery
+	// reports its progress continuously, so it is never interrupted.
 	silence = 15 * time.Minute
 	// upgradeTime limits mariadb-upgrade. The server accepts clients meanwhile.
 	upgradeTime = time.Hour
 	// quitTime limits a shutdown, as in Debian's unit. A server that is killed recovers at its next start.
 	quitTime = 900 * time.Second
-	// hungQuitTime limits the shutdown of a server that has stopped answering, so that it fails over soon.
+	// hungQuitTime limits the shutdown of a server that has stopped responding, so that it fails
+	// over soon.
 	hungQuitTime = time.Minute
-	// commitTime limits a health check. It outlasts a failover of the volume and a backup that freezes the
-	// filesystem for a moment, because a restart would not help then.
+	// commitTime limits a health check. It outlasts a failover of the volume and a backup that
+	// freezes the filesystem for a moment, because a restart would not help then.
 	commitTime = 2 * time.Minute
 	// greetTime limits a login, and the check before a shutdown.
 	greetTime = 20 * time.Second
-	// holderSlack is the time that the holder gets beyond a limit to kill a process and to answer. The holder
-	// may never answer if the process is blocked in the kernel.
+	// holderSlack is the time that the supervisor gets beyond a limit to kill a process and to
+	// reply. The supervisor may never reply if the process is blocked in the kernel.
 	holderSlack = 30 * time.Second
 )
 
@@ -189,8 +192,8 @@ func (l *launch) command() []string {
 	return append(args, x.options(l.placed)...)
 }
 
-// run runs a program in the holder and returns its output. It returns soon after limit even if the program cannot
-// be killed.
+// run runs a program under the supervisor and returns its output. It returns soon after limit even
+// if the program cannot be killed.
 func (l *launch) run(ctx context.Context, what string, limit time.Duration, args ...string) (string, error) {
 	bounded, cancel := context.WithTimeout(ctx, limit+holderSlack)
 	defer cancel()

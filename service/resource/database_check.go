@@ -79,7 +79,7 @@ func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error)
 			err = use(c)
 			_ = c.Close() // The result of use is what counts.
 		}
-		_ = db.Close() // The same holds here.
+		_ = db.Close() // This error does not matter either.
 		switch {
 		case refused == tooManyConnections, refused == 0 && !unsupportedLogin(err):
 			return err

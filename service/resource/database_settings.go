@@ -22,8 +22,9 @@ func (s settings) enabled(name string) bool {
 	return !slices.Contains([]string{"", "0", "FALSE", "OFF"}, s.values[name])
 }
 
-// printSettings prints the lines of the server's help text that match the pattern in $1, and the version of the data
-// directory $2. The holder keeps only the end of an output, so the script does the filtering.
+// printSettings prints the lines of the server's help text that match the pattern in $1, and the
+// version of the data directory $2. The supervisor keeps only the tail of the output, so the script
+// does the filtering.
 const printSettings = `pattern=$1 data=$2
 shift 2
 help=$("$@" --verbose --help 2>&1)
@@ -184,7 +185,8 @@ type layout struct {
 
 func (y layout) isNew() bool { return y.data.newest == "" }
 
-// outside reports whether a directory stays behind in a failover, and returns its location if it does.
+// outside reports whether a directory would be left behind in a failover, and returns its location
+// if so.
 func (y layout) outside(ctx context.Context, dir, patterns string) (location, bool, error) {
 	if rest, ok := strings.CutPrefix(dir, y.Params["datadir"]+"/"); ok && filepath.Clean(rest) == "." {
 		return location{}, false, nil

@@ -34,7 +34,7 @@ func (a DiskUse) Conflicts(b DiskUse) bool {
 	return overlap && (!a.ReadOnly || !b.ReadOnly)
 }
 
-// DisksOf returns the disks that a service would mount on this machine. It omits volumes of the
+// DisksOf returns the disks that a service would mount on this node. It omits volumes of the
 // cluster, which the targets protect, and disks whose configured type is a cluster filesystem.
 func DisksOf(ctx context.Context, s *service.Spec) (out []DiskUse) {
 	for _, r := range ordered(s.Resources, "") {
@@ -88,7 +88,7 @@ func DiskInUse(ctx context.Context, s *service.Spec, rivals []*service.Spec) *se
 					Why: fmt.Sprintf("service %s uses the disk %s, and a second mount would corrupt it", rival.Name, own.Device)}
 			}
 		}
-		if err := ctx.Err(); err != nil { // an interrupted query has found nothing
+		if err := ctx.Err(); err != nil { // an interrupted query proves nothing
 			return &service.Failure{During: service.Starting, Why: "the disks of other services could not be identified: " + err.Error()}
 		}
 	}
@@ -132,7 +132,7 @@ func devicePath(ctx context.Context, device string) string {
 	return cmp.Or(query(ctx, "findfs", device), device)
 }
 
-// diskID returns DiskUse.ID. A disk that this machine does not have is identified by its name.
+// diskID returns DiskUse.ID. A disk that this node does not have is identified by its name.
 func diskID(ctx context.Context, device string) string {
 	var st unix.Stat_t
 	if unix.Stat(devicePath(ctx, device), &st) != nil {
@@ -170,13 +170,13 @@ func blockID(ctx context.Context, dir string) string {
 	return cmp.Or(uuid, sysfs(dir, "device/wwid"), sysfs(dir, "wwid"), localID("device "+sysfs(dir, "dev")))
 }
 
-// localID returns an ID for something that only the running kernel knows by that number.
+// localID returns an ID for an object whose number is meaningful only to the running kernel.
 func localID(what string) string {
 	boot, _ := env.BootID() // without it, equal numbers on two nodes count as one disk, which is safe
 	return what + " of " + boot
 }
 
-// sysfs returns the text of a small file of the kernel, or "".
+// sysfs returns the contents of a small file in /sys or /proc, or "".
 func sysfs(elements ...string) string {
 	b, _ := os.ReadFile(filepath.Join(elements...)) // a missing attribute is empty
 	return strings.TrimSpace(string(b))

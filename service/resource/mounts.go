@@ -80,7 +80,7 @@ const writeTime = 5 * time.Minute
 // a thread that waits for a disk would keep the worker from exiting.
 const checkScript = `rm -f -- "$0"; dd if=/dev/zero of="$0" bs=512 count=1 conv=excl,fsync status=none; status=$?; rm -f -- "$0"; exit $status`
 
-// harmlessWriteErrors do not show that a filesystem is broken, and would move with the service.
+// harmlessWriteErrors do not indicate a broken filesystem, and would recur on any other node.
 var harmlessWriteErrors = []string{"No space left on device", "Disk quota exceeded", "Permission denied", "Operation not permitted"}
 
 // checkWrite returns an error if the filesystem of a resource does not complete a write.

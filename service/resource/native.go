@@ -11,12 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountTime is how long a mount may take: a journal may have to be replayed first.
+// mountTime is the default timeout of a mount. It allows for a journal replay.
 const mountTime = 10 * time.Minute
 
-// fs is a filesystem at `directory`: that of `device`, with `fstype` as mount(8) has it; or of a volume of
-// the cluster, which is `volume` or lies above it. That is attached with it, and gets the filesystem `mkfs`
-// if it is empty. `options` are those of mount(8).
+// fs is the resource type for a filesystem that is mounted on `directory`. The filesystem is either
+// on `device`, with `fstype` as for mount(8), or on a volume of the cluster, which the parameter
+// `volume` or an enclosing volume resource names. The volume is attached when the resource starts.
+// If the volume is empty, it is formatted with the filesystem type `mkfs`. `options` is passed to
+// mount(8).
 type fs struct{}
 
 func (fs) check(r placed) error {
@@ -27,7 +29,8 @@ func (fs) check(r placed) error {
 	return errors.Join(absolute(r, "directory"), mayMake(r))
 }
 
-// mayMake refuses filesystems that are not made here, before anything is attached.
+// mayMake returns an error if `mkfs` names an unsupported filesystem type, so that this is detected
+// before anything is attached.
 func mayMake(r placed) error {
 	if k := r.Params["mkfs"]; k != "" && k != "ext4" && k != "xfs" {
 		return fmt.Errorf("%s: filesystem %q: ext4 and xfs can be made", label(r), k)
@@ -44,7 +47,7 @@ func (volume) lacks(m *Machine, r placed) []string {
 	return m.DiskLacks(r.Params["mkfs"])
 }
 
-// diskOf is what a resource wants of its volume.
+// diskOf returns how a resource needs its volume to be attached.
 func diskOf(r placed) Disk {
 	return Disk{Volume: cmp.Or(r.Params["volume"], r.volume), Mount: r.Params["directory"], Options: r.Params["options"],
 		Mkfs: r.Params["mkfs"], Shared: r.Params["shared"] == "true"}
@@ -128,8 +131,8 @@ func unmountAll(dir string) error {
 	}
 }
 
-// volume is one of the cluster, `volume`, as a disk of this machine. With `shared` "true" others may have
-// it, too.
+// volume is the resource type that attaches the cluster volume named by `volume` as a disk of this
+// node. If `shared` is "true", other hosts may attach the volume too.
 type volume struct{}
 
 var errNoDisks = errors.New("this node cannot attach volumes")
@@ -167,7 +170,7 @@ func (volume) clear(ctx context.Context, m *Machine, r placed, late bool) error 
 
 func detach(ctx context.Context, m *Machine, r placed, late bool) error {
 	if m.Disks == nil {
-		return nil // then it never started
+		return nil // the resource cannot have started
 	}
 	if r.Timeouts.Stop != 0 {
 		var cancel context.CancelFunc

@@ -11,17 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listener hears what a server says of its start (sd_notify(3)). Its socket has no file: nothing is left
-// of it, and a server that has given up root reaches it.
+// listener receives the startup notifications of a server (sd_notify(3)). It uses an abstract
+// socket, which leaves no file behind and is reachable by a server that has dropped root
+// privileges.
 type listener struct {
 	c   *net.UnixConn
-	uid uint32 // of the server; root may speak, too
+	uid uint32 // the server's user; messages from root are accepted too
 }
 
-// word is one message of a server.
+// word is one notification from a server.
 type word struct {
 	ready  bool
-	extend time.Duration // it needs that long at least, from now on
+	extend time.Duration // minimum time that the server still needs, from now
 	status string
 }
 
@@ -46,10 +47,10 @@ func listen(uid uint32) (*listener, error) {
 	return l, nil
 }
 
-// env is the variable by which the server finds us.
+// env returns the environment variable that gives the server the listener's address.
 func (l *listener) env() string { return "NOTIFY_SOCKET=" + l.c.LocalAddr().String() }
 
-// next waits for a message, until the listener is closed.
+// next waits for a notification. It returns an error when the listener is closed.
 func (l *listener) next() (word, error) {
 	text, who := make([]byte, 4096), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
 	for {

@@ -8,8 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// ranks are the order of resources that lie beside each other, as rgmanager has it: the type
-// decides, and not the file. What is not here starts last, in the order of the file.
+// ranks defines the start order of sibling resources. As in rgmanager, the type determines the
+// order, not the position in the configuration. Types that are not listed start last, in
+// configuration order.
 var ranks = map[string]int{"volume": 1, "fs": 2, "ip": 7, "script": 9, "mariadb": last, "mysql": last}
 
 const last = 10
@@ -21,13 +22,13 @@ func rank(r *service.Resource) int {
 	return last
 }
 
-// placed is a resource in its tree.
+// placed is a resource together with its context in the tree.
 type placed struct {
 	*service.Resource
-	volume string // of the nearest volume above it
+	volume string // volume of the nearest enclosing volume resource
 }
 
-// ordered lists resources as they start: each after its parent. They stop the other way round.
+// ordered returns the resources in start order, each after its parent. They stop in reverse order.
 func ordered(rs []service.Resource, volume string) (out []placed) {
 	at := make([]*service.Resource, len(rs))
 	for i := range rs {
@@ -45,7 +46,7 @@ func ordered(rs []service.Resource, volume string) (out []placed) {
 	return out
 }
 
-// Text is a service's tree in the order in which it starts, one resource each.
+// Text returns the labels of a service's resources in start order, separated by commas.
 func Text(s *service.Spec) string {
 	var out []string
 	for _, r := range ordered(s.Resources, "") {
@@ -56,8 +57,8 @@ func Text(s *service.Spec) string {
 
 func label(r placed) string { return r.Type + ":" + r.Name }
 
-// Flat are the resources of a service one after the other, as they start. Each names the volume that it has from
-// one above it.
+// Flat returns the resources of a service as a flat list in start order. A filesystem that inherits
+// its volume from an enclosing resource gets that volume as an explicit parameter.
 func Flat(s *service.Spec) (out []service.Resource) {
 	for _, r := range ordered(s.Resources, "") {
 		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts, Secret: slices.Clone(r.Secret)}
@@ -69,7 +70,7 @@ func Flat(s *service.Spec) (out []service.Resource) {
 	return out
 }
 
-// Ordered are the resources of a service as they start.
+// Ordered returns the resources of a service in start order.
 func Ordered(s *service.Spec) (out []service.Resource) {
 	for _, r := range ordered(s.Resources, "") {
 		out = append(out, *r.Resource)
@@ -101,8 +102,9 @@ func Insert(list []service.Resource, r service.Resource) []service.Resource {
 	return slices.Insert(list, i, r)
 }
 
-// Changed returns what an edit must stop and then start: each configuration from the first
-// resource on that differs from the other. A new timeout is no reason for a restart.
+// Changed returns the resources that an edit must stop and then start. In each configuration, these
+// are the first resource that differs and all later ones. A changed timeout does not cause a
+// restart.
 func Changed(from, to *service.Spec) (stop, start *service.Spec) {
 	a, b := Flat(from), Flat(to)
 	n := 0

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// Direct is a Holder for questions about a service that does not run here. It runs each action as
-// a child of this process, and returns all of its output. It cannot run servers.
+// Direct is a Holder for queries about a service that does not run on this node. It runs each
+// action as a child of this process, and returns all of its output. It cannot run servers.
 type Direct struct{}
 
 // maxAnswer limits the output that Direct keeps. The largest metadata of Debian's agents has 30 KiB.
@@ -45,7 +45,7 @@ func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		_ = cmd.Wait() // the exit status has all that the error would say
+		_ = cmd.Wait() // the error adds nothing to the exit status
 	}()
 	select {
 	case <-exited:
@@ -68,7 +68,7 @@ func (d Direct) Quit(ctx context.Context, server string, limit time.Duration) (h
 	return d.Await(ctx, server, limit)
 }
 
-// Running returns the resources of a service that run on this machine although the cluster has not
+// Running returns the resources of a service that run on this node although the cluster has not
 // started the service here. It skips those that one of the services in here could account for.
 func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.Spec) (labels []string) {
 	var accounted []placed
@@ -105,7 +105,7 @@ func (r placed) resembles(other placed) bool {
 	})
 }
 
-// runs reports whether a resource is known to run on this machine. Taken covers mounts and volumes.
+// runs reports whether a resource is known to run on this node. Taken covers mounts and volumes.
 func (m *Machine) runs(ctx context.Context, j job) bool {
 	a, isAgent := agentOf(j.Type)
 	switch {
@@ -114,7 +114,7 @@ func (m *Machine) runs(ctx context.Context, j job) bool {
 	case j.Type == "ip":
 		return m.configuredByHand(j.placed) != nil
 	case j.Type == "script":
-		// A binary such as /bin/true succeeds whatever it is asked.
+		// Only scripts are probed, because a binary such as /bin/true succeeds for any argument.
 		return len(interpreter(j.Params["path"])) > 0 && script{}.monitor(ctx, m, j) == nil
 	case !isAgent:
 		return false

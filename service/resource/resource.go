@@ -1,9 +1,9 @@
-// Package resource does on a machine what a service is made of: it starts its resources in
-// their order, checks them, and stops them. Addresses, filesystems and volumes are its own;
-// the rest are programs of others, OCF agents and init scripts, which run unchanged and are not
-// believed: a service has stopped when nothing of it is left (Left), whatever they say.
+// Package resource starts the resources of a service on a node in order, checks them, and stops
+// them. It implements addresses, filesystems, volumes and databases itself. Other resources are
+// third-party OCF agents and init scripts, which run unmodified. Their results are not trusted. A
+// service has stopped only when nothing of it is left, whatever they report.
 //
-// Programs run in the service's holder (service/hold).
+// Programs run under the service's supervisor (service/hold).
 package resource
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// Holder runs programs of a service; hold.Holder is one, and says what each does.
+// Holder runs the programs of a service. hold.Holder implements it and documents the methods.
 type Holder interface {
 	Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error)
 	Serve(ctx context.Context, s hold.Server) error
@@ -31,40 +31,42 @@ type Holder interface {
 	Quit(ctx context.Context, server string, limit time.Duration) (hold.Result, error)
 }
 
-// Disk is a volume as a service wants it on its machine.
+// Disk describes how a service needs a volume to be attached on its node.
 type Disk struct {
 	Volume  string
-	Mount   string // the folder on which its filesystem is mounted; "": nowhere
-	Options string // of mount(8)
-	Mkfs    string // the filesystem that an empty volume gets; "": none
-	Shared  bool   // other machines may have it, too
+	Mount   string // mount point of its filesystem; "" for no mount
+	Options string // options for mount(8)
+	Mkfs    string // filesystem type to create on an empty volume; "" for none
+	Shared  bool   // other hosts may attach the volume too
 }
 
-// Disks brings volumes of the cluster to this machine.
+// Disks attaches volumes of the cluster to this node.
 type Disks interface {
-	// Attach may be repeated, also for a volume that is attached and gets a mount only now.
+	// Attach attaches a volume. It may be called again, including to mount a volume that is already
+	// attached.
 	Attach(ctx context.Context, d Disk) error
-	// Detach unmounts it and takes it away; one that is not attached is no error. With force what was not
-	// written yet is lost.
+	// Detach unmounts and detaches a volume. It is not an error if the volume is not attached. With
+	// force, unwritten data is lost.
 	Detach(ctx context.Context, volume string, force bool) error
 	Attached(volume string) (bool, error)
 }
 
-// Addresses puts IP addresses on this machine.
+// Addresses manages IP addresses on this node.
 type Addresses interface {
 	Take(ctx context.Context, a netip.Addr) error
 	Has(a netip.Addr) (bool, error)
-	Drop(a netip.Addr) error   // that Take put there
-	Remove(a netip.Addr) error // whoever put it there
+	Drop(a netip.Addr) error   // removes an address that Take added
+	Remove(a netip.Addr) error // removes an address regardless of its origin
 }
 
-// Machine is where services run.
+// Machine is the node on which services run.
 type Machine struct {
-	OCF       string // the folder of OCF: /usr/lib/ocf
+	OCF       string // OCF root directory: /usr/lib/ocf
 	Addresses Addresses
-	Disks     Disks  // nil: volumes cannot be resources here
-	Path      string // where programs are looked for; "": as Debian has them
-	// DiskLacks are the packages that are missing for volumes, and for making that filesystem; nil: none.
+	Disks     Disks  // nil if this node does not support volume resources
+	Path      string // search path for programs; "" for Debian's default
+	// DiskLacks returns the missing packages that are needed to attach volumes and to create a
+	// filesystem of type mkfs. If it is nil, no package counts as missing.
 	DiskLacks func(mkfs string) []string
 
 	// MountGFS2 mounts a GFS2 filesystem on a disk that is not a volume, with the admission checks
@@ -74,10 +76,10 @@ type Machine struct {
 	// Log receives the events that an administrator may need to know of. It may be nil.
 	Log func(event string, fields ...zap.Field)
 
-	metadata sync.Map // the end of what each agent says of itself
+	metadata sync.Map // by agent: the tail of its metadata
 }
 
-// Here is this machine, without volumes.
+// Here returns a Machine for this node, without support for volumes.
 func Here() *Machine { return &Machine{OCF: "/usr/lib/ocf", Addresses: network{}} }
 
 func (m *Machine) path() string { return cmp.Or(m.Path, path) }
@@ -88,37 +90,39 @@ func (m *Machine) log(event string, fields ...zap.Field) {
 	}
 }
 
-// errStopped is what a check says of a resource that does not run.
+// errStopped is the result of checking a resource that is not running.
 var errStopped = errors.New("it does not run")
 
-// hardError is a failure that the machine as it is cannot help: a program is missing.
+// hardError is a failure that persists until the node is repaired, such as a missing program.
 type hardError struct{ error }
 
 func (e hardError) Unwrap() error { return e.error }
 
 // kind is a type of resource.
 type kind interface {
-	// check says what is missing in a configuration.
+	// check validates the configuration of a resource.
 	check(r placed) error
 	start(ctx context.Context, m *Machine, j job) error
-	// monitor is nil if it runs, errStopped if not, and else why it is not well.
+	// monitor returns nil if the resource is running, errStopped if it is stopped, and another
+	// error if it has failed.
 	monitor(ctx context.Context, m *Machine, j job) error
 	stop(ctx context.Context, m *Machine, j job) error
 }
 
-// native is a kind of which we can see whether anything is left.
+// native is a kind whose leftovers this package can detect by itself.
 type native interface {
-	// clear takes away what is left, without a holder; an error says what stays. late: the service is
-	// another node's by now, and what was not written yet is lost.
+	// clear removes the leftovers of a resource without using a supervisor. An error describes what
+	// remains. late means that another node may own the service by now, so unwritten data is
+	// discarded.
 	clear(ctx context.Context, m *Machine, r placed, late bool) error
 }
 
-// needy is a kind that needs packages of the distribution.
+// needy is a kind that requires distribution packages.
 type needy interface {
 	lacks(m *Machine, r placed) (packages []string)
 }
 
-// Lacks are the packages that a service needs and this machine does not have.
+// Lacks returns the packages that a service needs and that are not installed on this node.
 func (m *Machine) Lacks(s *service.Spec) (packages []string) {
 	for _, r := range ordered(s.Resources, "") {
 		if k, err := kindOf(r); err == nil {
@@ -131,12 +135,12 @@ func (m *Machine) Lacks(s *service.Spec) (packages []string) {
 	return slices.Compact(packages)
 }
 
-// job is a resource of a service that runs.
+// job is a resource of a running service, with the context for its actions.
 type job struct {
 	placed
 	service string
 	holder  Holder
-	mounts  []string // of a start: the mount points of the whole service
+	mounts  []string // for a start: the mount points of the whole service
 	// degraded collects, during a check, the agents' reports of conditions that are not failures.
 	degraded *[]string
 }
@@ -163,7 +167,7 @@ func kindOf(r placed) (kind, error) {
 		"ocf:PROVIDER:AGENT are", r.Name, r.Type)
 }
 
-// Check looks for what is wrong in a configuration, whatever the machine.
+// Check validates the parts of a configuration that do not depend on the node.
 func Check(s *service.Spec) error {
 	for _, r := range ordered(s.Resources, "") {
 		k, err := kindOf(r)
@@ -177,15 +181,16 @@ func Check(s *service.Spec) error {
 	return nil
 }
 
-// Contained tells whether everything that a service runs stays in its cgroup: programs of others may start
-// theirs elsewhere.
+// Contained reports whether all processes of a service are sure to stay in its cgroup. Third-party
+// agents and scripts may start processes elsewhere.
 func Contained(s *service.Spec) bool {
 	return !slices.ContainsFunc(ordered(s.Resources, ""), func(r placed) bool {
 		return !slices.Contains([]string{"ip", "fs", "volume", "mariadb", "mysql"}, r.Type)
 	})
 }
 
-// AddressesOf are those of a service: they go as soon as the node's lease is over.
+// AddressesOf returns the IP addresses of a service. They are removed as soon as the node's lease
+// expires.
 func AddressesOf(s *service.Spec) (out []netip.Addr) {
 	for _, r := range ordered(s.Resources, "") {
 		if a, err := addressOf(r); r.Type == "ip" && err == nil {
@@ -209,19 +214,22 @@ func failure(during service.Phase, r placed, err error) *service.Failure {
 	return &service.Failure{During: during, Resource: label(r), Why: service.Short(r.mask(err.Error())), Hard: errors.As(err, &hard)}
 }
 
-// Start starts a service. What has started before a failure is for Stop.
+// Start starts a service. After a failure, the caller must call Stop for the resources that have
+// already started.
 func (m *Machine) Start(ctx context.Context, h Holder, s *service.Spec) *service.Failure {
 	f, _ := m.Try(ctx, h, s)
 	return f
 }
 
-// Try is Start. With a failure it names the scripts and agents that cannot be executed, and whose start it never ran:
-// they cannot be asked what is left of them, and have left nothing.
+// Try is like Start. After a failure it also returns the names of the scripts and agents that
+// cannot be executed and whose start never ran. They cannot be queried for leftovers, and they
+// cannot have left any.
 func (m *Machine) Try(ctx context.Context, h Holder, s *service.Spec) (f *service.Failure, unrun []string) {
 	return m.TryPart(ctx, h, s, s)
 }
 
-// TryPart is Try for the part of a service that Changed has returned. The rest already runs.
+// TryPart is like Try, but for the part of a service that Changed has returned. The rest is already
+// running.
 func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) (f *service.Failure, unrun []string) {
 	all := ordered(part.Resources, "")
 	for i, r := range all {
@@ -247,13 +255,14 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 	return nil, nil
 }
 
-// Monitor checks a service that runs.
+// Monitor checks a running service. It returns the first failure, or nil.
 func (m *Machine) Monitor(ctx context.Context, h Holder, s *service.Spec) *service.Failure {
 	_, f := m.Health(ctx, h, s)
 	return f
 }
 
-// Health is Monitor that also describes the resources that work but report that they are degraded.
+// Health is like Monitor, but also describes the resources that work but report that they are
+// degraded.
 func (m *Machine) Health(ctx context.Context, h Holder, s *service.Spec) (degraded []string, f *service.Failure) {
 	for _, r := range ordered(s.Resources, "") {
 		k, err := kindOf(r)
@@ -267,8 +276,8 @@ func (m *Machine) Health(ctx context.Context, h Holder, s *service.Spec) (degrad
 	return degraded, nil
 }
 
-// Stop asks every resource to stop, the last one first. It goes on whatever they answer; what
-// they answered is for the log of this machine.
+// Stop runs the stop action of every resource in reverse order, and continues after errors. The
+// returned errors are meant for this node's log.
 func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	var errs []error
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
@@ -283,9 +292,9 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	return errors.Join(errs...)
 }
 
-// Clear takes away what is left of a service when no process of it lives any more: addresses,
-// mounts, volumes. The failure says what cannot be taken away. late: the service is another node's by
-// now, and nothing of it is waited for.
+// Clear removes the addresses, mounts and volumes that a service has left after all its processes
+// are gone. It returns a failure for the first one that it cannot remove. late means that another
+// node may own the service by now, so Clear does not wait for a clean release.
 func (m *Machine) Clear(ctx context.Context, s *service.Spec, late bool) *service.Failure {
 	var first *service.Failure
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {

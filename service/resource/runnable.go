@@ -16,8 +16,9 @@ type unrunError struct{ error }
 
 func (e unrunError) Unwrap() error { return hardError(e) }
 
-// runnable says why a script or an agent cannot be executed; nil: nothing is known against it. Exit 126 or 127 does
-// not tell that: a script that has done half of its work ends so, too.
+// runnable returns an error if a script or agent is known not to be executable. Exit code 126 or
+// 127 does not prove this, because a script can also exit with these codes after doing half of its
+// work.
 func runnable(file string) error {
 	if _, err := os.Stat(file); err != nil {
 		return err
@@ -57,14 +58,15 @@ func executable(file string) error {
 	return nil
 }
 
-// interpreter are the words behind #!, as the kernel reads them: a carriage return is a part of the last one.
+// interpreter returns the words after #! as the kernel parses them, so a carriage return is part of
+// the last word.
 func interpreter(file string) []string {
 	f, err := os.Open(file)
 	if err != nil {
-		return nil // a program need not be readable
+		return nil // a binary need not be readable
 	}
 	defer f.Close()
-	head, _ := io.ReadAll(io.LimitReader(f, 256)) // what cannot be read names none
+	head, _ := io.ReadAll(io.LimitReader(f, 256)) // an unreadable file has no interpreter
 	line, _, whole := strings.Cut(string(head), "\n")
 	line, ok := strings.CutPrefix(line, "#!")
 	if !ok || !whole {
@@ -73,7 +75,7 @@ func interpreter(file string) []string {
 	return strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' })
 }
 
-// cannotRun tells whether a resource is a script or an agent that cannot be executed.
+// cannotRun reports whether a resource is a script or an agent that cannot be executed.
 func (m *Machine) cannotRun(r placed) bool {
 	if a, ok := agentOf(r.Type); ok {
 		return runnable(a.file(m)) != nil

@@ -53,7 +53,7 @@ func interpreted(key string) bool {
 }
 
 // optionFileDir keeps files in memory, and only their owner can replace them. The directory of the
-// server's socket would not do, because the server reads its options as root.
+// server's socket would be unsafe, because the server reads its options as root.
 const optionFileDir = "/dev/shm"
 
 var optionEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`)

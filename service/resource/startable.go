@@ -14,12 +14,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// questionTime limits a program that judges a new configuration. The node's whole report on a
-// service is lost if it comes late.
+// questionTime limits a program that validates a new configuration. The node's whole report on a
+// service is lost if it arrives late.
 var questionTime = 5 * time.Second
 
 // Startable returns an error if a resource of part, which an edit adds to s, cannot start on this
-// machine. It cannot judge a program that is stored on a filesystem of the service.
+// node. It cannot check a program that is stored on a filesystem of the service.
 func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 	for _, r := range ordered(part.Resources, "") {
 		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
@@ -37,8 +37,8 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 	return nil
 }
 
-// ask runs a program that judges a new configuration. A program that cannot be run, or that times
-// out, finds nothing.
+// ask runs a program that validates a new configuration. If the program cannot be run or times out,
+// ask reports no problem.
 func (m *Machine) ask(ctx context.Context, args ...string) (output string, exit int) {
 	r, _ := Direct{}.Run(ctx, questionTime, []string{"PATH=" + m.path(), "LC_ALL=C"}, args...)
 	if r.TimedOut {
@@ -74,7 +74,7 @@ func (m *Machine) unitProblem(ctx context.Context, r placed) error {
 
 // optionProblem returns an error if MariaDB rejects an option of the resource. Options that name a
 // file below one of the service's mounts are left out, because most nodes cannot see that file.
-// MySQL cannot be asked, because its validation does not know the options of plugins.
+// MySQL is not checked, because its validation does not know the options of plugins.
 func (m *Machine) optionProblem(ctx context.Context, j job, mounts []string) error {
 	if x, _ := databaseOf(j.placed); x != mariadb {
 		return nil
@@ -85,7 +85,8 @@ func (m *Machine) optionProblem(ctx context.Context, j job, mounts []string) err
 	}
 	const unknownOption, unknownVariable, invalidValue = 2, 7, 9
 	if !slices.Contains([]int{unknownOption, unknownVariable, invalidValue}, exit) {
-		// Any other status blames the options only if the server succeeds without them.
+		// Any other exit status is attributed to the options only if the server succeeds without
+		// them.
 		if _, exit, err := m.rejection(ctx, j, func(string) bool { return false }); err != nil || exit != 0 {
 			return err
 		}

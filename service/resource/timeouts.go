@@ -28,7 +28,7 @@ func (r placed) timeout(action string, fallback time.Duration) time.Duration {
 // that runs an agent knows the timeout in its metadata.
 const longestDefaultStop = 15 * time.Minute
 
-// StopTime returns how long to wait at most for a service to stop.
+// StopTime returns the maximum time to wait for a service to stop.
 func StopTime(s *service.Spec) (sum time.Duration) {
 	for _, r := range ordered(s.Resources, "") {
 		fallback := longestDefaultStop

@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// termTime is how long the users of a mount get after each signal.
+// termTime is how long the users of a mount get to exit after each signal.
 const termTime = 3 * time.Second
 
 // process is a user of a mount.
@@ -103,7 +103,8 @@ func usersOf(m mount) (users []process) {
 			continue // it has exited
 		}
 		if _, known := sees[namespace]; !known {
-			// A process in a chroot does not see all mounts of its namespace, so it proves no absence.
+			// A process in a chroot does not see all mounts of its namespace, so its list cannot
+			// prove that a mount is absent.
 			mounts, err := mountsOf(e.Name())
 			root, _ := os.Readlink(filepath.Join("/proc", e.Name(), "root"))
 			if has := slices.Contains(mounts, m); has || err == nil && len(mounts) > 0 && root == "/" {
@@ -133,7 +134,7 @@ func (p process) uses(m mount) bool {
 		// 7f00-7f01 r--p 00000000 fd:01 1234 /srv/db/file
 		if i := strings.IndexByte(line, '/'); i >= 0 && isUnder(strings.TrimSpace(line[i:]), m.dir) {
 			var major, minor uint
-			_, _ = fmt.Sscanf(strings.Fields(line)[3], "%x:%x", &major, &minor) // 0:0 is no device
+			_, _ = fmt.Sscanf(strings.Fields(line)[3], "%x:%x", &major, &minor) // on failure 0:0 matches no device
 			if !covered(fmt.Sprintf("%d:%d", major, minor)) {
 				return true
 			}
@@ -162,10 +163,10 @@ func (p process) signal(m mount, signals []unix.Signal) {
 		return // it has exited
 	}
 	defer func() { _ = unix.Close(fd) }()
-	if !p.uses(m) { // another process may have the number by now
+	if !p.uses(m) { // the PID may have been reused
 		return
 	}
 	for _, s := range signals {
-		_ = unix.PidfdSendSignal(fd, s, nil, 0) // the caller checks who is left
+		_ = unix.PidfdSendSignal(fd, s, nil, 0) // the caller checks which processes are left
 	}
 }

@@ -29,7 +29,7 @@ var nativeParams = map[string][]string{
 	"fs":     {"directory", "device", "volume", "fstype", "options", "mkfs", "shared"},
 }
 
-// CheckNew is Check with the stricter rules for a service that is being added or edited. Services
+// CheckNew is like Check, with stricter rules for a service that is being added or edited. Services
 // that an earlier release has stored may break these rules, and still start.
 func CheckNew(s *service.Spec) error {
 	all := ordered(s.Resources, "")
@@ -102,8 +102,8 @@ type action struct {
 	Name string `xml:"name,attr"`
 }
 
-// CheckAgents compares the parameters of a service's OCF agents with their metadata on this
-// machine. It accepts an agent that is missing here or does not describe its parameters.
+// CheckAgents compares the parameters of a service's OCF agents with their metadata on this node.
+// It accepts an agent that is missing here or does not describe its parameters.
 //
 // It also runs validate-all, but only for an agent that needs nothing to be started first. Agents
 // look for their files and bind their addresses, which other resources may provide.
@@ -116,7 +116,7 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 		}
 		j := job{placed: r, service: s.Name, holder: Direct{}}
 		out, err := j.holder.Run(ctx, actionTime, a.env(m, j, "meta-data", actionTime), a.file(m), "meta-data")
-		start := strings.Index(out.Output, "<resource-agent") // it skips the declaration of the encoding
+		start := strings.Index(out.Output, "<resource-agent") // skips the XML encoding declaration
 		var doc metadata
 		if err != nil || start < 0 || xml.Unmarshal([]byte(out.Output[start:]), &doc) != nil || len(doc.Parameters) == 0 {
 			continue
