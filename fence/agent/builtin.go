@@ -13,25 +13,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// Builtin is a fence agent that is no program. Everything else is as for the
-// programs: devices, methods, the checks before a run, delay, time limit, history.
+// Builtin is a fence agent that runs inside this process. It is otherwise treated like an external
+// agent, with the same devices, methods, checks before a run, delay, timeout and history.
 type Builtin interface {
-	// Metadata is what it advertises; it never changes.
+	// Metadata returns the agent's metadata, which never changes.
 	Metadata() *Metadata
-	// Do does one action. params are the options that a program would read, without
-	// action; what it writes to out is kept for the history. It returns nil only when
-	// the action is known to be done, ErrOff from status or monitor for "answers, and
-	// is off". ctx ends at the time limit; when Do has returned, nothing of the action
-	// may still take effect.
+	// Do performs one action. params are the options that an external agent would read, without
+	// "action". Text written to out is kept for the history. Do returns nil only if the action is
+	// known to be complete. For status and monitor, it returns ErrOff if the device responds and is
+	// off. ctx is canceled at the timeout. After Do has returned, no part of the action may still
+	// take effect.
 	Do(ctx context.Context, a Action, params map[string]string, out io.Writer) error
 }
 
-// ErrOff is a Builtin's exit status 2.
+// ErrOff is a Builtin's equivalent of exit status 2.
 var ErrOff = errors.New("off")
 
 var errLimit = errors.New("the time limit is over")
 
-// call is execute for a Builtin. in is what a program would read, which it closes.
+// call is the counterpart of execute for a Builtin. in is the input that an external agent would
+// read, and call closes it.
 func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File, timeout time.Duration, out *whole, t *tail) (ended, error) {
 	defer in.Close()
 	text, err := io.ReadAll(in)
@@ -48,7 +49,7 @@ func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File
 	if out != nil {
 		w = io.MultiWriter(out, t)
 	}
-	// The limit is measured on the clock that goes on while the machine sleeps.
+	// The timeout is measured on a clock that keeps running while the node is suspended.
 	dctx, cancel := context.WithCancelCause(ctx)
 	alarm := make(chan struct{})
 	go func() {

@@ -1,29 +1,25 @@
-// Package agent runs ClusterLabs fence agents unchanged. An agent is a program
-// named fence_* that reads name=value lines from standard input, does one
-// action and ends with 0 for success (FenceAgentAPI).
+// Package agent runs unmodified ClusterLabs fence agents. An agent is a program named fence_* that
+// reads name=value lines from standard input, performs one action and exits with 0 on success
+// (FenceAgentAPI).
 //
-// What the contract leaves open, or agents get wrong, is settled here:
+// The following rules cover what the API leaves open and what agents get wrong:
 //
-//   - Options go through standard input and never through argv, where everybody
-//     could read the passwords. The input lies complete in memory before the
-//     agent starts, so that no agent ever sees a part of it.
-//   - action= is the first line of every input. An agent without it reboots the
-//     node, because that is its default; there is no way to build such an input.
-//   - An action is run only if the agent's metadata advertises it. off must be.
-//   - Old spellings (port, ipaddr, login, passwd, option …) are turned into those
-//     that the metadata names by obsoletes= and deprecated=. option=status as an
-//     agent reads it is a reboot.
-//   - Each run has its own process group and a time limit. At the limit, at the
-//     end of the context and at the end of the agent the whole group is killed:
-//     a late child of an agent may power-cycle a healthy node. A timeout is a
-//     failure, never a success.
-//   - The tail of the output is kept, at most MaxOutput bytes, without secrets.
+//   - Options are passed on standard input and never in argv, where any user could read the
+//     passwords. The input is complete in memory before the agent starts, so an agent never sees
+//     partial input.
+//   - action= is the first line of every input. Without it an agent would reboot the node, because
+//     that is its default, so this package cannot build such an input.
+//   - An action is run only if the agent's metadata advertises it. Every agent must advertise off.
+//   - Old option names (port, ipaddr, login, passwd, option …) are translated according to
+//     obsoletes= and deprecated= in the metadata. Untranslated, option=status would make an agent
+//     reboot the node.
+//   - Each run has its own process group and a timeout. The whole group is killed at the timeout,
+//     when the context is done, and when the agent exits, because a leftover child could
+//     power-cycle a healthy node. A timeout is always a failure.
+//   - The last MaxOutput bytes of the output are kept, with secrets masked.
 //
-// Agents that are no programs (Builtin) are run under the same rules.
+// Built-in agents (Builtin) run under the same rules.
 //
-// It decides nothing: fence/plan says what is to be run, node/ records that it is
-// about to happen before it calls Run.
-//
-// Cluster row: node and cli may import it; it imports membership/fsm and
-// internal leaves.
+// The package makes no decisions. fence/plan determines what to run, and node/ records each attempt
+// before it calls Run.
 package agent

@@ -26,8 +26,8 @@ import (
 
 var paramName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 
-// encode is the agent's input. action= stands first and nothing else can spell
-// it, so that there is no input, whole or cut, without the action.
+// encode returns the agent's input. action= comes first, and no option can override it, so even a
+// truncated input has the action.
 func encode(a Action, params map[string]string) ([]byte, error) {
 	if a == "" || !paramName.MatchString(string(a)) {
 		return nil, fmt.Errorf("%w: action %q", ErrNoAction, string(a))
@@ -51,8 +51,8 @@ func encode(a Action, params map[string]string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// input is encode in a file that exists only in memory. The agent finds it
-// complete however late this process is scheduled, and no secret meets a disk.
+// input returns the result of encode in an in-memory file. The agent always finds its input
+// complete, however late this process is scheduled, and no secret is written to disk.
 func input(a Action, params map[string]string) (*os.File, error) {
 	b, err := encode(a, params)
 	if err != nil {
@@ -72,7 +72,7 @@ func input(a Action, params map[string]string) (*os.File, error) {
 	return f, nil
 }
 
-// ended is how a process ended.
+// ended describes how an agent's run ended.
 type ended struct {
 	outcome   fencing.Outcome
 	exit      int
@@ -80,25 +80,25 @@ type ended struct {
 	cancelled bool
 }
 
-// lag is how long the readers of the output may go on after the group is dead: a
-// process that left the group may hold the other end open.
+// lag is how long the output may still be read after the process group is dead. The limit is needed
+// because a process that left the group may keep the pipe open.
 const lag = time.Second
 
-// keepers are where coreutils' timeout may be.
+// keepers are the possible paths of coreutils' timeout(1).
 var keepers = []string{"/usr/bin/timeout", "/bin/timeout"}
 
-// limited is the command for path, with a keeper of its time that needs nothing of this
-// process. This one may stand still, stopped or swapped out, and an agent that goes on
-// meanwhile would act on a node that has long been admitted again. If this process dies
-// the keeper ends the agent and all that it has started: the kernel would end the agent
-// alone. On a machine without timeout that is all that there is.
+// limited returns a command that runs path under timeout(1), which enforces the limit independently
+// of this process. This process may stall because it is stopped or swapped out, and an agent that
+// kept running could then fence a node that has long since been readmitted. If this process dies,
+// timeout(1) kills the agent and all its children. On a node without timeout(1), the only safeguard
+// is the parent-death signal, which kills just the agent.
 func limited(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end))
 	}
 	for _, k := range keepers {
 		if _, err := os.Stat(k); err == nil {
-			// What ends in time is ended by us, and is known to be.
+			// The margin lets this process kill the agent first, so that it knows the outcome.
 			seconds := max(limit, 0).Seconds() + lag.Seconds()
 			cmd := exec.Command(k, "--signal=KILL", "--kill-after=1", fmt.Sprintf("%.3f", seconds), path)
 			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
@@ -110,9 +110,9 @@ func limited(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
 	return cmd
 }
 
-// execute runs path with in as its input, which it closes, and waits until the
-// whole process group is gone. out, where not nil, gets standard output; t gets
-// both streams. An error means that nothing was started.
+// execute runs path with in as its input, closes in, and waits until the whole process group is
+// gone. out receives standard output if it is not nil, and t receives both streams. An error means
+// that nothing was started.
 func execute(ctx context.Context, clock env.Clock, path string, more []string, in *os.File, timeout time.Duration, out *whole, t *tail) (ended, error) {
 	defer in.Close()
 	if err := ctx.Err(); err != nil {
@@ -136,7 +136,7 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 		<-p.done
 		return ended{}, fmt.Errorf("start %s: %w", path, err)
 	}
-	// The limit is measured on the clock that goes on while the machine sleeps.
+	// The timeout is measured on a clock that keeps running while the node is suspended.
 	tctx, cancel := context.WithCancel(ctx)
 	alarm := make(chan struct{})
 	go func() {
@@ -183,9 +183,8 @@ type process struct {
 	reaped bool
 }
 
-// main starts the child, waits for its end, kills what is left of its group and
-// reaps it. The thread is locked because Pdeathsig fires at the end of the
-// thread that forked.
+// main starts the child, waits for it to exit, kills the rest of its process group and reaps it.
+// The thread is locked because Pdeathsig fires when the thread that forked exits.
 func (p *process) main() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -196,8 +195,8 @@ func (p *process) main() {
 	}
 	p.started <- nil
 	for {
-		// WNOWAIT leaves a zombie, which keeps the number of the group from being
-		// given to others until the group is dead.
+		// WNOWAIT leaves a zombie, which prevents the process group ID from being reused until the
+		// group has been killed.
 		err := unix.Waitid(unix.P_PID, p.cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
 		if !errors.Is(err, unix.EINTR) {
 			break
@@ -207,10 +206,10 @@ func (p *process) main() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.reaped = true
-	_ = p.cmd.Wait() // its error is in ProcessState, or says that a stranger holds the pipe
+	_ = p.cmd.Wait() // the error is in ProcessState, or means that another process holds the pipe
 }
 
-// kill ends the whole group, as long as the leader is not reaped.
+// kill kills the whole process group, unless its leader has already been reaped.
 func (p *process) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// Action is what an agent does.
+// Action is an operation of a fence agent.
 type Action string
 
-// The actions of the contract (FenceAgentAPI).
+// These are the actions that FenceAgentAPI defines.
 const (
 	Off         Action = "off"
 	On          Action = "on"
@@ -29,12 +29,12 @@ const (
 	Diag        Action = "diag"
 )
 
-// Param is an option that an agent knows.
+// Param is an option that an agent supports.
 type Param struct {
 	Name       string
 	Required   bool
-	Deprecated bool   // an old spelling
-	Obsoletes  string // the old spelling that this one replaces
+	Deprecated bool   // this is an old name
+	Obsoletes  string // the old name that this one replaces
 	Type       string // string, boolean, integer, second, select
 	Default    string
 	HasDefault bool
@@ -44,14 +44,14 @@ type Param struct {
 // ActionInfo is an action that an agent advertises.
 type ActionInfo struct {
 	Name Action
-	// OnTarget: it must run on the node that it is about, not on another.
+	// OnTarget means that the action must run on its target node.
 	OnTarget bool
-	// Automatic: with Name On, this is unfencing, which a node must do to itself
-	// before it uses storage.
+	// Automatic, on the action On, means unfencing. A node must run the action for itself before it
+	// uses storage.
 	Automatic bool
 }
 
-// Metadata is what an agent says of itself.
+// Metadata is an agent's description of itself.
 type Metadata struct {
 	Name    string
 	Short   string
@@ -60,19 +60,18 @@ type Metadata struct {
 	Aliases []string // other names of the same program
 
 	byName map[string]int
-	// newer leads from an old spelling to its successor, one step.
+	// newer maps an old option name to its immediate successor.
 	newer map[string]string
 }
 
-// maxMetadata bounds what is read of an agent's metadata; the largest of Debian's
-// agents writes 25 KiB.
+// maxMetadata limits the size of an agent's metadata. The largest of Debian's agents writes 25 KiB.
 const maxMetadata = 1 << 20
 
-// ErrMetadata is metadata that cannot be used.
+// ErrMetadata is the error for unusable metadata.
 var ErrMetadata = errors.New("bad metadata of a fence agent")
 
-// ParseMetadata reads the document that an agent prints for action=metadata.
-// Unknown elements and attributes are skipped: agents of many years write them.
+// ParseMetadata parses the document that an agent prints for action=metadata. It skips unknown
+// elements and attributes, which vary between generations of agents.
 func ParseMetadata(b []byte) (*Metadata, error) {
 	if len(b) > maxMetadata {
 		return nil, fmt.Errorf("%w: %d bytes, limit %d", ErrMetadata, len(b), maxMetadata)
@@ -156,7 +155,7 @@ func truth(s string) bool {
 	return false
 }
 
-// Action gives what the agent says of an action, and whether it advertises it.
+// Action returns the description of an action, and reports whether the agent advertises it.
 func (m *Metadata) Action(a Action) (ActionInfo, bool) {
 	for _, x := range m.Actions {
 		if x.Name == a {
@@ -166,37 +165,37 @@ func (m *Metadata) Action(a Action) (ActionInfo, bool) {
 	return ActionInfo{Name: a}, false
 }
 
-// Advertises tells whether the agent has an action.
+// Advertises reports whether the agent advertises an action.
 func (m *Metadata) Advertises(a Action) bool { _, ok := m.Action(a); return ok }
 
-// Unfences tells whether nodes must run "on" for themselves before they use
-// storage, and whether it must run on the node itself.
+// Unfences reports whether nodes must run "on" for themselves before they use storage, and whether
+// that action must run on the node itself.
 func (m *Metadata) Unfences() (must, onTarget bool) {
 	a, ok := m.Action(On)
 	return ok && (a.Automatic || a.OnTarget), a.OnTarget
 }
 
-// Power tells whether the agent switches power: it advertises off, on and reboot.
-// Fabric agents, which cut a node off from storage, have no reboot.
+// Power reports whether the agent is a power agent, meaning that it advertises off, on and reboot.
+// Fabric agents, which disconnect a node from storage, have no reboot.
 func (m *Metadata) Power() bool {
 	return m.Advertises(Off) && m.Advertises(On) && m.Advertises(Reboot)
 }
 
-// Knows tells whether the agent advertises an option, in an old spelling too.
+// Knows reports whether the agent advertises an option. Deprecated names count too.
 func (m *Metadata) Knows(param string) bool { _, ok := m.byName[param]; return ok }
 
-// wellKnown are successors that agents of all ages have in common, used where the
-// metadata itself names none (FenceAgentAPI "aliases").
+// wellKnown maps old option names to the successors that all generations of agents share. It is
+// used if the metadata names no successor (FenceAgentAPI "aliases").
 var wellKnown = map[string]string{
 	"option": "action", "port": "plug", "ipaddr": "ip", "login": "username", "passwd": "password",
 	"passwd_script": "password_script", "debug": "debug_file",
 }
 
-// Spelling is the name by which this agent takes an option: the successor that
-// its metadata names, the well-known one if only that is advertised, or the old
-// one if the agent is older than the new spelling.
+// Spelling returns the name under which this agent accepts an option. That is the successor that
+// its metadata names, the well-known successor if only that is advertised, or the old name if the
+// agent predates the new one.
 func (m *Metadata) Spelling(name string) string {
-	for range 8 { // a chain, and never a loop
+	for range 8 { // follow the chain, with a bound in case it loops
 		if n, ok := m.newer[name]; ok && m.Knows(n) {
 			name = n
 			continue
@@ -224,10 +223,9 @@ func (m *Metadata) Spelling(name string) string {
 	return name
 }
 
-// Resolve turns options as they were configured into those that the agent takes.
-// Two spellings of one option with different values are an error, because which
-// one wins differs between agents. Notes say which names were replaced and which
-// the agent does not know (it will ignore them).
+// Resolve translates configured option names into those that the agent accepts. It returns an error
+// if two names of one option have different values, because agents differ in which one wins. The
+// notes list the names that were replaced, and those that the agent does not know and will ignore.
 func (m *Metadata) Resolve(params map[string]string) (out map[string]string, notes []string, err error) {
 	out = map[string]string{}
 	from := map[string]string{}
@@ -248,8 +246,8 @@ func (m *Metadata) Resolve(params map[string]string) (out map[string]string, not
 	return out, notes, nil
 }
 
-// Missing lists the required options that are neither set nor have a default,
-// by their newest spelling. The plug is not among them: Run fills it in.
+// Missing returns the current names of the required options that are not set and have no default.
+// It omits the plug, which Run fills in.
 func (m *Metadata) Missing(params map[string]string) []string {
 	var out []string
 	for _, p := range m.Params {

@@ -8,21 +8,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/redact"
 )
 
-// MaxOutput bounds the output that is kept of a run: fencing.MaxOutput, which
-// goes into the replicated history.
+// MaxOutput limits the output that is kept from a run. It equals fencing.MaxOutput, because the
+// output is stored in the replicated history.
 const MaxOutput = 4096
 
 const mask = "***"
 
-// tail keeps the last bytes of what is written to it. It keeps as many more as
-// the longest secret has, so that a secret of which only the end is left is
-// dropped and not shown.
+// tail keeps the last bytes that are written to it. It keeps a margin of the length of the longest
+// secret, so that the remainder of a truncated secret can be dropped instead of shown.
 type tail struct {
 	mu      sync.Mutex
 	secrets []string
 	longest int
 	buf     []byte
-	lost    bool // something was dropped at the front
+	lost    bool // bytes were dropped at the front
 }
 
 func newTail(secrets []string) *tail {
@@ -47,7 +46,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String is at most MaxOutput bytes of valid UTF-8, with every secret masked.
+// String returns at most MaxOutput bytes of valid UTF-8, with every secret masked.
 func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -62,14 +61,14 @@ func (t *tail) String() string {
 	out := strings.ToValidUTF8(hide(raw, start, t.secrets), "?")
 	if len(out) > MaxOutput {
 		out = out[len(out)-MaxOutput:]
-		for len(out) > 0 && out[0]&0xC0 == 0x80 { // not in the middle of a rune
+		for len(out) > 0 && out[0]&0xC0 == 0x80 { // do not start in the middle of a rune
 			out = out[1:]
 		}
 	}
 	return out
 }
 
-// hide masks all secrets in s and drops what lies before start.
+// hide masks all secrets in s and drops the text before offset start.
 func hide(s string, start int, secrets []string) string {
 	type span struct{ a, b int }
 	var spans []span
@@ -105,7 +104,7 @@ func hide(s string, start int, secrets []string) string {
 	return b.String()
 }
 
-// Secret tells whether the value of an option must never be shown or logged.
+// Secret reports whether the value of an option must never be shown or logged.
 func Secret(name string) bool {
 	n := strings.ToLower(name)
 	if strings.HasSuffix(n, "_script") || strings.HasSuffix(n, "_file") {
@@ -122,7 +121,7 @@ func Secret(name string) bool {
 // Sensitive reports whether an option has a secret name, or a password inside its value, as in a URL.
 func Sensitive(name, value string) bool { return Secret(name) || len(redact.Passwords(value)) > 0 }
 
-// whole keeps everything up to a limit, for output that is parsed.
+// whole keeps all output up to a limit, so that it can be parsed.
 type whole struct {
 	mu   sync.Mutex
 	b    []byte

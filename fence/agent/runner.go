@@ -22,33 +22,33 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// Config is what a Runner needs. The zero value of each field has a meaning.
+// Config configures a Runner. The zero value of each field is valid.
 type Config struct {
-	// Node is the name of the node that the runner runs on. It never fences it,
-	// and only it is unfenced here.
+	// Node is the name of the node on which the runner runs. The runner never fences this node, and
+	// unfences only this node.
 	Node string
-	// Dirs are searched for agents, in order; nil means the system's folders.
-	// $PATH is not used: who may change it could choose what fences.
+	// Dirs are searched for agents, in order. Nil means DefaultDirs. $PATH is not used, because
+	// anyone who can change it could choose the program that fences.
 	Dirs []string
-	// Env are further variables, NAME=VALUE, for the agents. They get nothing of this
-	// process's environment: what a user had set when the daemon was started by hand
-	// must not decide whether a node can be fenced.
+	// Env has additional NAME=VALUE variables for the agents. Agents inherit nothing from this
+	// process's environment, so that fencing does not depend on the environment of a user who
+	// started the daemon by hand.
 	Env []string
-	// Clock; nil is the machine's.
+	// Clock is the clock to use. Nil means the system clock.
 	Clock env.Clock
-	// Builtin are the agents that are no programs, by name: scsi, sbd. Their names
-	// have no fence_, so that none hides a program.
+	// Builtin has the built-in agents by name: scsi, sbd. Their names have no fence_ prefix, so
+	// they cannot shadow an external agent.
 	Builtin map[string]Builtin
 }
 
-// DefaultDirs hold the agents of Debian and of administrators.
+// DefaultDirs are the directories in which Debian and administrators install agents.
 var DefaultDirs = []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}
 
-// DefaultTimeout is Pacemaker's stonith-timeout. Metadata gets it too: on a machine that
-// has lost its peers everybody is busy, and an interpreter takes its time to start.
+// DefaultTimeout matches Pacemaker's stonith-timeout. It also applies to the metadata action,
+// because a node that has lost its peers is busy, and an interpreter can be slow to start.
 const DefaultTimeout = 60 * time.Second
 
-// Runner runs agents. It may be used by many goroutines.
+// Runner runs agents. It is safe for concurrent use.
 type Runner struct {
 	cfg Config
 
@@ -62,7 +62,7 @@ type cached struct {
 	meta  *Metadata
 }
 
-// New makes a runner. It starts nothing and holds nothing open.
+// New returns a Runner. It starts nothing and holds nothing open.
 func New(cfg Config) *Runner {
 	if cfg.Dirs == nil {
 		cfg.Dirs = DefaultDirs
@@ -75,60 +75,59 @@ func New(cfg Config) *Runner {
 
 // Request is one run of one agent.
 type Request struct {
-	Agent  string // fence_ipmilan
+	Agent  string // for example, fence_ipmilan
 	Action Action // required
-	// Target is the node that is meant. Needed for off, on, reboot and status of
-	// one node; sent as nodename=.
+	// Target is the node to act on, and is sent as nodename=. It is required for off, on, reboot,
+	// and the status of one node.
 	Target string
-	// Plug is how the device calls the node; empty means Target. Sent as plug= or
-	// port=, whichever the agent advertises, unless Params already has it.
+	// Plug is the device's name for the node. Empty means Target, unless Params already has a plug.
+	// It is sent as plug= or port=, whichever the agent advertises.
 	Plug string
-	// Params are the options of the device and of the node's use of it, in any
-	// spelling. action and option are not options: Action is.
+	// Params are the options of the device together with its options for this node, under old or
+	// new names. Set the action with Action, not with the options "action" or "option".
 	Params map[string]string
 	// Secrets are values that are masked in the output, in addition to the passwords in Params.
 	Secrets []string
-	// Delay before the action, so that of two nodes that fence each other one is
-	// later. Sent as delay= where the agent has it, else waited for here.
+	// Delay postpones the action, so that two nodes that fence each other do not act at the same
+	// time. It is sent as delay= if the agent supports that option. Otherwise the runner waits.
 	Delay time.Duration
-	// Timeout of the run without the delay; 0 is DefaultTimeout.
+	// Timeout limits the run, excluding the delay. Zero means DefaultTimeout.
 	Timeout time.Duration
 }
 
-// Power is what an agent says of a plug.
+// Power is the state of a plug as reported by an agent.
 type Power string
 
-// The states. A fabric agent's on and off mean access to storage.
+// These are the power states. For a fabric agent, on and off refer to storage access.
 const (
 	PowerUnknown Power = "unknown"
 	PowerOn      Power = "on"
 	PowerOff     Power = "off"
 )
 
-// Result is what came of a run. Only Outcome says whether it succeeded.
+// Result is the result of a run. Only Outcome determines whether the run succeeded.
 type Result struct {
 	Outcome  fencing.Outcome // OK, Failed or TimedOut
-	ExitCode int             // -1 when it was killed or did not start
-	// Power is set by status and monitor: exit status 2 says that the device
-	// answers and that the plug is off.
+	ExitCode int             // -1 if the agent was killed or did not start
+	// Power is set by status and monitor. Exit status 2 means that the device responds and the plug
+	// is off.
 	Power Power
-	// Output is the end of both output streams, at most MaxOutput bytes, secrets
-	// masked.
+	// Output is the tail of both output streams, at most MaxOutput bytes, with secrets masked.
 	Output string
-	// Why is one line for people, empty when it succeeded.
+	// Why is a one-line, human-readable reason for a failure. It is empty on success.
 	Why  string
 	Took time.Duration
-	// Notes of Metadata.Resolve.
+	// Notes are the notes that Metadata.Resolve returned.
 	Notes []string
-	// Cancelled: the context ended, and Outcome is Failed. Whoever cancelled
-	// knows why; a node whose lease ends does.
+	// Cancelled means that the context was canceled, and Outcome is Failed. The caller knows the
+	// cause, such as the expiry of its node's lease.
 	Cancelled bool
 }
 
-// OK tells whether the action is known to be done.
+// OK reports whether the action is known to be complete.
 func (r Result) OK() bool { return r.Outcome == fencing.OK }
 
-// End makes the record that closes an attempt in the replicated history.
+// End returns the record that completes an attempt in the replicated history.
 func (r Result) End(attempt uint64, now time.Time) fencing.FenceEnd {
 	out := r.Output
 	if r.Why != "" {
@@ -140,7 +139,7 @@ func (r Result) End(attempt uint64, now time.Time) fencing.FenceEnd {
 	return fencing.FenceEnd{Now: now, Attempt: attempt, Outcome: r.Outcome, ExitCode: r.ExitCode, Output: out}
 }
 
-// Refusals, all before anything is started.
+// These errors reject a request before the action is started.
 var (
 	ErrNotFound      = errors.New("fence agent is not installed")
 	ErrNoAction      = errors.New("no action is given: an agent would reboot the node")
@@ -154,7 +153,8 @@ func refuse(kind fsm.ErrKind, q Request, err error, next string) error {
 	return &refusal{&fsm.Error{Kind: kind, Op: strings.TrimSpace("run " + q.Agent + " " + string(q.Action)), Object: q.Target, Why: err.Error(), Next: next}, err}
 }
 
-// refusal has the exit code of its kind and is the sentinel that it wraps.
+// refusal is an error that has the exit code of its kind and also matches the sentinel error that
+// it wraps.
 type refusal struct {
 	kind  *fsm.Error
 	cause error
@@ -165,7 +165,7 @@ func (r *refusal) Unwrap() []error { return []error{r.kind, r.cause} }
 
 var agentName = regexp.MustCompile(`^fence_[A-Za-z0-9_.-]+$`)
 
-// Find gives the path of an agent.
+// Find returns the path of an agent.
 func (r *Runner) Find(name string) (string, error) {
 	if !agentName.MatchString(name) {
 		return "", fmt.Errorf("%w: %q is no name of an agent (fence_…)", ErrNotFound, name)
@@ -179,7 +179,7 @@ func (r *Runner) Find(name string) (string, error) {
 	return "", fmt.Errorf("%w: %s is in none of %s", ErrNotFound, name, strings.Join(r.cfg.Dirs, ", "))
 }
 
-// Installed lists the agents that can be run, sorted.
+// Installed returns the sorted names of the available agents.
 func (r *Runner) Installed() ([]string, error) {
 	seen := map[string]bool{}
 	for name := range r.cfg.Builtin {
@@ -202,8 +202,8 @@ func (r *Runner) Installed() ([]string, error) {
 	return slices.Sorted(maps.Keys(seen)), nil
 }
 
-// Metadata runs the agent for its metadata, or gives what is known since the
-// program last changed.
+// Metadata returns an agent's metadata. It runs the agent for that, and caches the result until the
+// agent's file changes.
 func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 	if b := r.cfg.Builtin[name]; b != nil {
 		return b.Metadata(), nil
@@ -227,7 +227,7 @@ func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 		return nil, err
 	}
 	out := &whole{max: maxMetadata}
-	// A wrapper may add its own words on stderr; only stdout is the document.
+	// A wrapper may print its own messages on stderr, so only stdout is parsed.
 	x, err := execute(ctx, r.cfg.Clock, path, r.cfg.Env, in, DefaultTimeout, out, newTail(nil))
 	if err != nil {
 		return nil, fmt.Errorf("metadata of %s: %w", name, err)
@@ -252,10 +252,9 @@ func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 	return m, nil
 }
 
-// Run runs one action. An error is a refusal, or a failure of this machine,
-// before the agent was started; afterwards everything is in the result. When ctx
-// ends, the agent and its children are killed and the result is Failed and
-// Cancelled.
+// Run runs one action. It returns an error if the request is rejected or a local failure prevents
+// the agent from starting. Anything that happens later is reported in the Result. When ctx is done,
+// the agent and its children are killed, and the result is Failed and Cancelled.
 func (r *Runner) Run(ctx context.Context, q Request) (Result, error) {
 	res, _, err := r.run(ctx, q, 0)
 	return res, err
@@ -273,7 +272,7 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 	start := r.cfg.Clock.Now()
 	if p.waitHere > 0 {
 		if err := r.cfg.Clock.Sleep(ctx, p.waitHere); err != nil {
-			_ = in.Close() // a memfd that nobody has read
+			_ = in.Close() // an unread memfd
 			return Result{Outcome: fencing.Failed, ExitCode: -1, Power: PowerUnknown, Cancelled: true,
 				Why: q.Agent + " was not started: " + context.Cause(ctx).Error(), Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes}, nil, nil
 		}
@@ -296,7 +295,7 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 	res := Result{Outcome: x.outcome, ExitCode: x.exit, Power: PowerUnknown, Output: t.String(), Why: hide(x.why, 0, secrets),
 		Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes, Cancelled: x.cancelled}
 	if q.Action == Status || q.Action == Monitor {
-		// FenceAgentAPI: 0 is on, 2 is "reachable and off", everything else says nothing.
+		// FenceAgentAPI: 0 is on, 2 is "reachable and off", and any other status is inconclusive.
 		switch {
 		case x.outcome == fencing.OK && q.Action == Status:
 			res.Power = PowerOn
@@ -305,8 +304,9 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 		}
 	}
 	if q.Action == Off && res.OK() && strings.Contains(res.Output, "Already OFF") {
-		// Power is off or on. An agent that nodes have to run for themselves only finds no key of
-		// the node, and that is also so where nobody was ever let in, and everybody may write.
+		// "Already OFF" is conclusive for a power agent. From an agent that needs unfencing, it
+		// only means that the node has no key. That is also the case if no node was ever unfenced,
+		// and every node can then write.
 		if m, err := r.Metadata(ctx, q.Agent); err != nil {
 			return res, nil, err
 		} else if must, _ := m.Unfences(); must {
@@ -327,11 +327,11 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 type prepared struct {
 	notes    []string
 	secrets  []string
-	delay    time.Duration // that the agent waits
+	delay    time.Duration // the delay that the agent itself applies
 	waitHere time.Duration
 }
 
-// prepare checks a request and builds the agent's input.
+// prepare validates a request and builds the agent's input.
 func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.File, p prepared, err error) {
 	if q.Action == "" {
 		return "", nil, p, refuse(fsm.KindInvalid, q, ErrNoAction, "")
@@ -399,7 +399,7 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 		}
 	}
 	if s, ok := params["delay"]; ok {
-		// A configured delay must not eat the time limit.
+		// A configured delay must not count against the timeout.
 		n, err := strconv.ParseFloat(s, 64)
 		if err != nil || n < 0 || n > 3600 {
 			return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w: delay=%q: seconds from 0 to 3600 are needed", ErrParam, s), "")
@@ -421,15 +421,15 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 	return path, in, p, nil
 }
 
-// Plug is a line of list or list-status.
+// Plug is one line of the output of list or list-status.
 type Plug struct {
 	ID    string
 	Alias string
 	Power Power
 }
 
-// List asks the device for its plugs. With status it also asks for their power,
-// where the agent advertises that.
+// List returns the plugs of a device. With status it also returns their power states, which
+// requires that the agent advertises list-status.
 func (r *Runner) List(ctx context.Context, q Request, status bool) ([]Plug, Result, error) {
 	q.Action, q.Target, q.Plug = List, "", ""
 	if status {
@@ -473,10 +473,9 @@ func parseList(s, sep string, status bool) []Plug {
 	return out
 }
 
-// Unfence runs "on" for this node on the devices whose agents ask for it
-// (automatic or on_target in their metadata), in order, and stops at the first
-// that fails. Devices whose agents do not are skipped. Target and Action of each
-// request are set here.
+// Unfence runs "on" for this node on each device whose agent requires unfencing (automatic or
+// on_target in its metadata), and skips the other devices. It proceeds in order and stops at the
+// first failure. Unfence sets Target and Action of each request.
 func (r *Runner) Unfence(ctx context.Context, devices []Request) ([]Result, error) {
 	var out []Result
 	for _, q := range devices {
