@@ -1,5 +1,5 @@
-// Package cmanconf compares a cluster.conf, the configuration of cman, with the cluster, takes it
-// over as a whole, and writes one. What the file means is in config/clusterconf.
+// Package cmanconf compares a cluster.conf (the configuration file of cman) with the cluster,
+// imports it as a whole, and exports one. config/clusterconf interprets the file.
 package cmanconf
 
 import (
@@ -26,17 +26,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// Conf reads and writes the cluster as a cluster.conf.
+// Conf imports and exports the cluster's configuration as a cluster.conf.
 type Conf struct {
 	host.Base
 	Raft    *raftlog.Node
 	Fences  *fences.Fences
 	Picture func(ctx context.Context) status.Picture
-	// Allows is nil if the caller may call what is for who.
+	// Allows returns nil if the caller has the access level who.
 	Allows func(c web.Caller, who api.Who) error
 }
 
-// Routes are the handlers of cluster.conf.
+// Routes registers the handlers for cluster.conf.
 func (cc *Conf) Routes(mux *web.Router) {
 	mux.Read(api.PathClusterConf, cc.Export)
 	mux.Change("POST "+api.PathClusterConf, cc.load)
@@ -91,8 +91,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	if q.DryRun || c.out.Refused {
 		return c.out, nil
 	}
-	// Each record is a compare-and-set on what was compared. Devices come first: methods
-	// refer to them. Whoever repeats an import that broke off ends up at the same.
+	// Each record is a compare-and-set against the version that was compared. Devices come first,
+	// because methods refer to them. Repeating an interrupted import leads to the same result.
 	again := func(err error) error {
 		e := web.Error(err)
 		return api.Errorf(e.Code, "the same command again: what is done already stays", "import %s: %s", q.File, e.Message)
@@ -136,7 +136,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	return c.out, nil
 }
 
-// Export answers with the cluster as a cluster.conf. Only an administrator gets its secrets.
+// Export returns the cluster's configuration as a cluster.conf. Only an administrator can get the
+// secrets.
 func (cc *Conf) Export(r *http.Request) (any, error) {
 	open := web.AsksForSecrets(r)
 	if err := cc.Allows(web.CallerOf(r), api.ForAdmins); open && err != nil {
@@ -208,7 +209,7 @@ func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]str
 	return slices.Compact(hidden)
 }
 
-// confOf is the cluster as the elements of a cluster.conf.
+// confOf returns the cluster's configuration as the elements of a cluster.conf.
 func confOf(p status.Picture, devices []fencing.Device, secrets map[string]map[string]string, ways map[string]fencing.Ways) *clusterconf.Element {
 	el := func(name string, attrs ...string) *clusterconf.Element {
 		e := &clusterconf.Element{Name: name}

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/fences"
 )
 
-// confImport compares a cluster.conf with the cluster. It changes nothing: what it
-// finds is applied as a whole, or not at all.
+// confImport compares a cluster.conf with the cluster. It only collects the differences, which are
+// then either accepted as a whole or refused.
 type confImport struct {
 	conf    *clusterconf.Config
 	lenient bool
@@ -27,13 +27,13 @@ type confImport struct {
 	nodes   []members.Record
 	voters  int
 	devices []fencing.Device
-	secrets map[string]map[string]string // of devices, by name
+	secrets map[string]map[string]string // by device name
 	ways    map[string]fencing.Ways      // by node
-	// metadata says what an agent can do.
+	// metadata returns the metadata of a fence agent.
 	metadata func(agent string) (*agent.Metadata, error)
 
-	format uint32                      // of the cluster
-	have   map[string]*service.Service // services
+	format uint32                      // the cluster format
+	have   map[string]*service.Service // the existing services
 
 	out         api.ClusterConfImported
 	setDevices  []confDevice
@@ -41,7 +41,7 @@ type confImport struct {
 	setServices []service.Define
 }
 
-// confDevice is a device to be set, with its secrets in clear.
+// confDevice is a fence device to store, with its secrets in cleartext.
 type confDevice struct {
 	fencing.Device
 	secret map[string]string
@@ -52,8 +52,8 @@ func (c *confImport) note(line int, w clusterconf.Weight, what, format string, v
 	c.out.Refused = c.out.Refused || w == clusterconf.Refused
 }
 
-// memberOf finds the member that a clusternode is: cman's names are often whole host
-// names, and ours often their first label.
+// memberOf returns the member that corresponds to a clusternode. cman's node names are often fully
+// qualified, while member names are often only the first label.
 func (c *confImport) memberOf(name string) (members.Record, bool) {
 	low := strings.ToLower(name)
 	short, _, _ := strings.Cut(low, ".")
@@ -72,7 +72,7 @@ func (c *confImport) memberOf(name string) (members.Record, bool) {
 	return members.Record{}, false
 }
 
-// compare fills out and what is to be set.
+// compare fills in c.out and the lists of changes to apply.
 func (c *confImport) compare() {
 	c.out.Notes, c.out.Changes, c.out.Missing = []api.ClusterConfNote{}, []api.ClusterConfChange{}, []string{}
 	c.out.Cluster, c.out.Version = c.conf.Name, c.conf.Version
@@ -138,7 +138,7 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 		}
 		c.note(d.Line, w, what+": "+a.Name, text, program, program)
 	}
-	// A file that was exported lacks the secrets: no import takes one away.
+	// An exported file has no secrets, so an import never removes one.
 	for k, v := range secrets {
 		if !slices.ContainsFunc(d.Args, func(a clusterconf.Attr) bool { return md.Spelling(a.Name) == k }) && old.Agent == program {
 			options[k] = v
@@ -168,7 +168,8 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	return nd, true
 }
 
-// deviceText is a line for people; of a secret it tells only whether it changes.
+// deviceText returns a one-line description of a device. For a secret it shows only whether the
+// value changes.
 func deviceText(d fencing.Device, secret, old map[string]string) string {
 	s := []string{d.Agent}
 	for _, k := range slices.Sorted(maps.Keys(d.Params)) {
@@ -184,7 +185,8 @@ func deviceText(d fencing.Device, secret, old map[string]string) string {
 	return strings.Join(s, " ")
 }
 
-// methods compares the fence methods of each node, with the devices as they will be.
+// methods compares the fence methods of each node. devices are the devices as they will be after
+// the import.
 func (c *confImport) methods(devices []fencing.Device) {
 	agents := map[string]string{}
 	for _, d := range devices {
@@ -222,13 +224,13 @@ func (c *confImport) methods(devices []fencing.Device) {
 		w := fencing.Ways{Node: r.Name, Off: old.Off, Changed: old.Changed}
 		for i, x := range ms {
 			if x.Kind != fencing.Agent {
-				continue // an operator's word needs no method
+				continue // manual confirmation needs no method
 			}
 			y := fencing.Way{Name: x.Name}
 			for j, u := range x.Uses {
 				plug := u.Plug
 				if md, err := c.metadata(agents[u.Device]); err == nil && plug == "" && r.Name != n.Name && md.Knows(md.Spelling("plug")) {
-					plug = n.Name // fenced named the node to the agent as the file does
+					plug = n.Name // cman's fenced passed the node's name from the file to the agent
 				}
 				if len(u.Params) == 0 {
 					u.Params = nil
@@ -267,7 +269,7 @@ func (c *confImport) methods(devices []fencing.Device) {
 			c.note(c.conf.Line(), clusterconf.Kept, "member "+r.Name, "is not in the file and stays as it is")
 		}
 	}
-	// Also the nodes that the file does not name use the devices that it changes.
+	// Nodes that are not in the file may also use the devices that it changes.
 	for _, node := range slices.Sorted(maps.Keys(planned)) {
 		if _, err := drive.PlanOf(planned[node], devices); err != nil {
 			c.note(c.lineOf(node), clusterconf.Refused, "fence methods of "+node, "%v", err)

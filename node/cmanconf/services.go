@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// servicesFormat is the cluster format that has services.
+// servicesFormat is the cluster format that introduced services.
 const servicesFormat = 2
 
 // services compares rgmanager's services with those of the cluster.
@@ -48,15 +48,15 @@ func (c *confImport) services() {
 		}
 	}
 	if c.out.Refused {
-		return // nothing is taken over
+		return // nothing is imported
 	}
 	for _, n := range taken {
 		c.note(n.Line, n.Weight, n.What, "%s", n.Text)
 	}
 }
 
-// service compares one, and tells whether it is taken over, and does not start by that. conflict is
-// not nil if another service has one of its addresses or volumes.
+// service compares one service. It reports whether the service is imported without being started.
+// conflict is not nil if another service has one of its addresses or volumes.
 func (c *confImport) service(x rm.Service, conflict error) bool {
 	spec, what := x.Spec, "service "+x.Spec.Name
 	if c.format < service.FormatWithEdits && dropTimes(&spec) {
@@ -127,17 +127,18 @@ func dropTimes(s *service.Spec) (had bool) {
 	return had
 }
 
-// same tells whether two start the same in the same order, on the same of these nodes.
+// same reports whether two configurations start the same resources in the same order, with the same
+// placement on the given nodes.
 func same(a, b *service.Spec, nodes []members.Record) bool {
 	p, q := plain(a, nodes), plain(b, nodes)
-	p.Sealed, q.Sealed = nil, nil // the secrets are compared in clear
+	p.Sealed, q.Sealed = nil, nil // the secrets are compared in cleartext
 	x, err1 := json.Marshal(p)
 	y, err2 := json.Marshal(q)
 	return err1 == nil && err2 == nil && string(x) == string(y)
 }
 
-// plain is a service as a file has it: that does not say how the list was written that the service was made of,
-// and has no nodes that are gone.
+// plain returns a service in the normalized form of a cluster.conf. That form does not preserve how
+// the resources were nested, and omits nodes that have left the cluster.
 func plain(s *service.Spec, nodes []members.Record) service.Spec {
 	out := *s
 	out.Resources = resource.Flat(s)
@@ -150,13 +151,13 @@ func plain(s *service.Spec, nodes []members.Record) service.Spec {
 			in[n.Name] = p
 		}
 	}
-	if len(in) > 0 { // else it could run anywhere
+	if len(in) > 0 { // an empty domain would allow every node
 		out.Domain.Nodes = in
 	}
 	return out
 }
 
-// serviceText is a line for people.
+// serviceText returns a one-line description of a service.
 func serviceText(s *service.Spec) string {
 	text := resource.Text(s)
 	if len(s.Domain.Nodes) > 0 {
@@ -165,9 +166,10 @@ func serviceText(s *service.Spec) string {
 	return text
 }
 
-// domainText is "n1, n2", the best first, and whether others may run it.
+// domainText returns the nodes of a domain as "n1, n2", best first, and notes whether other nodes
+// may run the service.
 func domainText(d *service.Domain) string {
-	better := func(a, b string) int { // without a priority is last
+	better := func(a, b string) int { // a node without a priority sorts last
 		return cmp.Or(cmp.Compare(uint(d.Nodes[a]-1), uint(d.Nodes[b]-1)), cmp.Compare(a, b))
 	}
 	text := strings.Join(slices.SortedFunc(maps.Keys(d.Nodes), better), ", ")
