@@ -1,15 +1,12 @@
-// Package arbiter keeps the one record that decides a race of two voters (package
-// race), outside of both: in a file on a third machine, served by `clusterd
-// --arbiter`, or in a block of a LUN of another storage system, changed by COMPARE
-// AND WRITE. Both give the same: a compare-and-set that is durable before it is
-// answered.
+// Package arbiter stores the record that decides the tiebreak between two voters (package race).
+// The record is stored outside both voters, either in a file on a third machine that runs `clusterd
+// --arbiter`, or in a block of a LUN on another storage system, which is updated with COMPARE AND
+// WRITE. Both provide a compare-and-set that is durable before it is acknowledged.
 //
 //	arbiter.go  the interface, addresses
 //	service.go  clusterd --arbiter
 //	client.go   its client
 //	lun.go      the foreign LUN
-//
-// Cluster row: node and cmd/clusterd import it.
 package arbiter
 
 import (
@@ -27,24 +24,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// Arbiter holds the record of one cluster. Calls may overlap. An error leaves open
-// what became of a Swap: Read it back.
+// Arbiter stores the record of one cluster. It is safe for concurrent use. If Swap returns an
+// error, its outcome is unknown, and the caller must Read the record to find out.
 type Arbiter interface {
-	// Read gives the record; the zero Record if there is none.
+	// Read returns the record, or the zero Record if there is none.
 	Read(ctx context.Context) (race.Record, error)
-	// Swap puts next in the place of old if that is what stands there, and gives what
-	// stands there then.
+	// Swap replaces the record with next if it equals old. It returns the record that is stored
+	// afterward.
 	Swap(ctx context.Context, old, next race.Record) (race.Record, error)
-	// Home tells where the record lies, so that an arbiter on one of the arbitrated
-	// nodes can be refused.
+	// Home returns where the record is stored, so that an arbiter on one of the arbitrated nodes
+	// can be rejected.
 	Home(ctx context.Context) (Home, error)
 	Close() error
 }
 
-// Home is where a record lies.
+// Home describes where a record is stored.
 type Home struct {
-	Host    string   // whom we talk to: address or name
-	Machine string   // of Machine, where the arbiter says it
+	Host    string   // address or name of the host to connect to
+	Machine string   // the arbiter's result of Machine, if it reports one
 	Disks   []string // NAA identifiers of the LUN, lower-case hex
 }
 
@@ -52,17 +49,17 @@ type Home struct {
 type Spec struct {
 	// Address is HOST:PORT of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN.
 	Address string `json:"address"`
-	// Secret is the service's token, or USER%PASSWORD of the LUN's target.
+	// Secret is the token of the arbiter service, or USER%PASSWORD for the LUN's target.
 	Secret string `json:"secret,omitempty"`
 }
 
 const lunScheme = "iscsi://"
 
-// DefaultPort is that of clusterd --arbiter.
+// DefaultPort is the default port of clusterd --arbiter.
 const DefaultPort = "7423"
 
-// ParseSpec reads an address as a user gives it. The secret of an iscsi:// URL may
-// stand in it; it is taken out, so that Address can be shown.
+// ParseSpec parses an address as a user enters it. If an iscsi:// URL contains credentials, they
+// are moved to Secret, so that Address is safe to display.
 func ParseSpec(address, secret string) (Spec, error) {
 	s := Spec{Address: strings.TrimSpace(address), Secret: strings.TrimSpace(secret)}
 	if rest, ok := strings.CutPrefix(s.Address, lunScheme); ok {
@@ -76,7 +73,7 @@ func ParseSpec(address, secret string) (Spec, error) {
 		s.Address = lunScheme + host + "/" + path
 		u, err := initiator.ParseURL(s.url())
 		if err == nil && u.CHAP != nil {
-			s.Secret = u.CHAP.User + "%" + string(u.CHAP.Secret) // in the one form that every node reads
+			s.Secret = u.CHAP.User + "%" + string(u.CHAP.Secret) // the canonical form, which every node can parse
 		}
 		return s, err
 	}
@@ -95,7 +92,7 @@ func ParseSpec(address, secret string) (Spec, error) {
 	return s, nil
 }
 
-// url is the LUN's address with its secret.
+// url returns the LUN's address including its secret.
 func (s Spec) url() string {
 	if s.Secret == "" {
 		return s.Address
@@ -103,14 +100,14 @@ func (s Spec) url() string {
 	return lunScheme + s.Secret + "@" + strings.TrimPrefix(s.Address, lunScheme)
 }
 
-// Options are what an Arbiter needs to know of its user.
+// Options describe the cluster and node that use an Arbiter.
 type Options struct {
-	Cluster   string    // uuid of the cluster
+	Cluster   string    // UUID of the cluster
 	Initiator string    // iSCSI name of this node
 	Clock     env.Clock // for certificates
 }
 
-// Open makes the Arbiter of an address. It does not talk to it yet.
+// Open returns the Arbiter for an address. It does not connect yet.
 func Open(s Spec, o Options) (Arbiter, error) {
 	if strings.HasPrefix(s.Address, lunScheme) {
 		return openLUN(s, o)
@@ -118,8 +115,8 @@ func Open(s Spec, o Options) (Arbiter, error) {
 	return openService(s, o)
 }
 
-// Machine names this machine: its kernel's boot and its network namespace. Two
-// processes with one Machine fail together.
+// Machine returns an identifier of this machine, made of the kernel's boot ID and the network
+// namespace. Two processes with the same identifier fail together.
 func Machine() (string, error) {
 	boot, err := env.BootID()
 	if err != nil {

@@ -31,8 +31,8 @@ func openService(s Spec, o Options) (Arbiter, error) {
 	return &service{spec: s, cluster: o.Cluster, proof: t.SecretSHA256(), http: &http.Client{Transport: &http.Transport{
 		TLSClientConfig: t.JoinTLS(o.Clock.Wall, nil, "http/1.1"),
 		DialContext:     (&net.Dialer{Timeout: 3 * time.Second}).DialContext, TLSHandshakeTimeout: 3 * time.Second,
-		// One connection a request: a kept one may be dead after the very cut that the
-		// race is about, and would cost its timeout.
+		// Each request uses a new connection. The network failure that caused the tiebreak may also
+		// have broken an idle connection, and detecting that would cost a timeout.
 		DisableKeepAlives: true,
 	}}}, nil
 }

@@ -1,13 +1,13 @@
-// The record of a cluster on a LUN: its first logical block. Frozen. Integers are
-// big-endian; the rest of the block is zero.
+// A cluster's record is stored in the first logical block of the LUN. The format is frozen.
+// Integers are big-endian, and the rest of the block is zero.
 //
 //	 0         8        12       16             16+n
 //	+---------+--------+--------+--------------+
 //	| "BHARBIT1" | n u32 | crc32c | JSON of race.Record |
 //	+---------+--------+--------+--------------+
 //
-// The checksum (Castagnoli) is that of the JSON. A block of zeroes has no record; one
-// with anything else is not ours and is never written.
+// The checksum (Castagnoli) covers the JSON. A block of zeros has no record. A block with any other
+// content is foreign and is never overwritten.
 
 package arbiter
 
@@ -33,7 +33,7 @@ const lunMagic = "BHARBIT1"
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrForeign is a block that holds something else than a record of ours.
+// ErrForeign means that the block contains something other than this cluster's record.
 var ErrForeign = errors.New("its first block holds something else")
 
 func encodeBlock(r race.Record, size int) ([]byte, error) {
@@ -72,12 +72,12 @@ func decodeBlock(b []byte) (r race.Record, err error) {
 	return r, nil
 }
 
-// lun is a LUN of another storage system. Each call logs in anew: races are rare, and
-// a session that outlived the cut which they are about would cost its timeout.
+// lun is an arbiter on a LUN of another storage system. Each call logs in again, because tiebreaks
+// are rare, and a session from before the network failure would cost a timeout.
 type lun struct {
 	spec Spec
 	opts Options
-	mu   sync.Mutex // one login at a time: a second one would put the first one out
+	mu   sync.Mutex // serializes logins, because a second one would replace the first session
 }
 
 func openLUN(s Spec, o Options) (Arbiter, error) {
@@ -95,7 +95,7 @@ func (l *lun) with(ctx context.Context, fn func(d *initiator.Device) error) (err
 			err = fmt.Errorf("arbiter %s: %w", l.spec.Address, err)
 		}
 	}()
-	// An ISID of its own: the same host's kernel may use other LUNs of that target.
+	// Use a separate ISID, because the kernel of the same host may use other LUNs of that target.
 	d, err := initiator.OpenURL(ctx, l.spec.url(), initiator.Config{InitiatorName: l.opts.Initiator, Host: l.opts.Initiator + " arbiter",
 		LoginTimeout: 5 * time.Second, LogoutTimeout: time.Second, NopInterval: -1})
 	if err != nil {
@@ -145,8 +145,8 @@ func (l *lun) Swap(ctx context.Context, old, next race.Record) (r race.Record, e
 		if err != nil && !errors.Is(err, initiator.ErrMiscompare) {
 			return err
 		}
-		// Durable before it counts: the array may have a cache of its own. And whatever
-		// came of it is read, also when the other was quicker.
+		// The record must be durable before it counts, and the array may have a write cache. The
+		// result is then read back, even if the other voter won.
 		if err := d.Flush(ctx); err != nil {
 			return err
 		}

@@ -27,10 +27,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// TokenFile is the file in the arbiter's folder that holds its token.
+// TokenFile is the file in the arbiter's directory that contains its token.
 const TokenFile = "token"
 
-// reply is what the service answers to a read and to a swap.
+// reply is the service's response to a read or a swap.
 type reply struct {
 	Record  race.Record `json:"record"`
 	Machine string      `json:"machine"`
@@ -50,9 +50,9 @@ const maxHeader = 16 << 10
 // connKey is the context key of a request's TCP connection.
 type connKey struct{}
 
-// Service is `clusterd --arbiter`: a folder with one file for each cluster, changed
-// one at a time and durable before the answer. It trusts who has its token, and is
-// trusted by the hash in it.
+// Service implements `clusterd --arbiter`. It keeps a directory with one file per cluster. Changes
+// are serialized, and are durable before the response is sent. Clients authenticate with the
+// service's token, and verify the service with the CA hash in that token.
 type Service struct {
 	dir     string
 	proof   string
@@ -60,10 +60,10 @@ type Service struct {
 	log     *zap.Logger
 	files   *pki.Files
 	lock    *os.File
-	mu      sync.Mutex // one swap at a time
+	mu      sync.Mutex // serializes swaps
 }
 
-// NewService opens the folder; on the first start it makes keys and token there.
+// NewService opens the directory. On the first start it generates the keys and the token there.
 func NewService(dir string, now time.Time, log *zap.Logger) (_ *Service, err error) {
 	if err := os.MkdirAll(filepath.Join(dir, "records"), 0o700); err != nil {
 		return nil, fmt.Errorf("open arbiter: %w", err)
@@ -80,7 +80,7 @@ func NewService(dir string, now time.Time, log *zap.Logger) (_ *Service, err err
 			_ = s.lock.Close()
 		}
 	}()
-	// Two services over one folder would each compare with what the other is changing.
+	// Two services on one directory would break the atomicity of the compare-and-set.
 	if err := unix.Flock(int(s.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, fmt.Errorf("open arbiter %s: another clusterd --arbiter runs on it: %w", dir, err)
 	}
@@ -99,7 +99,8 @@ func NewService(dir string, now time.Time, log *zap.Logger) (_ *Service, err err
 	return s, s.token(ca)
 }
 
-// certificate makes the service's own. It is kept nowhere: nothing but the CA is pinned.
+// certificate issues the service's own certificate. It is not stored, because clients pin only the
+// CA.
 func certificate(ca *pki.CA, now time.Time) (*pki.Files, error) {
 	cert, key, err := ca.Issue(pki.Node, "arbiter", now)
 	if err != nil {
@@ -108,7 +109,7 @@ func certificate(ca *pki.CA, now time.Time) (*pki.Files, error) {
 	return pki.NewFiles(cert, key, pki.EncodeCAs(ca.Cert))
 }
 
-// renew makes another certificate while the service runs, if the present one is due.
+// renew replaces the certificate of the running service if it is due for renewal.
 func (s *Service) renew(now time.Time) error {
 	if !s.files.Due(now) {
 		return nil
@@ -147,8 +148,9 @@ func (s *Service) token(ca *pki.CA) error {
 	return nil
 }
 
-// Run is clusterd --arbiter: it serves the folder on addr until ctx ends. ready is called
-// when it answers, and alive every second while records can be changed.
+// Run is the main function of clusterd --arbiter. It serves the directory on addr until ctx is
+// done. It calls ready once it is listening, and alive every second as long as records can be
+// changed.
 func Run(ctx context.Context, dir, addr string, log *zap.Logger, ready, alive func()) error {
 	s, err := NewService(dir, time.Now(), log)
 	if err != nil {
@@ -176,7 +178,7 @@ func Run(ctx context.Context, dir, addr string, log *zap.Logger, ready, alive fu
 					warned = true
 					log.Error("when this certificate ends no node trusts the arbiter; it is tried again", zap.Error(err))
 				}
-				s.mu.Lock() // a swap that hangs on its disk is no sign of life
+				s.mu.Lock() // a swap that hangs on the disk must stop the heartbeat
 				alive()
 				s.mu.Unlock()
 			case <-ctx.Done():
@@ -187,10 +189,10 @@ func Run(ctx context.Context, dir, addr string, log *zap.Logger, ready, alive fu
 	return s.Serve(ctx, ln)
 }
 
-// Close lets go of the folder.
+// Close releases the lock on the directory.
 func (s *Service) Close() error { return s.lock.Close() }
 
-// Serve answers on ln until ctx ends.
+// Serve handles requests on ln until ctx is done.
 func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 	events := crowd.NewLog(s.log.Named("arbiter"))
 	defer events.Close()
@@ -222,16 +224,17 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 				gate.Remove(c.(*tls.Conn).NetConn())
 			}
 		}}
-	// Nodes send one request on a connection. Other clients must not keep theirs open either.
+	// Nodes send one request per connection. Other clients must not keep their connections open
+	// either.
 	srv.SetKeepAlivesEnabled(false)
-	srv.Protocols.SetHTTP1(true) // nobody speaks HTTP/2 to it
+	srv.Protocols.SetHTTP1(true) // no client uses HTTP/2
 
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	if err := srv.ServeTLS(ln, "", ""); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve as arbiter: %w", err)
 	}
-	s.mu.Lock() // a swap that has begun is ended
+	s.mu.Lock() // wait for a swap in progress
 	defer s.mu.Unlock()
 	return nil
 }
@@ -240,7 +243,7 @@ func (s *Service) respond(w http.ResponseWriter, status int, rep reply) {
 	rep.Machine = s.machine
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(rep) // the peer is gone; it will read again
+	_ = json.NewEncoder(w).Encode(rep) // if the peer is gone, it will read the record again
 }
 
 // handle serves a request that carried the arbiter's token.
@@ -267,7 +270,7 @@ func (s *Service) handle(w http.ResponseWriter, r *http.Request, swap bool) {
 	s.respond(w, http.StatusOK, reply{Record: rec})
 }
 
-// apply reads, and with swap compares and sets.
+// apply returns the record of a cluster. If swap is true, it performs the compare-and-set first.
 func (s *Service) apply(cluster string, swap bool, q swapRequest) (race.Record, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
