@@ -58,11 +58,11 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	return web.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) counts as fenced: %s says so", q.Node, open.Incarnation, open.Epoch, q.Operator))
 }
 
-// wordForFenced takes an operator's word for a node whose fence is closed already, where
-// that adds something. A fence that the targets closed says that the node reaches no
-// storage any more, not that nothing runs there (SAFETY §1.15); a volume that is to go on
-// with a copy of less needs to know that, and so does a service that the node could not stop. taken
-// is false if nobody waits for the word.
+// wordForFenced accepts a manual confirmation for a node whose fence is already complete, if the
+// confirmation adds information. Target-level fencing proves that the node can no longer reach
+// storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed by
+// a volume that is to continue without the node's replica, and by a service that the node could not
+// stop. taken is false if nothing is waiting for the confirmation.
 func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
 	var rec members.Record
 	var said storage.Worker
@@ -98,13 +98,13 @@ func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, tak
 	return d, true, err
 }
 
-// WorkerDead records that no storage worker lives on a node, in the life that was evicted.
+// WorkerDead records that the evicted incarnation of a node has no live storage worker.
 func (fe *Fences) WorkerDead(ctx context.Context, rec *members.Record) (fsm.Result, error) {
-	// Nothing that a process of that life may still say of itself is newer.
+	// The maximum Control value supersedes any late report from a process of that incarnation.
 	return fe.Apply(ctx, storage.WorkerSet{Node: rec.Name, Incarnation: rec.Incarnation, Control: math.MaxUint64, Seq: 1})
 }
 
-// owned are the services that a node may still run in the life that was fenced.
+// owned returns the services that the fenced incarnation of a node may still be running.
 func (fe *Fences) owned(rec *members.Record) (out []*service.Service) {
 	fe.Cluster().Read(func(v machines.View) {
 		for _, s := range v.Services.State().List() {

@@ -14,8 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// RefuseUncut refuses to remove a node as long as a target may have writes of it in its
-// disk: the volume is suspended for everybody until they have ended.
+// RefuseUncut returns an error if a node cannot be removed because its writes may still be in
+// flight to the disk of a target. The volume is suspended for all initiators until those writes
+// have completed.
 func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 	if err := fe.Current(ctx); err != nil {
 		return err
@@ -40,7 +41,7 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 		node, strings.Join(names, ", "), node)
 }
 
-// Acked checks a target's word and commits it.
+// Acked validates a target's acknowledgment of target-level fencing and commits it.
 func (fe *Fences) Acked(ctx context.Context, from string, r link.Request) (uint64, error) {
 	var q link.CutAcked
 	if err := json.Unmarshal(r.Body, &q); err != nil {
@@ -48,7 +49,8 @@ func (fe *Fences) Acked(ctx context.Context, from string, r link.Request) (uint6
 	}
 	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}
 	if !fe.wantsCut(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {
-		// The target says it once, so a "done" without an entry must be true.
+		// The target sends its acknowledgment only once. Catch up before skipping any of it, so
+		// that the decision is not based on stale state.
 		if err := fe.Current(ctx); err != nil {
 			return 0, err
 		}
@@ -60,8 +62,8 @@ func (fe *Fences) Acked(ctx context.Context, from string, r link.Request) (uint6
 	return res.Index, err
 }
 
-// wantsCut tells whether a fence waits for an ack, and fills in the volumes for which its
-// sender may speak.
+// wantsCut reports whether a fence is waiting for the acknowledgment c. It fills in the sender's
+// incarnation and the volumes that the sender may acknowledge.
 func (fe *Fences) wantsCut(c *fencing.CutAck, volumes []string) (wanted bool) {
 	fe.Cluster().Read(func(v machines.View) {
 		for _, o := range v.Fencing.OpenFences() {
@@ -73,7 +75,7 @@ func (fe *Fences) wantsCut(c *fencing.CutAck, volumes []string) (wanted bool) {
 		if r, ok := v.Members.Get(c.By); ok {
 			c.Incarnation = r.Incarnation
 		}
-		// Only the primary speaks for a volume; who was primary a moment ago does not.
+		// Only the current primary may acknowledge for a volume. A former primary may not.
 		c.Volumes = slices.DeleteFunc(slices.Clone(volumes), func(id string) bool {
 			x, ok := v.Storage.Volume(id)
 			return !ok || x.Config.Primary != c.By

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// deviceOf shows a device; its secrets are shown by name only.
+// deviceOf converts a device for the API, without the values of its secrets.
 func deviceOf(d fencing.Device) api.FenceDevice {
 	x := api.FenceDevice{APIVersion: api.Version, Name: d.Name, Agent: d.Agent, Params: map[string]string{}, Actions: d.Actions, Unfence: d.Unfence,
 		Executors: d.Executors, TimeoutNS: d.Timeout, HasSecrets: len(d.Sealed) > 0, Version: d.Changed}
@@ -37,8 +37,8 @@ func (fe *Fences) getDevices(r *http.Request) (any, error) {
 	return api.List[api.FenceDevice]{APIVersion: api.Version, Kind: "FenceDeviceList", Stale: p.Stale, Index: p.Index, Items: out}, nil
 }
 
-// deviceSet takes a device. The agent must be installed on this node, because
-// what it can do is asked of it and not of the administrator.
+// deviceSet adds or replaces a fence device. The agent must be installed on this node, because the
+// device's capabilities come from the agent's metadata and not from the administrator.
 func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	q, err := web.Decode[api.FenceDeviceSet](r)
 	if err != nil {
@@ -86,8 +86,9 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	return deviceOf(nd), nil
 }
 
-// NewDevice returns a device with options in any spelling, which its agent must know. It returns the
-// secret options separately: the passwords, and the options that declared names.
+// NewDevice returns a device with the given options, under old or new names, which its agent must
+// support. It returns the secret options separately. Those are the passwords and the options that
+// are listed in declared.
 func NewDevice(md *agent.Metadata, name, program string, options map[string]string,
 	declared []string) (d fencing.Device, secret map[string]string, err error) {
 	params, _, err := md.Resolve(options)
@@ -118,7 +119,7 @@ func NewDevice(md *agent.Metadata, name, program string, options map[string]stri
 	return d, secret, nil
 }
 
-// Seal puts the secret options of a device into its record.
+// Seal encrypts the secret options of a device and stores them in its record.
 func (fe *Fences) Seal(ctx context.Context, d *fencing.Device, secret map[string]string) error {
 	if len(secret) == 0 {
 		return nil

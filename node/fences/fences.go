@@ -1,5 +1,5 @@
-// Package fences answers for fence devices, the methods of nodes and deliberate fences. It asks
-// the member's own part in fencing (node/fencer), and the leader's.
+// Package fences has the API handlers for fence devices, the fence methods of nodes, and fencing at
+// an operator's request. It delegates to this member's fencer (node/fencer) and to the leader.
 package fences
 
 import (
@@ -16,23 +16,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Fences answers for everything that can be said and set about fencing.
+// Fences handles all API requests that query or configure fencing.
 type Fences struct {
 	host.Base
 	Fencer    *fencer.Fencer
 	Lead      *leader.Leader
 	Keys      *keyring.Ring
 	Picture   func(ctx context.Context) status.Picture
-	Successor func() string // who is to lead next; "" for Raft to choose
+	Successor func() string // returns the next leader, or "" to let Raft choose
 }
 
-// NodeRoutes are what nodes ask of each other.
+// NodeRoutes are the routes that nodes call on each other.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: fencer.PathEnd, Who: api.ForMembers, In: fencing.FenceEnd{}, Out: api.Done{}},
 	{Method: "POST", Path: pathUnfence, Who: api.ForMembers, In: api.Unfence{}, Out: api.FenceTested{}},
 }
 
-// Routes are the handlers of fence devices, methods and deliberate fences.
+// Routes registers the handlers for fence devices, methods and operator-requested fences.
 func (fe *Fences) Routes(mux *web.Router) {
 	part.ReadList(fe.Picture, mux, api.PathFence, "FenceList", status.Fences)
 	mux.Read(api.PathFenceHistory, fe.getHistory)

@@ -11,11 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Tell makes an event of each fence that is closed from now on. Every node tells
-// what the log says: a leader that was deposed while it committed the record does not
-// know that it did.
+// Tell emits an event for each fence that completes from now on, until ctx is done. Every node
+// derives the events from the Raft log, because a leader that is deposed while committing the
+// record does not know whether it was committed.
 func (fe *Fences) Tell(ctx context.Context) {
-	var told uint64 // Seq of the history
+	var told uint64 // last history Seq that was processed
 	for first := true; ; {
 		_, _, next := fe.Cluster().Changed()
 		if !fe.CaughtUp() {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// MethodsOf shows the methods of a node.
+// MethodsOf converts the fence methods of a node for the API, with passwords masked.
 func MethodsOf(w fencing.Ways) api.FenceMethods {
 	out := api.FenceMethods{APIVersion: api.Version, Node: w.Node, Off: w.Off, Version: w.Changed, Methods: []api.FenceMethod{}}
 	for _, x := range w.Ways {
@@ -38,8 +38,8 @@ func (fe *Fences) getMethods(r *http.Request) (any, error) {
 	return api.List[api.FenceMethods]{APIVersion: api.Version, Kind: "FenceMethodsList", Stale: p.Stale, Index: p.Index, Items: out}, nil
 }
 
-// methodsSet takes the methods of a node, after they were expanded once: one
-// that cannot fence is refused today and not found out in the night.
+// methodsSet sets the fence methods of a node. It first expands them into a plan, so that an
+// unusable method is rejected now instead of failing when a node has to be fenced.
 func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 	q, err := web.Decode[api.FenceMethods](r)
 	if err != nil {

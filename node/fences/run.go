@@ -17,8 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// run evicts a live node on an operator's word; the fence then runs as for a
-// dead one.
+// run evicts a live node at an operator's request. The node is then fenced like a failed one.
 func (fe *Fences) run(r *http.Request) (any, error) {
 	q, err := web.Decode[api.FenceRun](r)
 	if err != nil {
@@ -52,19 +51,20 @@ func (fe *Fences) run(r *http.Request) (any, error) {
 	return web.Done(res, err, fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
 }
 
-// keepOut comes before the eviction: a node whose clusterd runs would be back at once.
+// keepOut bars a node from being readmitted. It must precede the eviction, because a node whose
+// clusterd is running would otherwise rejoin immediately.
 func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, error) {
 	return fe.Apply(ctx, fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, By: operatorOf(q.Operator), Reason: q.Reason})
 }
 
-// abdicate hands leadership on, because the request is to fence this node. The answer
-// has whoever forwarded the request look for the new leader and ask there.
+// abdicate transfers leadership, because the request is to fence this node. The returned error
+// makes the forwarding node find the new leader and retry there.
 func (fe *Fences) abdicate() error {
 	fe.Lead.HandOn(fe.Successor(), "it is to be fenced")
 	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s led and is to be fenced: another must lead first", fe.Self().Node)
 }
 
-// attemptEnded takes an executor's word for the attempt that it was given.
+// attemptEnded records the result that an executor reports for the attempt that was assigned to it.
 func (fe *Fences) attemptEnded(r *http.Request) (any, error) {
 	q, err := web.Decode[fencing.FenceEnd](r)
 	if err != nil {
@@ -86,8 +86,8 @@ func (fe *Fences) attemptEnded(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }
 
-// test asks every device of a node how it is, and changes nothing: status for
-// power devices, monitor for what has no status. It runs on the leader.
+// test queries every fence device of a node without changing anything. It runs the status action,
+// or monitor for a device that has no status. It runs on the leader.
 func (fe *Fences) test(r *http.Request) (any, error) {
 	q, err := web.Decode[api.FenceTest](r)
 	if err != nil {
@@ -149,7 +149,7 @@ func (fe *Fences) testStep(ctx context.Context, node string, s plan.Step) api.Fe
 	return out
 }
 
-// targetTest says what the built-in method would do.
+// targetTest describes what target-level fencing would do for the node.
 func (fe *Fences) targetTest(node string) string {
 	rec, _ := fe.Record(node)
 	if rec.InitiatorName == "" {

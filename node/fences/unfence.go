@@ -11,16 +11,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Unfencing: devices that cut nodes off from storage (persistent reservations, ports
-// of a switch) must let a node in before it uses the storage, and the node does that
-// itself (on_target and automatic): at its start and after each
-// admission. A device that is configured later waits for an operator: the first node
-// that is let in may shut the others out, which write just then.
+// This file implements unfencing. Devices that disconnect nodes from storage (persistent
+// reservations, switch ports) must grant a node access before it uses the storage. The node does
+// this itself (on_target and automatic), at startup and after each admission. A device that is
+// configured later is not unfenced until an operator requests it, because unfencing the first node
+// may lock out the other nodes while they are writing.
 
-// pathUnfence is a member's own part; not for users.
+// pathUnfence is the internal route that makes a member unfence itself.
 const pathUnfence = "/v1/cluster/unfence"
 
-// unfenceHere is a member's own part of unfenceNode.
+// unfenceHere handles the part of unfenceNode that runs on the member itself.
 func (fe *Fences) unfenceHere(r *http.Request) (any, error) { return fe.unfenceReply(r.Context()) }
 
 func (fe *Fences) unfenceReply(ctx context.Context) (api.FenceTested, error) {
@@ -32,7 +32,8 @@ func (fe *Fences) unfenceReply(ctx context.Context) (api.FenceTested, error) {
 	return api.FenceTested{APIVersion: api.Version, Node: me, By: me, OK: err == nil, Results: l}, nil
 }
 
-// unfenceNode lets a node in that is kept out, and sends a member to its devices.
+// unfenceNode lifts the bar on a node that is kept out. If the node is an active member, it also
+// makes the node unfence itself on its devices.
 func (fe *Fences) unfenceNode(r *http.Request) (any, error) {
 	q, err := web.Decode[api.Unfence](r)
 	if err != nil {
@@ -79,7 +80,8 @@ func (fe *Fences) held(node string) (h fencing.Held, held bool) {
 	return h, held
 }
 
-// RefuseHeld spares the log a record for each time that a node asks in vain.
+// RefuseHeld returns an error if the node is kept out. Checking this first avoids a Raft log entry
+// for each futile admission request.
 func (fe *Fences) RefuseHeld(node string) error {
 	if h, held := fe.held(node); held {
 		return api.Errorf(api.CodeRefused, "clusteradm fence unfence "+node, "%s is kept out by %s", node, h.By)

@@ -36,8 +36,8 @@ func SplitSecrets(d fencing.Device, sealed map[string]string) (_ fencing.Device,
 }
 
 // KeepPasswords returns the new use u with the stored value of each option that old already has for
-// that device and plug, and that u repeats in clear or masked. It also returns the names of all other
-// secret options of u. The caller must refuse those, because a method is not sealed.
+// that device and plug, and that u repeats in cleartext or masked. It also returns the names of all
+// other secret options of u. The caller must refuse those, because a method is not sealed.
 func KeepPasswords(u fencing.Use, old fencing.Ways) (_ fencing.Use, refused []string) {
 	var before []fencing.Use
 	for _, w := range old.Ways {
