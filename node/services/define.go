@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// named refuses a name that no service can have, and says which one it could be.
+// named returns an error for an invalid service name. The error suggests a valid name.
 func named(name string) error {
 	if name != "" && fsm.PlainName(name) == name {
 		return nil

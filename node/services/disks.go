@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// volumes refuses a service whose volume is not there: no node could ever start it.
+// volumes returns an error if a volume of the service does not exist, because no node could start
+// the service.
 func (s *services) volumes(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		have := v.Storage.Shared()
@@ -51,8 +52,9 @@ func (s *services) unique(spec *service.Spec) (err error) {
 	return nil
 }
 
-// byPath names the disk of a filesystem by its path: LABEL= and UUID=, which mount(8) also takes, do not
-// show whether our targets serve it, and so whether a fence by them keeps a lost node from it (SAFETY §8.3).
+// byPath returns the parameters of a resource with its device written as a path. LABEL= and UUID=,
+// which mount(8) also accepts, do not show whether the cluster's targets serve the disk, and
+// therefore whether target-level fencing keeps a lost node from writing to it (SAFETY §8.3).
 func byPath(r api.ServiceResource) map[string]string {
 	for label, dir := range map[string]string{"LABEL=": "by-label/", "UUID=": "by-uuid/", "PARTLABEL=": "by-partlabel/", "PARTUUID=": "by-partuuid/"} {
 		if name, ok := strings.CutPrefix(r.Params["device"], label); ok {

@@ -83,7 +83,7 @@ func policyOf(s *service.Spec) api.ServicePolicy {
 	return p
 }
 
-// nodesOf returns the members of a domain, the best one first.
+// nodesOf returns the members of a domain, best first.
 func nodesOf(d *service.Domain) []string {
 	return slices.SortedFunc(maps.Keys(d.Nodes), func(a, b string) int { return cmp.Or(d.Nodes[a]-d.Nodes[b], cmp.Compare(a, b)) })
 }
@@ -110,7 +110,7 @@ func resourceOf(x api.ServiceResource) service.Resource {
 
 func isDatabase(r *service.Resource) bool { return r.Type == "mariadb" || r.Type == "mysql" }
 
-// resources are those of one service, in the order in which they start.
+// resources lists the resources of one service in start order.
 type resources []service.Resource
 
 // find returns the index of a resource. The name may have the type in front, as lists show it.
@@ -155,7 +155,7 @@ func (list resources) setParam(p api.ServiceParam) error {
 		return err
 	}
 	r := &list[i]
-	if isDatabase(r) { // the servers take both spellings as one option
+	if isDatabase(r) { // the servers treat both spellings as one option
 		p.Key = strings.ReplaceAll(p.Key, "_", "-")
 	}
 	if p.Value == nil {

@@ -30,8 +30,8 @@ func (s *services) evacuateRoute(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// evacuate has the leader stop the services of this node, and waits for that. The node renews its
-// lease and serves its volumes meanwhile.
+// evacuate makes the leader stop the services of this node, and waits until they have stopped. The
+// node renews its lease and serves its volumes meanwhile.
 func (s *services) evacuate(ctx context.Context) {
 	s.evacuating.Store(true)
 	waiting, limit := s.toEvacuate()
@@ -50,9 +50,9 @@ func (s *services) evacuate(ctx context.Context) {
 	}
 }
 
-// toEvacuate returns the services of this node for whose stop it is worth waiting, and how long
-// that may take. Without a lease they are killed anyway. A leader of release 0.2.0 does not stop
-// them, so the worker does that when it is shut down.
+// toEvacuate returns the services of this node that are worth waiting for, and how long their stop
+// may take. Without a lease they are killed anyway. A leader of release 0.2.0 does not stop them,
+// so the worker does that when it is shut down.
 func (s *services) toEvacuate() (names []string, limit time.Duration) {
 	if s.LeaseLeft() <= 0 {
 		return nil, 0
@@ -80,7 +80,7 @@ func (s *services) toEvacuate() (names []string, limit time.Duration) {
 	return names, limit
 }
 
-// state returns a copy of the services as this node knows them.
+// state returns a copy of this node's view of the services.
 func (s *services) state() (st *service.State) {
 	s.Cluster().Read(func(v machines.View) { st = v.Services.State() })
 	return st

@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// lockSetting is there while no service starts: a JSON of locked.
+// lockSetting is the key of the setting that exists while all services are locked. Its value is a
+// locked in JSON.
 const lockSetting = "services.lock"
 
 type locked struct {
@@ -22,7 +23,8 @@ type locked struct {
 	Since time.Time `json:"since"`
 }
 
-// orders are what operators say of nodes, and of all services.
+// orders registers the routes with which operators lock all services, put a node in standby, and
+// release a service.
 func (s *services) orders(mux *web.Router) {
 	mux.Read(api.PathServiceLock, func(*http.Request) (any, error) { return s.locked(), nil })
 	mux.Change("POST "+api.PathServiceLock, s.lock)
@@ -41,12 +43,12 @@ func (s *services) locked() api.ServiceLock {
 		return api.ServiceLock{APIVersion: api.Version}
 	}
 	var l locked
-	_ = json.Unmarshal([]byte(x.Value), &l) // whatever it says, it is there
+	_ = json.Unmarshal([]byte(x.Value), &l) // the lock applies even if its value is malformed
 	return api.ServiceLock{APIVersion: api.Version, Locked: true, By: l.By, Since: l.Since}
 }
 
-// lock keeps services from starting anywhere, or lets them start again. When it answers, nothing starts
-// that was not on its way.
+// lock prevents services from starting on any node, or allows them to start again. Once a request
+// to lock has returned, only services that were already placed can still start.
 func (s *services) lock(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ServiceLock](r)
 	if err != nil {
@@ -72,7 +74,7 @@ func (s *services) lock(r *http.Request) (any, error) {
 	return s.locked(), nil
 }
 
-// place gives a service to a node, unless services were locked since the plan was made.
+// place assigns a service to a node, unless services have been locked since the plan was computed.
 func (s *services) place(ctx context.Context, what string, c service.Place) {
 	s.placing.RLock()
 	defer s.placing.RUnlock()
@@ -81,7 +83,7 @@ func (s *services) place(ctx context.Context, what string, c service.Place) {
 	}
 }
 
-// standby takes a node out of the choice for services, or back into it.
+// standby excludes a node from service placement, or includes it again.
 func (s *services) standby(r *http.Request) (any, error) {
 	q, err := web.Decode[api.NodeStandby](r)
 	if err != nil {
@@ -99,7 +101,8 @@ func (s *services) standby(r *http.Request) (any, error) {
 	return web.Done(res, err, text)
 }
 
-// release takes an operator's word that nothing of a service runs on its last node.
+// release records an operator's manual confirmation that no part of a service runs on its last
+// node.
 func (s *services) release(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ServiceRelease](r)
 	if err != nil {

@@ -27,7 +27,7 @@ const (
 type needs struct {
 	// Packages are the Debian packages that are missing.
 	Packages []string `json:"packages"`
-	// Invalid says why a resource would not start on the node with its parameters.
+	// Invalid explains why a resource would not start on the node with its parameters.
 	Invalid string `json:"invalid,omitempty"`
 	// Running names the resources that already run on the node.
 	Running []string `json:"running,omitempty"`
@@ -35,7 +35,7 @@ type needs struct {
 	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
 }
 
-// nodeRoutes are what nodes ask of each other for services.
+// nodeRoutes are the routes that nodes call on each other for services.
 var nodeRoutes = []api.Route{
 	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
 		Text: "the packages that a service needs and the node does not have"},
@@ -118,8 +118,8 @@ func ownedBy(st *service.State, node string) (out []*service.Spec) {
 // because the start of the service repeats every check that protects data.
 const askTime = 20 * time.Second
 
-// inspect asks the nodes about a service, and refuses it for a problem that would otherwise show
-// only in a failover. With probe, the nodes also run the service's agents.
+// inspect queries the nodes about a service, and returns an error for a problem that would
+// otherwise appear only in a failover. With probe, the nodes also run the service's agents.
 func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
@@ -174,7 +174,8 @@ func judge(name string, reports map[string]needs) error {
 	return incomplete(name, missing)
 }
 
-// incomplete says what is missing where, nil if nothing is.
+// incomplete returns an error that lists the missing packages of each node, or nil if none are
+// missing.
 func incomplete(name string, missing map[string][]string) error {
 	if len(missing) == 0 {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
-// problemsOf are what status says of services: which does not run although it should, and what an
-// operator may have forgotten. Pure.
+// problemsOf returns the service problems that status shows. These are services that should be
+// running but are not, and locks, standbys and evacuations that an operator may have forgotten. The
+// function is pure.
 func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	if len(c.Services.Services) == 0 {
 		return nil
@@ -57,14 +58,14 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	return out
 }
 
-// givenUp tells whether a service is disabled because it failed, and not by a person.
+// givenUp reports whether a service was disabled by its recovery policy and not by an operator.
 func givenUp(x *service.Service) bool {
 	n := len(x.Failures)
 	return n > 0 && x.Failures[n-1].During == service.Started &&
 		(x.Recovery == service.Disable || x.Recovery == service.RestartDisable)
 }
 
-// actions are what people can do, by what a service waits for.
+// actions maps each wait condition to the advice for the operator.
 var actions = map[plan.For]string{
 	plan.ForFence:  "wait until the node is fenced, or fence it",
 	plan.ForPerson: "make sure that the machine is off, or reset it",

@@ -49,7 +49,8 @@ func (s *services) show(name string) (any, error) {
 	return shown(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
 }
 
-// remove forgets a service. To the log one that is not there is no change; to a person it is a mistyped name.
+// remove deletes a service. The state machine ignores an unknown name, but remove reports an error
+// because the name is probably mistyped.
 func (s *services) remove(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	if _, err := s.show(name); err != nil {
@@ -59,7 +60,8 @@ func (s *services) remove(r *http.Request) (any, error) {
 	return web.Done(res, err, "service "+name+" is removed")
 }
 
-// plan says where services run, and would run.
+// plan returns where services run now and where they would run, optionally after hypothetical
+// events.
 func (s *services) plan(r *http.Request) (any, error) {
 	p := s.Picture(r.Context())
 	c := s.cluster()
@@ -86,7 +88,7 @@ func (s *services) plan(r *http.Request) (any, error) {
 	return web.List("ServicePlanList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 }
 
-// shown is a service as people see it.
+// shown converts a service for the API.
 func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
 	w := p.Waits[x.Name]
 	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
@@ -119,7 +121,7 @@ func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warnin
 	return out
 }
 
-// sinceOf is when something of a service changed last, as far as the log tells.
+// sinceOf returns the time of a service's last change, as far as the cluster state records it.
 func sinceOf(x *service.Service) (t time.Time) {
 	if n := len(x.Failures); n > 0 {
 		t = x.Failures[n-1].At
@@ -130,7 +132,8 @@ func sinceOf(x *service.Service) (t time.Time) {
 	return t
 }
 
-// idle refuses what would change nothing now, or stop a service and not start it again.
+// idle returns an error for a request that would have no effect now, or that would stop a service
+// without starting it again.
 func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 	starts := q.To != "" || q.Restart || q.Disabled != nil && !*q.Disabled
 	switch x := c.Services.Services[name]; {
@@ -143,7 +146,8 @@ func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", and move it then",
 			"service %s is disabled: only one that may run can move", x.Name)
 	case x.Owner == nil && q.To != "" && q.Disabled == nil:
-		// Without a node nothing would use the wish up. A name that is none is for the log to refuse.
+		// If the node refuses the service, the move would stay pending. The state machine rejects
+		// unknown node names.
 		known := slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To })
 		if why := plan.Refuses(c, x, q.To); known && why != "" {
 			next := cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name)
@@ -154,7 +158,7 @@ func idle(c plan.Cluster, name string, q api.ServiceChange) error {
 		}
 	case x.Disabled && q.Restart && q.Disabled == nil:
 		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run: it is disabled", name)
-	case x.Owner != nil && starts: // it would start when its node was reset, and nobody thinks of it
+	case x.Owner != nil && starts: // otherwise it would start unexpectedly when its node is reset
 		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
 			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
 				"service %s cannot start, restart or move now: %s", x.Name, w.Why)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// sealStored seals the secret parameters that an earlier cluster format stored in clear.
+// sealStored seals the secret parameters that an earlier cluster format stored in cleartext.
 func (s *services) sealStored(ctx context.Context) {
 	if s.Format() < service.FormatWithSecrets {
 		return
@@ -35,7 +35,7 @@ func (s *services) sealStored(ctx context.Context) {
 }
 
 // maskFailures masks the secrets in the failures of a service that has not been sealed yet, because
-// release 0.2.0 recorded the output of an agent as it was. x is a copy of the stored service.
+// release 0.2.0 recorded the output of an agent unmasked. x is a copy of the stored service.
 func maskFailures(x *service.Service) {
 	if x.Sealed != nil || len(x.Failures) == 0 {
 		return

@@ -1,5 +1,5 @@
-// Package services answers for the services of the cluster: it commits what nodes say of
-// theirs, and has the leader place them as service/plan says.
+// Package services implements cluster services in the control process. It handles their API,
+// commits the nodes' reports about them, and makes the leader place them according to service/plan.
 package services
 
 import (
@@ -29,39 +29,40 @@ import (
 
 type services struct {
 	part.Needs
-	// waits is since when this leader waits for the lease of a fenced owner to end. Only the duty
-	// uses it, one round at a time.
+	// waits has the time at which this leader began to wait for the lease of each fenced owner to
+	// expire. Only the leader task uses it, one round at a time.
 	waits map[owner]env.Boot
-	term  uint64 // in which it waits
+	term  uint64 // the Raft term to which waits belongs
 
-	placing sync.RWMutex // read: a service starts; written: services are being locked
+	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
 
 	evacuating atomic.Bool                       // this node is shutting down and takes no services
 	defining   sync.Mutex                        // held from the validation of a configuration until it is committed
 	strays     atomic.Pointer[map[string]string] // the last result of findStrays
 }
 
-// owner is a node that owns services, in the incarnation in which it became so.
+// owner identifies a node that owns services, and the incarnation in which it became their owner.
 type owner struct {
 	node        string
 	incarnation uint64
 }
 
-// noun is the name under which nodes say a word.
+// noun is the key of this feature's report (word) in a lease renewal.
 const noun = "services"
 
-// word is what a node says of its services with each renewal of its lease.
+// word is the report on its services that a node sends with each lease renewal.
 type word struct {
-	Leaves bool `json:"leaves,omitempty"` // it is being stopped, and takes no more of them
+	Leaves bool `json:"leaves,omitempty"` // the node is shutting down and accepts no services
 	// Strays has, by service, the resources that run on the node outside the cluster.
 	Strays map[string]string `json:"strays,omitempty"`
 	link.ServiceWarnings
 }
 
-// often is how often services are looked at: what has failed waits for it.
+// often is the interval at which the leader plans. It adds to the recovery time of a failed
+// service.
 const often = 100 * time.Millisecond
 
-// New is what services are to the control process.
+// New returns the services feature of the control process.
 func New(n part.Needs) part.Part {
 	s := &services{Needs: n, waits: map[owner]env.Boot{}}
 	return part.Part{
@@ -74,7 +75,7 @@ func New(n part.Needs) part.Part {
 		Loops:    []func(context.Context){s.findStrays},
 		Problems: func(p status.Picture) []api.Problem {
 			if p.Stale {
-				return nil // there is no quorum, which is said
+				return nil // there is no quorum, which is reported separately
 			}
 			c := s.cluster()
 			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
@@ -86,7 +87,7 @@ func New(n part.Needs) part.Part {
 	}
 }
 
-// said commits how far a node is with a service.
+// said commits a node's report on the phase of a service.
 func (s *services) said(ctx context.Context, from string, q link.Request) (uint64, error) {
 	var b link.ServiceSaid
 	if err := json.Unmarshal(q.Body, &b); err != nil {
@@ -111,7 +112,7 @@ func (s *services) said(ctx context.Context, from string, q link.Request) (uint6
 	return res.Index, nil
 }
 
-// tend takes all services one step further. What it decides counts when it is committed.
+// tend advances all services by one step. Its decisions take effect only when they are committed.
 func (s *services) tend(ctx context.Context) {
 	c := s.cluster()
 	if len(c.Services.Services) == 0 {
@@ -122,7 +123,7 @@ func (s *services) tend(ctx context.Context) {
 			s.apply(ctx, "the lease of an owner is over", command)
 		}
 	}
-	var starts sync.WaitGroup // those of a lost node are committed together
+	var starts sync.WaitGroup // commit the placements of a lost node's services together
 	defer starts.Wait()
 	for _, x := range plan.Next(c).Steps {
 		switch x.Do {
@@ -150,7 +151,7 @@ func (s *services) apply(ctx context.Context, what string, c fsm.Command) {
 	switch {
 	case err == nil:
 		s.Log.Info("services", zap.String("step", what))
-	case ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict): // it changed since the plan was made
+	case ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict): // a conflict means that the plan was outdated
 		s.Log.Warn("services", zap.String("step", what), zap.Error(err))
 	}
 }
@@ -175,8 +176,9 @@ func releases(st *service.State, o owner) (out []fsm.Command) {
 	return []fsm.Command{service.Lapse{Node: o.node, Incarnation: o.incarnation}}
 }
 
-// lapsed are the fenced owners whose lease is surely over, and the time to kill behind it. Nobody
-// grants them a lease since their eviction was committed, and we have seen it.
+// lapsed returns the fenced owners whose lease and the following kill time have certainly expired.
+// The wait begins when this leader first sees the owner as fenced. That is safe because no lease is
+// granted after the eviction is committed.
 func (s *services) lapsed(st *service.State) (out []owner) {
 	if t := s.Raft.Term(); t != s.term {
 		s.term = t

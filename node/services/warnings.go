@@ -48,7 +48,8 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 	return out
 }
 
-// warnings adds to warningsOf what the nodes have reported to the leader.
+// warnings returns the result of warningsOf plus the warnings that the nodes have reported to the
+// leader.
 func (s *services) warnings(c plan.Cluster) map[string][]warning {
 	out, leases := warningsOf(c), s.Table.Leases()
 	for _, n := range c.Nodes {
@@ -119,7 +120,7 @@ func (s *services) findStrays(ctx context.Context) {
 				continue
 			}
 			spec, err := s.Keys.OpenService(ctx, &x.Spec)
-			if err != nil { // the key ring logs that it lacks the key
+			if err != nil { // the keyring logs that the key is missing
 				next[name] = 0
 				continue
 			}
