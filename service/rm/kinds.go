@@ -12,18 +12,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// kind is what a type of rgmanager's resources becomes.
+// kind describes how an rgmanager resource type is converted.
 type kind struct {
-	to     string            // "": there is none, and text says what to do
-	params map[string]string // ours, by theirs
+	// to is the Blockhouse type. It is "-" if no resource is needed, and "" if there is no
+	// equivalent, in which case text has advice.
+	to     string
+	params map[string]string // Blockhouse parameter by rgmanager attribute
 	fixed  map[string]string
-	silent string // attributes that mean nothing, or what happens anyway
-	// more makes what a table cannot say; false: the resource itself is not needed.
+	silent string // attributes to ignore without a note (meaningless or always in effect)
+	// more performs the conversions that the table cannot express. It returns false to omit the
+	// resource.
 	more func(m *maker, r *clusterconf.Resource, p map[string]string) bool
 	text string
 }
 
-// common are attributes that all of them have.
+// common lists the attributes that all resource types have.
 const common = "name service_name "
 
 const mounts = "self_fence use_findmnt fsid "
@@ -39,7 +42,7 @@ var kinds = map[string]kind{
 	"lvm": {to: "ocf:heartbeat:LVM-activate", params: map[string]string{"vg_name": "vgname", "lv_name": "lvname"}, silent: "self_fence",
 		fixed: map[string]string{"vg_access_mode": "tagging"}, text: "volume_list in lvm.conf must leave the group out on every node"},
 	"nfsserver": {to: "ocf:heartbeat:nfsserver", silent: "path nfspath statdport krbhost", more: nfsState},
-	"nfsexport": {to: "-", silent: "device path fsid"}, // what lies below it is exported
+	"nfsexport": {to: "-", silent: "device path fsid"}, // its children define the exports
 	"nfsclient": {to: "ocf:heartbeat:exportfs", params: map[string]string{"target": "clientspec", "path": "directory", "fsid": "fsid", "options": "options"},
 		silent: "svcname allow_recover use_cache", more: exported},
 	"mysql":    {to: "ocf:heartbeat:mysql", params: map[string]string{"config_file": "config"}, silent: "listen_address mysqld_options", more: mysql},
@@ -59,19 +62,20 @@ var kinds = map[string]kind{
 var mount = map[string]string{"mountpoint": "directory", "device": "device", "fstype": "fstype", "options": "options"}
 
 const (
-	// unit is our agent for systemd's (packaging/ocf/systemd).
+	// unit is Blockhouse's agent for systemd units (packaging/ocf/systemd).
 	unit    = "ocf:blockhouse:systemd"
 	samba   = "Debian's smbd is started, with /etc/samba/smb.conf"
 	tomcats = "Debian's Tomcat 10 is started, with /var/lib/tomcat10"
-	// placement are attributes of a virtual machine that are those of a service.
+	// placement lists the attributes of a virtual machine that apply to it as a service.
 	placement = "domain autostart exclusive recovery depend depend_mode max_restarts restart_expire_time priority"
 )
 
-// agents are Debian's for what has another configuration there than with rgmanager.
+// agents maps rgmanager types to Debian's equivalent agents, whose parameters differ from
+// rgmanager's.
 var agents = map[string]string{"openldap": "slapd", "postgres-8": "pgsql", "oracledb": "oracle", "orainstance": "oracle", "oralistener": "oralsnr",
 	"SAPInstance": "SAPInstance", "SAPDatabase": "SAPDatabase", "ASEHAagent": "sybaseASE", "lvm_by_lv": "LVM-activate", "lvm_by_vg": "LVM-activate"}
 
-// Becomes says what a type of rgmanager's resources is here.
+// Becomes describes what an rgmanager resource type is converted to.
 func Becomes(kind string) string {
 	k, known := kinds[kind]
 	switch {
@@ -95,7 +99,7 @@ func cannotText(kind string) string {
 	return "nothing here runs it: write an init script, and a <script> in its place"
 }
 
-// resource is what one of rgmanager's becomes: one, or none.
+// resource converts an rgmanager resource. It returns at most one resource.
 func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 	if r == m.tree && r.Type == "service" {
 		return nil
@@ -115,7 +119,7 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 	}
 
 	out := service.Resource{Type: k.to, Name: r.Name, Params: map[string]string{}}
-	if n := r.Get("name"); n != "" { // only ours is on an address
+	if n := r.Get("name"); n != "" { // an address has a name only in a file that Write produced
 		out.Name = n
 	}
 	for a, v := range k.fixed {
@@ -137,14 +141,15 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 		return nil
 	}
 	if dir, name := path.Split(out.Params["path"]); out.Type == "script" && dir == "/etc/init.d/" {
-		// Debian's scripts there have systemd do it, and what that starts is watched over by the unit's agent alone.
+		// Debian's scripts in that directory delegate to systemd, and only the unit agent can
+		// supervise what systemd starts.
 		out.Type, out.Params = unit, map[string]string{"unit": name + ".service"}
 		m.say(r.Line, clusterconf.Changed, r.ID(), "is the systemd unit "+name+".service here, which must not start at boot: systemctl disable "+name)
 	}
 	return []service.Resource{out}
 }
 
-// leftOut says what an attribute did that does nothing here.
+// leftOut adds a note about an attribute that has no effect in Blockhouse.
 func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
 	text := "has no meaning here"
 	off := slices.Contains([]string{"", "0", "no", "off", "false"}, strings.ToLower(a.Value))
@@ -188,7 +193,8 @@ func address(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	return true
 }
 
-// filesystem names disks as the cluster knows them: by where they are.
+// filesystem converts a filesystem resource. It rewrites LABEL= and UUID= as device paths, which is
+// how the cluster identifies disks.
 func filesystem(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	p["directory"] = path.Clean(p["directory"])
 	for label, dir := range map[string]string{"LABEL=": "by-label", "UUID=": "by-uuid"} {
@@ -219,7 +225,7 @@ func exported(_ *maker, _ *clusterconf.Resource, p map[string]string) bool {
 	return true
 }
 
-// nfsState is where an NFS server keeps who has locks: on the filesystem that moves.
+// nfsState puts the lock state of an NFS server on the filesystem that moves with the service.
 func nfsState(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	dir, below := r.Get("path"), r.Get("nfspath")
 	if dir == "" {
@@ -275,11 +281,11 @@ func apache(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	return true
 }
 
-// guest is a virtual machine: where its definition is.
+// guest converts a virtual machine by locating its definition file.
 func guest(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	file := r.Get("xmlfile")
 	if file == "" {
-		dir, _, _ := strings.Cut(r.Get("path"), ":") // it is a list, as PATH
+		dir, _, _ := strings.Cut(r.Get("path"), ":") // a colon-separated list, like PATH
 		if dir == "" {
 			dir = "/etc/libvirt/qemu"
 		}

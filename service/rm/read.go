@@ -1,7 +1,9 @@
-// Package rm says what rgmanager's services, the <rm> of a cluster.conf, are here: which resources they are
-// made of, where they may run, and what becomes of everything that is not the same.
+// Package rm converts between rgmanager's services (the <rm> element of a cluster.conf) and
+// Blockhouse services. It determines their resources and failover domains, and adds a note for
+// everything that behaves differently.
 //
-// It is pure. node/cmanconf imports what it says, and cli/cman and cli/verbs show it.
+// The package is pure. node/cmanconf imports the result into the cluster, and cli/cman and
+// cli/verbs display it.
 package rm
 
 import (
@@ -16,23 +18,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// Service is one of the file. Nodes of its domain have the names that the file gives them.
+// Service is a service from the file. The nodes of its domain still have the names that the file
+// uses.
 type Service struct {
 	Line   int
-	Called string // by the file, such as "vm guest1"
-	// Spec has the resources one after the other, in the order in which rgmanager starts them.
+	Called string // its name in the file, such as "vm guest1"
+	// Spec has the resources as a flat list, in the order in which rgmanager starts them.
 	Spec service.Spec
 }
 
-// Taken is the note on a service that is taken over: it waits for a person to start it.
+// Taken returns the note for an imported service, which explains that an operator has to start it.
 func (s *Service) Taken() clusterconf.Note {
 	return clusterconf.Note{Line: s.Line, Weight: clusterconf.Kept, What: s.Called,
 		Text: "is taken over, and does not start yet: run clusteradm service start " + s.Spec.Name +
 			" when rgmanager has stopped it everywhere"}
 }
 
-// Read gives the services of a file, and notes on what is not the same, in no order. One of which a part
-// cannot be taken over is refused, or, if lenient, left out.
+// Read returns the services of a file, and unordered notes on the differences from rgmanager. A
+// service that cannot be imported completely is refused, or is left out if lenient is true.
 func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	if c.RM == nil {
 		return nil, nil
@@ -57,7 +60,7 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	var out []Service
 	taken := map[string]int{}
 	m.domains = map[string]*clusterconf.Domain{}
-	for i := range slices.Backward(c.RM.Domains) { // the first of two with one name counts
+	for i := range slices.Backward(c.RM.Domains) { // the first of two domains with the same name wins
 		m.domains[strings.ToLower(c.RM.Domains[i].Name)] = &c.RM.Domains[i]
 	}
 	for i, tree := range c.Trees() {
@@ -77,8 +80,8 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	return out, m.notes
 }
 
-// apart says which services cannot share a node: rgmanager counted who needs a mount, and here each service
-// has its own.
+// apart adds a note for services that cannot share a node because they mount the same directory.
+// rgmanager reference-counted shared mounts, but in Blockhouse each mount belongs to one service.
 func (m *maker) apart(in []Service) {
 	first := map[string]string{}
 	for _, s := range in {
@@ -98,7 +101,7 @@ func (m *maker) apart(in []Service) {
 }
 
 // sorted returns the services, each after those that it requires. It leaves out a service that
-// would wait for itself, or for a service that is not taken over.
+// would wait for itself, or for a service that is not imported.
 func (m *maker) sorted(in []Service) (out []Service) {
 	const (
 		visiting = iota + 1
@@ -147,7 +150,7 @@ type maker struct {
 	lenient bool
 	notes   []clusterconf.Note
 
-	ok   bool // of the service that is being read
+	ok   bool // the current service can be imported
 	tree *clusterconf.Resource
 }
 
@@ -155,7 +158,7 @@ func (m *maker) say(line int, w clusterconf.Weight, what, text string) {
 	m.notes = append(m.notes, clusterconf.Note{Line: line, Weight: w, What: what, Text: text})
 }
 
-// cannot says that a service is not taken over, and what to do.
+// cannot marks the current service as not importable and adds a note with advice.
 func (m *maker) cannot(line int, what, text string) {
 	m.ok = false
 	if m.lenient {
@@ -201,7 +204,7 @@ func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Serv
 	return out, true
 }
 
-// domain is where a service may run.
+// domain returns the failover domain of a service.
 func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) {
 	if s.Domain == "" {
 		return out
@@ -217,7 +220,7 @@ func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) 
 			out.Nodes = map[string]int{}
 		}
 		out.Nodes[n.Name] = n.Priority
-		if n.Priority > 100 { // rgmanager takes it for none
+		if n.Priority > 100 { // rgmanager treats this as no priority
 			out.Nodes[n.Name] = 0
 		}
 	}
@@ -227,7 +230,7 @@ func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) 
 	return out
 }
 
-// policy is what happens to a service that fails, and beside which others it runs.
+// policy converts the recovery policy and the placement constraints of a service.
 func (m *maker) policy(out *service.Spec, what string) {
 	r := m.tree
 	out.Recovery = service.Recovery(strings.ToLower(r.Get("recovery")))
@@ -267,10 +270,10 @@ func (m *maker) policy(out *service.Spec, what string) {
 	}
 }
 
-// subtree is what rgmanager did about a part of a service.
+// subtree adds a note about an rgmanager policy attribute that applied to part of a service.
 func (m *maker) subtree(r *clusterconf.Resource, a clusterconf.Attr) {
 	switch {
-	case a.Name == enforce: // timeout reads it
+	case a.Name == enforce: // handled by maker.timeout
 	case a.Name == "__independent_subtree" && a.Value != "0":
 		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value, "when it fails, the whole service is restarted")
 	case a.Name != "__independent_subtree":

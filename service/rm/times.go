@@ -18,7 +18,7 @@ const day = 24 * time.Hour
 var units = map[string]time.Duration{"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour,
 	"d": day, "w": 7 * day, "y": 365 * day}
 
-// duration returns a time as rgmanager writes it. An empty text is zero.
+// duration parses a time in rgmanager's syntax. An empty text is zero.
 func (m *maker) duration(line int, what, attribute, text string) (sum time.Duration) {
 	const longest = 100 * 365 * day
 	for rest := strings.ToLower(strings.TrimSpace(text)); rest != ""; {
@@ -35,7 +35,7 @@ func (m *maker) duration(line int, what, attribute, text string) (sum time.Durat
 }
 
 // actions returns the timeouts that the <action> elements of a resource set. It lowers the check
-// interval of the service to the shortest one that they ask for.
+// interval of the service to the shortest interval that they specify.
 func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out service.Timeouts) {
 	for _, e := range r.Actions {
 		name, _ := e.Attrs.Get("name")
@@ -67,7 +67,7 @@ func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out servic
 // enforce is the attribute without which rgmanager enforces no timeout of a resource.
 const enforce = "__enforce_timeouts"
 
-// timeout returns the timeout of an action. One that rgmanager did not enforce may be far too
+// timeout returns the timeout of an action. A timeout that rgmanager did not enforce may be far too
 // short, so it applies only if it is long.
 func (m *maker) timeout(r *clusterconf.Resource, line int, what string, a clusterconf.Attr) time.Duration {
 	d, least := m.limit(line, what, a), time.Minute
@@ -95,7 +95,7 @@ func (m *maker) limit(line int, what string, a clusterconf.Attr) time.Duration {
 	return limited
 }
 
-// durationText returns a time as duration reads it, or "" for zero.
+// durationText formats a time in the syntax that duration parses. It returns "" for zero.
 func durationText(d time.Duration) string {
 	if d%time.Second != 0 {
 		return strconv.FormatInt(d.Milliseconds(), 10) + "ms"

@@ -13,8 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// foreign is the element of a resource that rgmanager does not have: its `type` is ours, and so are its other
-// attributes. One whose name would mean something else stands behind prefix.
+// foreign is the element for a resource type that rgmanager does not have. Its `type` attribute is
+// the Blockhouse type, and its other attributes are the parameters. A parameter whose name would
+// have another meaning gets prefix in front.
 const (
 	foreign = "ocf"
 	prefix  = "param-"
@@ -24,8 +25,9 @@ const (
 
 var plainAttr = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]*$`)
 
-// Write gives services as the <rm> of a cluster.conf, from which Read makes the same. Their resources stand one after
-// the other, as they start. nil: there are none.
+// Write returns the services as the <rm> element of a cluster.conf, which Read converts back to the
+// same services. The resources of each service must be a flat list in start order. Write returns
+// nil if there are no services.
 func Write(all []service.Spec) *clusterconf.Element {
 	if len(all) == 0 {
 		return nil
@@ -45,7 +47,7 @@ func Write(all []service.Spec) *clusterconf.Element {
 	return out
 }
 
-// element makes one of pairs of names and values. What is empty is left out.
+// element builds an element from pairs of attribute names and values. It omits empty values.
 func element(name string, attrs ...string) *clusterconf.Element {
 	e := &clusterconf.Element{Name: name}
 	for i := 0; i < len(attrs); i += 2 {
@@ -74,7 +76,8 @@ func domainElement(name string, d *service.Domain) *clusterconf.Element {
 	e := element("failoverdomain", "name", name, "ordered", yes(d.Ordered), "restricted", yes(d.Restricted),
 		"nofailback", yes(!d.Failback))
 	for _, n := range slices.SortedFunc(maps.Keys(d.Nodes), func(a, b string) int {
-		return cmp.Or(cmp.Compare(uint(d.Nodes[a]-1), uint(d.Nodes[b]-1)), cmp.Compare(a, b)) // without a priority is last
+		// a node without a priority sorts last
+		return cmp.Or(cmp.Compare(uint(d.Nodes[a]-1), uint(d.Nodes[b]-1)), cmp.Compare(a, b))
 	}) {
 		e.Children = append(e.Children, element("failoverdomainnode", "name", n, "priority", number(d.Nodes[n])))
 	}
@@ -115,7 +118,8 @@ func actionElements(t service.Timeouts) (out []*clusterconf.Element) {
 	return out
 }
 
-// resourceElement is rgmanager's own where that becomes the same here again.
+// resourceElement returns the element for a resource. It uses a native rgmanager element if that
+// converts back to the same resource.
 func resourceElement(r *service.Resource) *clusterconf.Element {
 	only := func(names ...string) bool {
 		for k := range r.Params {
@@ -141,14 +145,14 @@ func resourceElement(r *service.Resource) *clusterconf.Element {
 		if slices.Contains([]string{"name", "type", "ref", secretParams}, k) || strings.HasPrefix(k, prefix) || !plainAttr.MatchString(k) {
 			name = prefix + k
 		}
-		if plainAttr.MatchString(name) { // no program could be given another one
+		if plainAttr.MatchString(name) { // no program could receive a parameter with any other name
 			e.Attrs = append(e.Attrs, clusterconf.Attr{Name: name, Value: p[k]})
 		}
 	}
 	return e
 }
 
-// own is a resource that Write has written as foreign.
+// own converts a foreign element, as produced by Write, back to a resource.
 func own(r *clusterconf.Resource) service.Resource {
 	out := service.Resource{Type: r.Get("type"), Name: r.Name, Params: map[string]string{}, Secret: names(r.Get(secretParams))}
 	for _, a := range r.Attrs {
@@ -159,8 +163,9 @@ func own(r *clusterconf.Resource) service.Resource {
 	return out
 }
 
-// nested has resources start in the order of a list below a type of element: beside each other as long as rgmanager
-// leaves them in that order, and else below each other.
+// nested arranges elements below a parent of type above so that they start in list order. They are
+// siblings as long as rgmanager would keep that order, and the rest are nested below the last
+// sibling.
 func nested(above string, list []*clusterconf.Element) []*clusterconf.Element {
 	for n := len(list); n > 0; n-- {
 		r := &clusterconf.Resource{Type: above}
