@@ -1,10 +1,11 @@
-// Package service simulates the services of a cluster: the log's own state machine, the planner
-// of its leader (service/plan), and on every node what its worker does (service/keep), over
-// processes that live on when a worker dies, when a node is cut off, and when it was fenced by
-// targets alone. Nodes lose their network or their power, are evicted while their lease runs,
-// come back rebooted or as they were; starts fail, and some processes cannot be stopped.
+// Package service simulates the services of a cluster. It runs the real state machine, the leader's
+// planner (service/plan), and the logic of each node's worker (service/keep). The simulated
+// processes survive the death of a worker, a network partition, and target-level fencing. Nodes
+// lose their network or their power, are evicted while their lease is valid, and rejoin with or
+// without a reboot. Starts fail, and some processes cannot be stopped.
 //
-// After each step it checks what SAFETY §8 promises. Machines that are paused are not in it.
+// After each step the simulation checks the invariants of SAFETY §8. It does not model paused
+// machines.
 package service
 
 import (
@@ -27,15 +28,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
-// Outcome of a run.
+// Outcome is the result of a run.
 type Outcome struct {
-	Broken  string // the promise that was not kept; "" none
+	Broken  string // the violated invariant, or ""
 	Trace   []string
-	Starts  int // of services
+	Starts  int // service starts
 	Deaths  int // evictions
-	Kills   int // of workers
+	Kills   int // killed workers
 	Reloads int // edits that a running service has applied
-	Lapses  int // owners that were given up because their lease was over
+	Lapses  int // ownerships that ended because the lease expired
 }
 
 const (
@@ -48,22 +49,22 @@ const (
 
 type host struct {
 	name string
-	inc  uint64 // in which it was admitted last
+	inc  uint64 // incarnation of its last admission
 	boot int
 	up   bool
-	cut  bool // nothing gets to it or from it
+	cut  bool // disconnected from the network
 	end  time.Duration
 
-	procs map[string]uint64 // services that run there, with the ownership that began them
-	stuck map[string]bool   // that no signal ends
+	procs map[string]uint64 // running services, with the ownership number of their start
+	stuck map[string]bool   // services that no signal can kill
 	mem   map[string]*keep.Local
 
-	// Of the worker, and gone with it.
+	// These fields belong to the worker and are lost with it.
 	view keep.View
 	busy map[string]*work
 }
 
-// work is what a worker is doing about a service.
+// work is a worker's action in progress on a service.
 type work struct {
 	do    keep.Do
 	as    *keep.Local
@@ -71,8 +72,8 @@ type work struct {
 	until time.Duration
 }
 
-// late is a command that gets to the log at some time. Whoever sent it may have sent another
-// since.
+// late is a delayed command that reaches the Raft log at the given time. Its sender may have sent
+// another command in the meantime.
 type late struct {
 	at time.Duration
 	c  fsm.Command
@@ -85,17 +86,17 @@ type world struct {
 	now   time.Duration
 	hosts []*host
 	out   Outcome
-	calm  bool // nothing fails any more
+	calm  bool // no more faults are injected
 
-	state *service.State // as of entry read
+	state *service.State // cached as of Raft index read
 	read  uint64
 
-	late  []late                   // what is on its way to the log
-	heard map[string]time.Duration // the leader's, by node
-	waits map[string]time.Duration // since when it waits for a lease to be over
+	late  []late                   // commands in flight to the Raft log
+	heard map[string]time.Duration // by node: the last lease renewal that the leader received
+	waits map[string]time.Duration // when the leader began to wait for each lease to expire
 }
 
-// Run makes the run of a seed.
+// Run executes the simulation for a seed.
 func Run(seed uint64) Outcome {
 	w := &world{rnd: rand.New(rand.NewPCG(seed, 8)), heard: map[string]time.Duration{}, waits: map[string]time.Duration{}}
 	var err error
@@ -144,13 +145,13 @@ func (w *world) must(c fsm.Command) {
 	}
 }
 
-// send has a command applied now, or, seldom, a while later.
+// send applies a command immediately or, occasionally, after a delay.
 func (w *world) send(c fsm.Command) {
 	if !w.calm && w.rnd.IntN(8) == 0 {
 		w.late = append(w.late, late{w.now + time.Duration(w.rnd.IntN(40))*step, c})
 		return
 	}
-	_ = w.apply(c) // it may come too late, and be refused
+	_ = w.apply(c) // a stale command may be rejected
 }
 
 func (w *world) arrive() {
@@ -184,7 +185,8 @@ func (w *world) found() {
 	}
 
 	ip := []service.Resource{{Type: "ip", Name: "address"}}
-	disk := []service.Resource{{Type: "fs", Name: "disk", Params: map[string]string{"device": "/dev/sdb"}}} // of another array
+	// on another storage array
+	disk := []service.Resource{{Type: "fs", Name: "disk", Params: map[string]string{"device": "/dev/sdb"}}}
 	for _, s := range []service.Spec{
 		{Name: "a", Resources: ip, MaxRestarts: 1, Window: time.Minute},
 		{Name: "b", Resources: ip, Depend: "a"},
@@ -198,14 +200,14 @@ func (w *world) found() {
 	}
 }
 
-// power gives a host a new kernel.
+// power boots a host.
 func (h *host) power() {
 	h.up, h.end = true, 0
 	h.procs, h.stuck, h.mem = map[string]uint64{}, map[string]bool{}, map[string]*keep.Local{}
 	h.worker()
 }
 
-// worker starts the worker of a host, which has yet to hear of the cluster.
+// worker starts a new worker on the host. The worker has no cluster state yet.
 func (h *host) worker() { h.view, h.busy = keep.View{}, map[string]*work{} }
 
 func (h *host) off() { h.up, h.procs = false, nil }
@@ -215,7 +217,8 @@ func (w *world) member(h *host) (r members.Record) {
 	return r
 }
 
-// services are copied once for each entry of the log; nobody writes to them.
+// services returns the state of the services, which is copied once per Raft log entry. Callers must
+// not modify it.
 func (w *world) services() *service.State {
 	if w.read != w.index {
 		w.read = w.index
@@ -224,7 +227,7 @@ func (w *world) services() *service.State {
 	return w.state
 }
 
-// event is what happens to a cluster.
+// event injects at most one random fault or operator action.
 func (w *world) event() {
 	h := w.hosts[w.rnd.IntN(len(w.hosts))]
 	names := []string{"a", "b", "c", "d", "e", "f"}
@@ -246,7 +249,7 @@ func (w *world) event() {
 	case n < 40:
 		_ = w.apply(service.Wish{Name: name, Disabled: &yes})
 	case n < 44:
-		_ = w.apply(service.Wish{Name: name, To: &h.name}) // who is no member is refused
+		_ = w.apply(service.Wish{Name: name, To: &h.name}) // rejected if the node is not an active member
 	case n < 46:
 		_ = w.apply(service.Wish{Name: name, Frozen: &yes})
 	case n < 48:
@@ -269,7 +272,7 @@ func (w *world) edit(name string) {
 	w.log("%s is edited: %v", name, err)
 }
 
-// turn is one step of everybody.
+// turn advances the leader and all hosts by one step.
 func (w *world) turn() {
 	w.now += step
 	w.arrive()
@@ -292,12 +295,12 @@ func (w *world) renew(h *host) {
 		return
 	}
 	w.heard[h.name] = w.now
-	if h.view.Incarnation == h.inc { // a lease counts on a state that is as new as it asks for
+	if h.view.Incarnation == h.inc { // a lease counts only once the worker's state is recent enough
 		h.end = w.now + ttl
 	}
 }
 
-// learn brings what a host knows of the log up to date, most of the time.
+// learn updates a host's view of the cluster state. It randomly skips some updates.
 func (w *world) learn(h *host) {
 	if h.cut || !w.calm && w.rnd.IntN(4) == 0 {
 		return
@@ -320,7 +323,7 @@ func (w *world) evict(h *host, why string) {
 	w.must(members.Evict{Now: w.wall(), Node: h.name, Incarnation: r.Incarnation, BootID: r.BootID, Reason: why})
 }
 
-// lead does what the leader does: it judges leases, has fences closed, and plans.
+// lead simulates the leader, which checks leases, completes fences, and plans.
 func (w *world) lead() {
 	for _, h := range w.hosts {
 		switch r := w.member(h); {
@@ -354,7 +357,8 @@ func (w *world) lead() {
 	}
 }
 
-// fence closes the fence of a host: its power is off, or targets shut it out and it lives on.
+// fence completes the fence of a host. Either the host is powered off, or the targets revoke its
+// access and it keeps running.
 func (w *world) fence(h *host, epoch uint64) {
 	ev := fencing.Evidence{Method: fencing.Target, Acks: []string{"n9"}}
 	if !h.up || w.rnd.IntN(2) == 0 {
@@ -365,7 +369,8 @@ func (w *world) fence(h *host, epoch uint64) {
 	w.must(fencing.Fenced{Now: w.wall(), Node: h.name, Epoch: epoch, Evidence: ev})
 }
 
-// admit lets a host in again: rebooted, or, when nothing is left of its former life, as it is.
+// admit readmits a host. The host reboots first, but may skip that if nothing is left of its
+// previous incarnation.
 func (w *world) admit(h *host, r members.Record) {
 	clean := ""
 	switch {
@@ -384,7 +389,7 @@ func (w *world) admit(h *host, r members.Record) {
 	w.log("%s is admitted in incarnation %d %s", h.name, h.inc, clean)
 }
 
-// lapses gives up owners whose lease is over, and the time to kill.
+// lapses ends the ownerships whose lease and kill time have expired.
 func (w *world) lapses() {
 	seen := map[string]bool{}
 	for _, s := range w.services().List() {
@@ -407,7 +412,7 @@ func (w *world) lapses() {
 	maps.DeleteFunc(w.waits, func(k string, _ time.Duration) bool { return !seen[k] })
 }
 
-// keep is one look of a host's worker.
+// keep runs one iteration of a host's worker.
 func (w *world) keep(h *host) {
 	for _, n := range slices.Sorted(maps.Keys(h.busy)) {
 		if x := h.busy[n]; w.now >= x.until {
@@ -428,7 +433,7 @@ func (w *world) keep(h *host) {
 			w.send(*s.Say)
 		}
 	}
-	// Who cannot end its services in time is reset by its watchdog.
+	// A host that cannot kill its services in time is reset by its watchdog.
 	if len(h.stuck) > 0 && w.now > h.end+service.KillTime-step {
 		w.log("%s is reset: it could not end %v", h.name, slices.Sorted(maps.Keys(h.stuck)))
 		h.off()
@@ -447,7 +452,7 @@ func (w *world) begin(h *host, s keep.Step) {
 	h.busy[s.Name] = x
 }
 
-// done is how it went.
+// done completes a worker's action with a random outcome.
 func (w *world) done(h *host, name string, x *work) {
 	l := h.mem[name]
 	luck := w.rnd.IntN(100)
@@ -476,7 +481,7 @@ func (w *world) done(h *host, name string, x *work) {
 	h.mem[name] = l.Ended(f)
 }
 
-// check counts who runs each service, whatever anybody believes.
+// check verifies where each service actually runs, regardless of what the cluster state records.
 func (w *world) check() {
 	on := map[string][]string{}
 	for _, h := range w.hosts {
@@ -497,7 +502,7 @@ func (w *world) owns(node, name string) bool {
 	return o != nil && o.Node == node
 }
 
-// settle ends all trouble: then everything must run that can.
+// settle stops injecting faults, and then verifies that every service that can run is running.
 func (w *world) settle() {
 	w.calm = true
 	w.log("no more trouble")
@@ -508,7 +513,7 @@ func (w *world) settle() {
 	for _, h := range w.hosts {
 		h.cut = false
 		if len(h.stuck) > 0 {
-			h.off() // a person resets it, as the plan says
+			h.off() // an operator resets it, as the plan advises
 		}
 		w.must(service.Standby{Node: h.name})
 	}
