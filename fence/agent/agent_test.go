@@ -38,7 +38,7 @@ func install(t *testing.T, path, text string) {
 	}
 }
 
-// hookClock is the machine's clock, except that a sleep of exactly d calls sleep instead.
+// hookClock is the system clock, except that a sleep of exactly d calls sleep instead.
 type hookClock struct {
 	env.Real
 	d     time.Duration
@@ -66,7 +66,7 @@ func cancelDuring(d time.Duration, cancel func()) env.Clock {
 	}}
 }
 
-// script installs a fake agent: metadata from testdata-like text, then body.
+// script installs a fake agent that prints the given metadata and runs body for all other actions.
 func script(t *testing.T, name, params, actions, body string) *Runner {
 	t.Helper()
 	dir := t.TempDir()
@@ -92,8 +92,8 @@ func run(t *testing.T, r *Runner, q Request) Result {
 	return res
 }
 
-// The input that an agent gets: action first, every option in its newest
-// spelling, the target as nodename and as plug.
+// An agent's input has the action first, every option under its newest name, and the target as both
+// nodename and plug.
 func TestInput(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"; echo "argc=$#"`)
@@ -106,7 +106,7 @@ func TestInput(t *testing.T) {
 	if !strings.Contains(strings.Join(res.Notes, "\n"), "option weird is unknown to fence_fake") {
 		t.Errorf("notes: %q", res.Notes)
 	}
-	// A configured plug stays, the request's own wins.
+	// A configured plug is kept, unless the request has its own plug.
 	res = run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"port": "7"}})
 	if !strings.Contains(res.Output, "plug=7\n") {
 		t.Errorf("%q", res.Output)
@@ -115,7 +115,7 @@ func TestInput(t *testing.T) {
 	if !strings.Contains(res.Output, "plug=8\n") {
 		t.Errorf("%q", res.Output)
 	}
-	// An agent older than "plug" gets port, one without either gets neither.
+	// An agent that predates "plug" gets "port". An agent that supports neither gets neither.
 	old := script(t, "fence_old", `<parameter name="port"/><parameter name="login"/>`, plainActions, `echo "$in"`)
 	res = run(t, old, Request{Agent: "fence_old", Action: Off, Target: "n2", Params: map[string]string{"username": "u"}})
 	if res.Output != "action=off\nlogin=u\nnodename=n2\nport=n2\n" {
@@ -127,8 +127,9 @@ func TestInput(t *testing.T) {
 	}
 }
 
-// An agent of the storage that finds nothing to take away has not stopped anybody: the node was
-// never let in, and where nobody is, everybody may write. One that switches power has.
+// A storage agent that finds no access to revoke has not fenced the node. The node was never
+// unfenced, and if no node was, every node can write. The same result from a power agent is a
+// success.
 func TestAlreadyOff(t *testing.T) {
 	t.Parallel()
 	const says = `echo "Success: Already OFF"`
@@ -142,8 +143,8 @@ func TestAlreadyOff(t *testing.T) {
 	}
 }
 
-// Whatever the options are, either nothing is built, or the input names the
-// action exactly once, in its first line, in the reading of every agent.
+// For any options, either no input is built, or the input has the action exactly once, in its first
+// line, however an agent parses it.
 func TestNoInputWithoutAction(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -183,7 +184,7 @@ func TestNoInputWithoutAction(t *testing.T) {
 	})
 }
 
-// Nothing is started for a request that must not be.
+// An invalid request does not start the agent.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	mark := filepath.Join(t.TempDir(), "ran")
@@ -224,8 +225,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Exit statuses: status 2 is "answers, and is off"; 2 from anything
-// else is a failure.
+// For status and monitor, exit status 2 means that the device responds and is off. For any other
+// action it is a failure.
 func TestOutcomes(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams+`<parameter name="rc"/>`, plainActions,
@@ -284,8 +285,8 @@ func readPID(t *testing.T, path string) int {
 	}
 }
 
-// At the limit, at the end of the context, and when the agent ends before its
-// children: nothing of the group is left, and only a real end is a success.
+// The whole process group is killed at the timeout, when the context is canceled, and when the
+// agent exits before its children. Only the last case is a success.
 func TestTheWholeGroupIsKilled(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"timeout", "cancel", "exit"} {
@@ -303,7 +304,7 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 			defer cancel(nil)
 			q := Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: patience}
 			started := make(chan struct{})
-			if how == "timeout" { // it expires as soon as the agent's child runs
+			if how == "timeout" { // the timeout expires as soon as the agent's child runs
 				r.cfg.Clock = hookClock{d: q.Timeout, sleep: func(ctx context.Context) error {
 					select {
 					case <-started:
@@ -346,7 +347,7 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 	}
 }
 
-// A child that left the group and holds the output open delays nothing for long.
+// A child that left the process group and keeps the output open causes only a short delay.
 func TestStrangerHoldsTheOutput(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -361,8 +362,8 @@ func TestStrangerHoldsTheOutput(t *testing.T) {
 	}
 }
 
-// The delay is the agent's where it has one, and ours where not; it does not eat
-// the time limit.
+// The agent applies the delay if it supports that option, and the runner applies it otherwise. The
+// delay does not count against the timeout.
 func TestDelay(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"`)
@@ -390,7 +391,7 @@ func TestDelay(t *testing.T) {
 	}
 }
 
-// The end of long output is kept, masked, whatever is cut where.
+// The tail of a long output is kept, and secrets are masked wherever it is truncated.
 func TestOutputTail(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -441,7 +442,7 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-// Metadata is asked for once a program, and again when the program changes.
+// Metadata is queried once per agent, and again when the agent's file changes.
 func TestMetadataCache(t *testing.T) {
 	t.Parallel()
 	count := filepath.Join(t.TempDir(), "count")
@@ -510,8 +511,8 @@ func TestParseList(t *testing.T) {
 	}
 }
 
-// Unfencing: on the node itself, only with agents that ask for it, and the first
-// failure ends it.
+// Unfencing runs on the node itself, uses only the agents that require it, and stops at the first
+// failure.
 func TestUnfence(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_san", plainParams, `<action name="on" on_target="1" automatic="1"/><action name="off"/>`, `echo "$in"; case "$in" in *ip=bad*) exit 1;; esac`)

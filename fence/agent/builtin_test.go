@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// fakeBuiltin says what it was told, and does as the option do= wants.
+// fakeBuiltin prints its input, and behaves as the option do= specifies.
 type fakeBuiltin struct{ meta *Metadata }
 
 func (f fakeBuiltin) Metadata() *Metadata { return f.meta }
@@ -31,8 +31,8 @@ func (f fakeBuiltin) Do(ctx context.Context, a Action, params map[string]string,
 	return nil
 }
 
-// A built-in agent is held to the contract of the programs: metadata, refusals,
-// spelling, limits, masks.
+// A built-in agent follows the same rules as external agents for metadata, rejected requests,
+// option names, timeouts and masking.
 func TestBuiltin(t *testing.T) {
 	t.Parallel()
 	meta, err := ParseMetadata([]byte(`<resource-agent name="own"><parameters>` + plainParams + `<parameter name="do"/></parameters><actions>` + plainActions + `</actions></resource-agent>`))

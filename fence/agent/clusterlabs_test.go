@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// The real agents of Debian's package fence-agents, unmodified.
+// These tests run the unmodified agents of Debian's fence-agents package.
 
 func debian(t *testing.T, agents ...string) *Runner {
 	t.Helper()
@@ -41,14 +41,14 @@ func TestFenceDummyFile(t *testing.T) {
 			t.Errorf("%s: %+v, file %q, %v", c.a, res, b, err)
 		}
 	}
-	// It does not advertise list, so it is not asked.
+	// The agent does not advertise list, so that action is not run.
 	if _, _, err := r.List(t.Context(), Request{Agent: "fence_dummy"}, false); err == nil || !strings.Contains(err.Error(), "does not advertise") {
 		t.Errorf("list: %v", err)
 	}
 }
 
-// The deprecated option=status makes the agent reboot, its default. Here it is the
-// action, or is refused.
+// The deprecated option=status would make the agent run its default action, reboot. The runner
+// accepts the option only if it matches the requested action.
 func TestFenceDummyDeprecatedSpelling(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_dummy")
@@ -89,7 +89,7 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 	if res := run(t, r, q); !res.OK() || time.Since(start) < 2*time.Second { // rounded up to whole seconds
 		t.Errorf("%+v after %v", res, time.Since(start))
 	}
-	// Longer than the limit: a failure, and the node was not touched.
+	// An action that exceeds the timeout is a failure.
 	if err := os.WriteFile(file, []byte("on"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 	}
 }
 
-// An agent that takes its time is waited for, and not beyond the limit.
+// The runner waits for a slow agent, but not beyond the timeout.
 func TestFenceDummyRandomSleep(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_dummy")
@@ -127,7 +127,7 @@ func TestFenceDummyRandomSleep(t *testing.T) {
 	}
 }
 
-// What the agents advertise.
+// The metadata of the real agents is interpreted correctly.
 func TestRealMetadata(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_scsi", "fence_sbd", "fence_ipmilan", "fence_kdump", "fence_mpath")
@@ -167,7 +167,8 @@ func TestRealMetadata(t *testing.T) {
 	}
 }
 
-// Real failures are failures: no key of this node, nothing at the address.
+// Failures of real agents are reported as failures. Here the node has no key, or nothing listens at
+// the address.
 func TestRealFailures(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_scsi", "fence_ipmilan")

@@ -13,8 +13,8 @@ import (
 
 const keeperEnv = "BLOCKHOUSE_AGENT_DIR"
 
-// An agent and what it has started end in time although the process that runs it stands
-// still or is gone, and nobody else looks at a clock.
+// An agent and its children are killed in time even if the process that runs the agent is stopped
+// or dead and cannot enforce the timeout.
 func TestAnAgentEndsInTimeByItself(t *testing.T) {
 	t.Parallel()
 	for _, how := range []struct {
