@@ -28,7 +28,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const cluster = "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10"
 
-// serve runs clusterd --arbiter's service on dir and gives its address and token.
+// serve runs the arbiter service on dir. It returns the address and token, and a function that
+// stops the service.
 func serve(t *testing.T, dir string) (Spec, func()) {
 	t.Helper()
 	s, err := NewService(dir, time.Now(), zaptest.NewLogger(t))
@@ -74,7 +75,7 @@ func disk(t *testing.T, bs int) *mem.Mem {
 
 const arrayIQN = "iqn.2026-01.org.example:array"
 
-// array is another storage system with one LUN.
+// array starts an external storage system with one LUN and returns its address.
 func array(t *testing.T, d block.Device) Spec {
 	t.Helper()
 	srv, err := target.New(target.Options{NopInterval: -1})
@@ -109,8 +110,8 @@ func open(t *testing.T, s Spec, node string) Arbiter {
 	return a
 }
 
-// TestOneWinner: both kinds of arbiter let one of two claims through, each time, and
-// tell both who it was.
+// TestOneWinner verifies that both kinds of arbiter always accept exactly one of two concurrent
+// claims, and report the winner to both claimants.
 func TestOneWinner(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -151,7 +152,7 @@ func TestOneWinner(t *testing.T) {
 				if got[0] != got[1] || got[0].Incarnation != rec.Incarnation+1 || got[0].Alone == "" {
 					t.Fatalf("two claims over %v gave %v and %v", rec, got[0], got[1])
 				}
-				// The pair again, for the next race.
+				// Record both voters again for the next tiebreak.
 				rec = race.Record{Cluster: cluster, Incarnation: got[0].Incarnation}
 				if r, err := as[1].Swap(ctx, got[0], rec); err != nil || r != rec {
 					t.Fatalf("record the pair: %+v, %v", r, err)
@@ -189,7 +190,7 @@ func TestServiceKeepsItsRecordsAndItsToken(t *testing.T) {
 	}
 }
 
-// A service that runs for longer than its certificate lasts has another one in time.
+// A long-running service renews its certificate before it expires.
 func TestServiceRenewsItsCertificate(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -207,8 +208,9 @@ func TestServiceRenewsItsCertificate(t *testing.T) {
 	}
 }
 
-// TestNoHTTP2: the service asks for a certificate that it never judges, so that whoever
-// reaches the port could begin HTTP/2.
+// TestNoHTTP2 verifies that the service rejects HTTP/2. The service requests a client certificate
+// but never verifies it, so any client that reaches the port could otherwise start an HTTP/2
+// session.
 func TestNoHTTP2(t *testing.T) {
 	t.Parallel()
 	spec, _ := serve(t, t.TempDir())
@@ -221,7 +223,7 @@ func TestNoHTTP2(t *testing.T) {
 	}
 }
 
-// TestALUNWithDataIsLeftAlone: a wrong number must not cost somebody's filesystem.
+// TestALUNWithDataIsLeftAlone verifies that a wrong LUN number does not destroy a filesystem.
 func TestALUNWithDataIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	d := disk(t, 512)
