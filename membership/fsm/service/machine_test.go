@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Nobody is told to stop what could not be stopped.
+// The error for a stuck service advises a reset of the node, not another stop.
 func TestAStuckServiceIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	m := New(nil)
