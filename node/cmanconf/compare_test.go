@@ -60,8 +60,8 @@ func (c *confImport) refusals() (out []string) {
 	return out
 }
 
-// The file with everything in it; imported a second time, and exported and imported,
-// it is no change.
+// After a file that uses every feature has been imported, importing it again changes nothing.
+// Neither does importing an export.
 func TestImportTwice(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../config/clusterconf/testdata/full.conf")
@@ -115,7 +115,7 @@ func TestImportTwice(t *testing.T) {
 	}
 }
 
-// Whatever cannot be taken over is found before anything is changed, with its line.
+// Anything that cannot be imported is reported with its line number before any change is made.
 func TestImportRefusals(t *testing.T) {
 	t.Parallel()
 	conf := func(node, devices string) string {

@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// Release 0.2.0 stored a password inside an option of a device or a method in clear.
+// Release 0.2.0 stored a password inside an option of a device or a method in cleartext.
 func TestUnsealedPasswordsAreNotShown(t *testing.T) {
 	t.Parallel()
 	device := fencing.Device{Name: "pdu", Agent: "fence_apc", Actions: []string{"on", "off", "reboot", "status"},

@@ -24,7 +24,8 @@ func servicesOf(c *confImport) (out []api.ClusterConfChange) {
 	return out
 }
 
-// Services come with the nodes' names of this cluster, in the order of the file, and do not start by that.
+// Imported services use this cluster's node names, keep the resource order of the file, and are not
+// started by the import.
 func TestServicesAreImported(t *testing.T) {
 	t.Parallel()
 	c := compared(t, oneService, nil, nil, nil)
@@ -67,7 +68,7 @@ func TestServicesAreImported(t *testing.T) {
 	}
 }
 
-// What a cluster exports is no change when it is imported there, however its services were made.
+// Importing a cluster's own export changes nothing, regardless of how its services were created.
 func TestServicesAreExported(t *testing.T) {
 	t.Parallel()
 	domain := service.Domain{Nodes: map[string]int{"n2": 1, "gone": 2}}
