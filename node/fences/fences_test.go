@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// A node is not removed while a write of it may still be in a target's disk.
+// A node cannot be removed while its writes may still be in flight to a target's disk.
 func TestANodeWithWritesOnTheirWayIsNotRemoved(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := hosttest.Lead(t, t.TempDir(), clock)
@@ -52,8 +52,8 @@ func TestANodeWithWritesOnTheirWayIsNotRemoved(t *testing.T) {
 	}
 }
 
-// A service that a node could not stop waits for the end of its machine. Where targets alone have
-// fenced that, and it never comes back, an operator's word is the only way on.
+// A stuck service waits until its node is known to be down. If the node was fenced only at the
+// targets and never returns, only a manual confirmation can free the service.
 func TestAnOperatorsWordFreesServices(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := hosttest.Lead(t, t.TempDir(), clock)
