@@ -23,15 +23,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// site is a machine and its cluster on paper.
+// site is a fake node together with its cluster.
 type site struct {
 	mu     sync.Mutex
-	here   bool          // the machine has the disk
-	holder string        // whom the cluster knows to have it
-	down   bool          // the cluster does not answer
-	tries  int           // of an attach
-	limit  time.Duration // of the last detach, once no other program changes disks
-	waits  time.Duration // how long that may wait for the others
+	here   bool          // the disk is attached on the node
+	holder string        // the host that has the volume according to the cluster
+	down   bool          // the cluster does not respond
+	tries  int           // number of attach attempts
+	limit  time.Duration // time limit of the last detach, once no other process is changing disks
+	waits  time.Duration // how long that detach may wait for other processes
 	ends   time.Time     // the deadline of the last attach
 }
 
@@ -84,7 +84,8 @@ func (c cluster) Detach(context.Context, string) error {
 
 func (s *site) who() string { s.mu.Lock(); defer s.mu.Unlock(); return s.holder }
 
-// A service has ended when its disk is gone from the machine. The cluster is told as soon as it listens.
+// A service has stopped once its disk is gone from the node. The volume is released as soon as the
+// cluster responds.
 func TestAVolumeIsGivenBack(t *testing.T) {
 	t.Parallel()
 	s := &site{holder: "n2"}
@@ -92,7 +93,7 @@ func TestAVolumeIsGivenBack(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.tries > 1 {
-			s.holder = "" // n2 gives it back only now
+			s.holder = "" // n2 releases the volume only now
 		}
 		return "n2", nil
 	}}
@@ -187,8 +188,8 @@ func TestDisksUseTheDeadlineOfTheCaller(t *testing.T) {
 	}
 }
 
-// A volume that a person has attached here is not the service's: its stop would unmount it, and if that is in use have
-// the node fenced.
+// A volume that an operator has attached on this node does not belong to the service. Stopping the
+// service would unmount the volume, and would get the node fenced if the volume is in use.
 func TestAStartLeavesTheDisksOfOthers(t *testing.T) {
 	t.Parallel()
 	s := &site{here: true, holder: "n1"}
@@ -209,12 +210,12 @@ func TestAStartLeavesTheDisksOfOthers(t *testing.T) {
 	}
 }
 
-// daemon is the control of n1 as its worker for services sees it: it knows of one disk.
+// daemon fakes the control process of n1 for the services worker. It tracks one disk.
 type daemon struct {
 	cfg config.Config
 
 	mu   sync.Mutex
-	disk api.Disk // without a Host: nobody has it
+	disk api.Disk // an empty Host means that it is not attached
 }
 
 func newDaemon(t *testing.T, disk api.Disk) *daemon {
@@ -254,7 +255,7 @@ func (x *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (x *daemon) who() string { x.mu.Lock(); defer x.mu.Unlock(); return x.disk.Host }
 
-// disks are those of a new worker, on a machine that has none.
+// disks returns the disks of a new worker on a node that has no disk attached.
 func (x *daemon) disks(t *testing.T) *disks {
 	t.Helper()
 	d, err := newDisks(x.cfg, zaptest.NewLogger(t))
@@ -265,7 +266,8 @@ func (x *daemon) disks(t *testing.T) *disks {
 	return d
 }
 
-// A service that does not get its volume, since a program of its node serves that, does not take it from the program.
+// If a service cannot attach its volume because a process on its node serves the volume, the
+// service does not take the volume away from that process.
 func TestAVolumeThatIsServedStays(t *testing.T) {
 	t.Parallel()
 	x := newDaemon(t, api.Disk{Volume: "db", Host: "n1", Served: true})
@@ -281,8 +283,8 @@ func TestAVolumeThatIsServedStays(t *testing.T) {
 	}
 }
 
-// A machine that has lost its power gives back the volumes of its services when it is a member again: they may have
-// been placed elsewhere, and nobody else is let in.
+// A node that lost power releases the volumes of its services when it is a member again. The
+// services may have been placed elsewhere, and no other node can attach the volumes until then.
 func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
 	t.Parallel()
 	x := newDaemon(t, api.Disk{})
@@ -306,7 +308,7 @@ func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
 	}
 }
 
-// rootless is a machine as it is to everybody but root.
+// rootless is a fake node as seen by a user other than root.
 type rootless struct {
 	*site
 	unknown error
@@ -318,7 +320,8 @@ func (rootless) DetachWithin(context.Context, time.Duration, hostdisk.Cluster, s
 
 func (r rootless) Has(string) (bool, error) { return r.here, r.unknown }
 
-// A disk that could not be attached is not left; one that is there, or may be, is.
+// Without root, a detach succeeds if the disk was never attached. It fails if the disk is or may be
+// attached.
 func TestDisksWithoutRoot(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

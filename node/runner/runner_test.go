@@ -34,7 +34,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-const holdEnv = "BLOCKHOUSE_TEST_HOLD" // has the test binary be a holder: DIR INCARNATION
+const holdEnv = "BLOCKHOUSE_TEST_HOLD" // makes the test binary run as a supervisor: DIR INCARNATION
 
 func TestMain(m *testing.M) {
 	if dir, inc, ok := strings.Cut(os.Getenv(holdEnv), " "); ok {
@@ -58,7 +58,7 @@ func writeScript(path string, text []byte) error {
 	return os.WriteFile(path, text, 0o755)
 }
 
-// card is a network interface on paper.
+// card is a fake network interface.
 type card struct{ has sync.Map }
 
 func (c *card) Take(_ context.Context, a netip.Addr) error { c.has.Store(a, true); return nil }
@@ -66,30 +66,30 @@ func (c *card) Has(a netip.Addr) (bool, error)             { _, ok := c.has.Load
 func (c *card) Drop(a netip.Addr) error                    { c.has.Delete(a); return nil }
 func (c *card) Remove(a netip.Addr) error                  { return c.Drop(a) }
 
-// rig is a node with a control that the test plays, and the log behind it.
+// rig is a node whose control process and Raft log are simulated by the test.
 type rig struct {
 	t    *testing.T
 	dir  string
 	c    *link.Control
-	stop func() // the worker
+	stop func() // stops the worker
 
 	mu     sync.Mutex // guards the rest
 	index  uint64
 	s      service.Service
-	others map[string]*service.Service // of other nodes
+	others map[string]*service.Service // services on other nodes
 	key    seal.Key                    // the sealing key that control sends
 	said   []string
-	next   uint64 // an ownership that follows at once when this one ends; 0: none
+	next   uint64 // ownership that begins as soon as this one ends; 0 for none
 
 	holders []*exec.Cmd
 	card    card
-	disks   resource.Disks              // of the next worker
-	ended   atomic.Bool                 // the last worker
-	broken  atomic.Bool                 // no new holder comes up
-	report  atomic.Pointer[link.Report] // the worker's last one
+	disks   resource.Disks              // used by the next worker
+	ended   atomic.Bool                 // the last worker has exited
+	broken  atomic.Bool                 // new supervisors fail to start
+	report  atomic.Pointer[link.Report] // the worker's last report
 }
 
-// page is the lease as holders see it.
+// page calls f with the lease file that the supervisors read.
 func (r *rig) page(f func(*leasefile.Lease)) {
 	l, err := leasefile.Open(hold.LeasePath(filepath.Join(r.dir, "services.d")))
 	if err != nil {
@@ -107,7 +107,8 @@ func newRig(t *testing.T) *rig {
 	}
 	r := &rig{t: t, dir: dir, stop: func() {}}
 	script := filepath.Join(dir, "init")
-	// It counts for as long as it lives, and notes when another one does so too.
+	// The daemon appends to a file for as long as it runs, and records it if a second instance is
+	// running.
 	body := `#!/bin/sh
 D=` + dir + `
 case $1 in
@@ -134,7 +135,7 @@ esac
 	return r
 }
 
-// work starts the worker, and a control that talks to it.
+// work starts the worker and connects a fake control process to it.
 func (r *rig) work() {
 	r.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -157,7 +158,7 @@ func (r *rig) work() {
 			}, zaptest.NewLogger(r.t))
 		}
 		err := begin()
-		// A process that another test is about to begin has the last worker's lock, for a moment.
+		// A child that another test has just forked can briefly hold the last worker's lock.
 		for ; errors.Is(err, os.ErrExist) && ctx.Err() == nil; err = begin() {
 			time.Sleep(time.Millisecond)
 		}
@@ -180,7 +181,7 @@ func (r *rig) work() {
 	}
 }
 
-// asked is the log: it takes in what the node says.
+// asked plays the Raft log by applying the node's reports.
 func (r *rig) asked(q link.Request) {
 	var b link.ServiceSaid
 	if err := json.Unmarshal(q.Body, &b); err != nil || q.Kind != link.ServiceReport {
@@ -206,10 +207,10 @@ func (r *rig) asked(q link.Request) {
 	}
 	r.mu.Unlock()
 	r.tell(1)
-	_ = r.c.Reply(link.Reply{Seq: q.Seq}) // or the worker is gone
+	_ = r.c.Reply(link.Reply{Seq: q.Seq}) // fails if the worker is gone
 }
 
-// tell hands the worker the state of the log.
+// tell sends the cluster state to the worker.
 func (r *rig) tell(incarnation uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -227,7 +228,7 @@ func (r *rig) lease(d time.Duration) {
 	_ = r.c.Lease(link.Lease{Stamp: link.Stamp{Index: 1}, End: env.Real{}.Now().Add(d)})
 }
 
-// own makes the node an owner, and so changes what the log says of it.
+// own makes the node the owner with number seq, sets the stop reason, and notifies the worker.
 func (r *rig) own(seq uint64, stop string) {
 	r.mu.Lock()
 	if r.s.Owner == nil || r.s.Owner.Seq != seq {
@@ -273,7 +274,7 @@ func (r *rig) lives() bool {
 	return r.pid() != "" && err == nil
 }
 
-// A service is started, outlives the worker, is adopted by the next one, fails, and stops.
+// A service starts, outlives its worker, is adopted by the next worker, and stops.
 func TestAServiceOutlivesItsWorker(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -286,7 +287,7 @@ func TestAServiceOutlivesItsWorker(t *testing.T) {
 	if err != nil || len(files) < 3 {
 		t.Fatalf("the worker's folder: %v %v", files, err)
 	}
-	for _, f := range files { // a service called so would take the place of the node's lease, or of what it remembers
+	for _, f := range files { // a service with that name would overwrite the node's lease or state file
 		if f.Name() != "db" && fsm.PlainName(f.Name()) == f.Name() {
 			t.Errorf("%s is a name that a service may have", f.Name())
 		}
@@ -304,7 +305,7 @@ func TestAServiceOutlivesItsWorker(t *testing.T) {
 	if r.lives() || !r.has("stopped") || r.has("two") {
 		t.Errorf("it lives: %v, was asked to stop: %v, was started twice: %v", r.lives(), r.has("stopped"), r.has("two"))
 	}
-	r.tell(1) // said again, it starts nothing
+	r.tell(1) // repeating the state starts nothing
 	r.own(2, "")
 	r.says("1 started", "1 stopped", "2 started")
 	if r.pid() == pid || r.has("two") {
@@ -312,7 +313,7 @@ func TestAServiceOutlivesItsWorker(t *testing.T) {
 	}
 }
 
-// SAFETY §8.4: with the lease, whether there is a worker or not.
+// A service is killed when the lease expires, whether or not a worker is running (SAFETY §8.4).
 func TestAServiceEndsWithTheLease(t *testing.T) {
 	t.Parallel()
 	for _, worker := range []bool{true, false} {
@@ -333,7 +334,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 					l.Set(1, env.Real{}.Now())
 				})
 			} else {
-				r.tell(2) // it was admitted anew, and has no lease yet
+				r.tell(2) // the node was readmitted and has no lease yet
 			}
 			r.until("it is killed", func() bool { return !r.lives() })
 			if r.has("gently") {
@@ -343,8 +344,8 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 	}
 }
 
-// A node that leaves says that its services have stopped before its worker ends: they start elsewhere
-// at once. It starts none that it is given meanwhile.
+// A node that shuts down reports its services as stopped before its worker exits, so that they can
+// start elsewhere immediately. It starts no service that is placed on it meanwhile.
 func TestALeavingNodeSaysWhatHasStopped(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -375,7 +376,8 @@ func TestAStartThatFails(t *testing.T) {
 	r.says("1 stopped")
 }
 
-// What is mounted where a service wants its filesystem is another one's, and outlives the attempt.
+// An existing mount on a service's mount point does not belong to the service, and survives the
+// failed start.
 func TestAStartLeavesTheMountsOfOthers(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to mount a tmpfs")
@@ -397,7 +399,7 @@ func TestAStartLeavesTheMountsOfOthers(t *testing.T) {
 	r.lease(patience)
 	r.own(1, "")
 	r.says("1 stopped")
-	r.s.Resources[0].Type = "ocf:heartbeat:Filesystem" // it would say that it has started, and its stop unmounts
+	r.s.Resources[0].Type = "ocf:heartbeat:Filesystem" // this agent would report success, and its stop would unmount
 	r.own(2, "")
 	r.says("1 stopped", "2 stopped")
 	if !r.has("data/theirs") {
@@ -405,10 +407,11 @@ func TestAStartLeavesTheMountsOfOthers(t *testing.T) {
 	}
 }
 
-// What an agent had the kernel do outlives its processes: a service has not stopped while the agent says so.
+// Kernel state that an agent has set up outlives its processes. A service has not stopped while the
+// agent reports that it is running.
 func TestWhatAnAgentLeavesInTheKernel(t *testing.T) {
 	t.Parallel()
-	for _, broken := range []bool{false, true} { // then nobody can ask the agent again
+	for _, broken := range []bool{false, true} { // if broken, the agent cannot be run again
 		t.Run(fmt.Sprintf("broken=%v", broken), func(t *testing.T) {
 			t.Parallel()
 			leavesInTheKernel(t, broken)
@@ -416,7 +419,8 @@ func TestWhatAnAgentLeavesInTheKernel(t *testing.T) {
 	}
 }
 
-// exports is a node on which an agent has had the kernel do something. It undoes that only when there is a file "free".
+// exports returns a node on which an agent has set up kernel state. The agent removes that state
+// only if the file "free" exists.
 func exports(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
@@ -450,11 +454,11 @@ func leavesInTheKernel(t *testing.T, broken bool) {
 	}
 }
 
-// That is so when it ends with the lease, too: a node that says "stopped" then has it start elsewhere, and may be a
-// member again without a reset.
+// An agent's leftovers also count when the service is killed because the lease expired. A node that
+// reported "stopped" then would let the service start elsewhere, and could rejoin without a reset.
 func TestWhatAnAgentLeavesWhenTheLeaseEnds(t *testing.T) {
 	t.Parallel()
-	for _, stuck := range []bool{false, true} { // before the lease ends
+	for _, stuck := range []bool{false, true} { // stuck before the lease expires
 		t.Run(fmt.Sprintf("stuck=%v", stuck), func(t *testing.T) {
 			t.Parallel()
 			r := exports(t)
@@ -468,7 +472,7 @@ func TestWhatAnAgentLeavesWhenTheLeaseEnds(t *testing.T) {
 				return len(r.holders)
 			}
 			before := asked()
-			r.tell(2) // it was admitted anew, and has no lease yet
+			r.tell(2) // the node was readmitted and has no lease yet
 			r.until("it tries again and again, or has stopped", func() bool {
 				return asked() > before+2 || slices.Contains(r.words(), "1 stopped")
 			})
@@ -486,7 +490,8 @@ func TestWhatAnAgentLeavesWhenTheLeaseEnds(t *testing.T) {
 	}
 }
 
-// A script may lie on a filesystem of its service, and be gone with that. Nobody has to reset the node for it.
+// A script may be stored on a filesystem of its service and disappear with that filesystem. This
+// does not require a reset of the node.
 func TestAScriptThatIsGoneWithTheLease(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -494,7 +499,7 @@ func TestAScriptThatIsGoneWithTheLease(t *testing.T) {
 	r.lease(patience)
 	r.own(1, "")
 	r.says("1 started")
-	r.stop() // no check meets the gap
+	r.stop() // so that no check sees the missing script
 	if err := os.Remove(filepath.Join(r.dir, "init")); err != nil {
 		t.Fatal(err)
 	}
@@ -503,7 +508,7 @@ func TestAScriptThatIsGoneWithTheLease(t *testing.T) {
 	r.says("1 started", "1 stopped")
 }
 
-// Who wants a service to stop does not wait until its start has given up.
+// A stop request does not wait for a hanging start to time out.
 func TestAStopDuringAStartThatHangs(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -522,7 +527,8 @@ func TestAStopDuringAStartThatHangs(t *testing.T) {
 	}
 }
 
-// An address needs no process, and yet a holder that takes it away with the lease.
+// An address needs no process, but it still needs a supervisor that removes it when the lease
+// expires.
 func TestAnAddressWithoutItsHolder(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -536,7 +542,7 @@ func TestAnAddressWithoutItsHolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.until("the holder is dead", func() bool { return syscall.Kill(r.holders[0].Process.Pid, 0) != nil })
-	r.work() // it looks at once
+	r.work() // a new worker checks immediately
 	r.tell(1)
 	r.lease(patience)
 	r.says("1 started", "1 failed")

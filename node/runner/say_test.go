@@ -13,7 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
-// However much there is to say, the log takes it: else it never hears that a service is stuck.
+// A report is valid however long its reason is. Otherwise the cluster would never learn that a
+// service is stuck.
 func TestALongReason(t *testing.T) {
 	t.Parallel()
 	for _, why := range []string{"x" + strings.Repeat("ä", 300), strings.Repeat("\xff", 600), strings.Repeat("4242 ", 200), "short"} {
@@ -32,7 +33,7 @@ func TestALongReason(t *testing.T) {
 	}
 }
 
-// Many processes that do not end are a long reason, and the node says all the same that it is stuck.
+// The node reports a stuck service even if many surviving processes make the reason very long.
 func TestAStuckServiceWithALongReason(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/memory"
 )
 
-// What cannot be executed has left nothing, unless its start has run (SAFETY §8.6).
+// A program that cannot be executed has left nothing behind, unless its start has run (SAFETY
+// §8.6).
 func TestWhatCannotBeExecuted(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -35,7 +36,7 @@ func TestWhatCannotBeExecuted(t *testing.T) {
 				if err == nil && c.mode.IsDir() {
 					err = os.Mkdir(file, 0o755)
 				} else if err == nil {
-					syscall.ForkLock.RLock() // a child that has it open for writing makes it busy
+					syscall.ForkLock.RLock() // a child that has the file open for writing would cause ETXTBSY
 					err = os.WriteFile(file, []byte(c.body), c.mode)
 					syscall.ForkLock.RUnlock()
 				}

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/keep"
 )
 
-// Services that begin together are noted with one write, and each knows of those before it: of two that want the same
-// address one gets it.
+// Services that start together are saved in one write, and each is checked against the earlier
+// ones. If two need the same address, only one gets it.
 func TestServicesThatBeginTogether(t *testing.T) {
 	t.Parallel()
 	r := &runner{log: zap.NewNop(), dir: t.TempDir(), mem: map[string]*keep.Local{}, busy: map[string]*work{}}
