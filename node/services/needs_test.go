@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// What is missing is found out when a service is added, not when its node is lost.
+// Missing packages are detected when a service is added, not when its node is lost.
 func TestWhatNodesLack(t *testing.T) {
 	t.Parallel()
 	if err := incomplete("db", nil); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
-// Each service that should run and does not is told with what helps; those that a person stopped, and
-// those that are on their way, are not.
+// Status reports each service that should be running but is not, together with a remedy. It omits
+// services that an operator stopped and services that are starting.
 func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
@@ -23,7 +23,7 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		s    service.Service
-		want string // what, cause and command; "": nothing is said
+		want string // problem, cause and command; "" if nothing is reported
 	}{
 		{"it runs", service.Service{Owner: on("n1", service.Started)}, ""},
 		{"it starts", service.Service{}, ""},

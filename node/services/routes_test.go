@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
-// A restart of a frozen service would stop it and leave it so, and a move would never end.
+// A restart of a frozen service would leave it stopped, and a move would never complete.
 func TestNothingIsDoneAboutAFrozenService(t *testing.T) {
 	t.Parallel()
 	yes, no := true, false
@@ -31,7 +31,7 @@ func of(x *service.Service) plan.Cluster {
 	return plan.Cluster{Services: &service.State{Services: map[string]*service.Service{"web": x}}}
 }
 
-// What starts a service, or stops it to start it elsewhere, is refused while all are locked.
+// While all services are locked, requests to start, restart or move a service are refused.
 func TestNothingStartsWhileServicesAreLocked(t *testing.T) {
 	t.Parallel()
 	yes, no := true, false
@@ -50,7 +50,7 @@ func TestNothingStartsWhileServicesAreLocked(t *testing.T) {
 	}
 }
 
-// Who gives a name that cannot be is told one that can.
+// The error for an invalid name suggests a valid one.
 func TestNamesThatCannotBe(t *testing.T) {
 	t.Parallel()
 	for name, next := range map[string]string{"my db": "my-db", " db": "db", "my db!": "my-db", "_x": "x", "../etc": "etc"} {
@@ -66,7 +66,7 @@ func TestNamesThatCannotBe(t *testing.T) {
 	}
 }
 
-// A disk of others is known as such, however it is named: a fence by targets does not free it.
+// A foreign disk is recognized under any name, so target-level fencing does not free its service.
 func TestDisksAreNamedByTheirPath(t *testing.T) {
 	t.Parallel()
 	for device, want := range map[string]string{"LABEL=db": "/dev/disk/by-label/db", `UUID="1-2"`: "/dev/disk/by-uuid/1-2", "/dev/sdb": "/dev/sdb", "": ""} {
@@ -82,7 +82,7 @@ func TestDisksAreNamedByTheirPath(t *testing.T) {
 	}
 }
 
-// What cannot be done now leaves no wish that comes true later.
+// A request that cannot be carried out now leaves no desired state that would take effect later.
 func TestNoWishIsLeftBehind(t *testing.T) {
 	t.Parallel()
 	yes, no := true, false
@@ -107,7 +107,8 @@ func TestNoWishIsLeftBehind(t *testing.T) {
 	}
 }
 
-// A restart of what could not be stopped orders nothing, and a move to a node that does not take the service is not kept.
+// A restart of a stuck service is refused, and so is a move to a node that does not accept the
+// service.
 func TestRestartsAndMovesThatCannotBe(t *testing.T) {
 	t.Parallel()
 	x := &service.Service{Spec: service.Spec{Name: "web"}, Owner: &service.Owner{Node: "n1", Phase: service.Stuck}}
