@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// unit makes a cgroup as systemd does for a unit with Delegate=yes.
+// unit creates a cgroup as systemd does for a unit with Delegate=yes.
 func unit(t *testing.T) (dir string, fd int) {
 	t.Helper()
 	testproc.NeedRoot(t, "to create a cgroup")
@@ -50,7 +50,8 @@ func unit(t *testing.T) (dir string, fd int) {
 	return dir, int(f.Fd())
 }
 
-// With a cgroup the killing of a holder ends no knowledge: what it held can still be ended, and is.
+// With a cgroup, the processes of a service can still be found and killed after their supervisor
+// was killed.
 func TestACgroupOutlivesItsHolder(t *testing.T) {
 	t.Parallel()
 	dir, fd := unit(t)
@@ -75,7 +76,7 @@ func TestACgroupOutlivesItsHolder(t *testing.T) {
 	}
 }
 
-// In order, nothing of the cgroup is left behind.
+// A clean stop removes the cgroup.
 func TestACgroupEndsWithItsService(t *testing.T) {
 	t.Parallel()
 	dir, fd := unit(t)
@@ -93,7 +94,7 @@ func TestACgroupEndsWithItsService(t *testing.T) {
 	}
 }
 
-// Without one nobody knows.
+// Without a cgroup, the processes of a killed supervisor cannot be found.
 func TestWithoutACgroup(t *testing.T) {
 	t.Parallel()
 	if _, err := (Holder{Dir: t.TempDir()}).Sweep(t.Context()); !errors.Is(err, ErrLost) {

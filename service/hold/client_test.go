@@ -9,12 +9,13 @@ import (
 	"time"
 )
 
-// A holder that is killed after it has created its socket, but before it has answered, is not lost.
+// A supervisor that is killed after it has created its socket, but before it has responded, does
+// not count as lost.
 func TestInterruptedBeginLeavesNoLostHolder(t *testing.T) {
 	t.Parallel()
 	h := Holder{Dir: filepath.Join(t.TempDir(), "s")}
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { // it creates the socket in place of the holder, once Begin has made the directory
+	go func() { // creates the socket in place of the supervisor, once Begin has created the directory
 		defer cancel()
 		for t.Context().Err() == nil {
 			if ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(h.Dir, socketName), Net: "unix"}); err == nil {

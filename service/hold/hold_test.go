@@ -22,13 +22,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/proctree"
 )
 
-// holdEnv has the test binary be a holder, of the folder that it names.
+// holdEnv makes the test binary run as the supervisor for the directory in its value.
 const holdEnv = "BLOCKHOUSE_TEST_HOLD"
 
-// headlessEnv has the test binary end its first thread, and live on.
+// headlessEnv makes the test binary exit its main thread and keep running.
 const headlessEnv = "BLOCKHOUSE_TEST_HEADLESS"
 
-func init() { // by the first thread
+func init() { // runs on the main thread
 	if os.Getenv(headlessEnv) == "" {
 		return
 	}
@@ -37,7 +37,7 @@ func init() { // by the first thread
 			time.Sleep(time.Second)
 		}
 	}()
-	_, _, _ = syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0) // of this thread alone
+	_, _, _ = syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0) // exits only this thread
 }
 
 func TestMain(m *testing.M) {
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-const patience = time.Minute // of tests, with a machine that is busy
+const patience = time.Minute // timeout of tests, allowing for a busy machine
 
 type service struct {
 	Holder
@@ -60,10 +60,10 @@ type service struct {
 	cmd   *exec.Cmd
 }
 
-// begin starts a holder under a lease for a minute.
+// begin starts a supervisor with a lease of one minute.
 func begin(t *testing.T, more ...func(*exec.Cmd)) *service {
 	t.Helper()
-	// Not t.TempDir: a socket's path has 108 bytes at most.
+	// t.TempDir would be too long, because a socket's path has at most 108 bytes.
 	dir, err := os.MkdirTemp("", "hold")
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func begin(t *testing.T, more ...func(*exec.Cmd)) *service {
 		f(s.cmd)
 	}
 	t.Cleanup(func() {
-		l.Set(0, 0) // so it ends by itself, whatever became of the test
+		l.Set(0, 0) // makes the supervisor exit, whatever happened in the test
 		s.gone()
 		_ = l.Close()
 		_ = os.RemoveAll(dir)
@@ -113,7 +113,7 @@ func (s *service) pid(file string) int {
 	return 0
 }
 
-// gone waits until the holder has ended.
+// gone waits until the supervisor has exited.
 func (s *service) gone() {
 	s.t.Helper()
 	for end := time.Now().Add(patience); syscall.Kill(s.cmd.Process.Pid, 0) == nil; time.Sleep(5 * time.Millisecond) {
@@ -125,15 +125,15 @@ func (s *service) gone() {
 
 func lives(pid int) bool { _, ok := proctree.Read(pid); return ok }
 
-// stray leaves a daemon behind that has a session of its own, no parent, another environment and
-// the output of who started it, and that ignores SIGTERM.
+// stray leaves behind a daemon that has its own session, no parent and an empty environment. The
+// daemon keeps the action's output open and ignores SIGTERM.
 const stray = `setsid env -i /bin/sh -c 'trap "" TERM; echo $$ >'$DIR'/stray; while :; do /bin/sleep 0.1; done' & exit 3`
 
 func TestWhatAnActionLeavesBehindIsHeld(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	if r := s.sh(patience, "echo hello; "+stray); r.Exit != 3 || r.Output != "hello\n" || r.TimedOut {
-		t.Errorf("it ended with %+v", r) // and did not wait for the stray one, which keeps the output open
+		t.Errorf("it ended with %+v", r) // the action must not wait for the daemon, which keeps the output open
 	}
 	pid := s.pid("stray")
 	if !lives(pid) {
@@ -162,7 +162,8 @@ func TestAnActionHasItsTime(t *testing.T) {
 	}
 }
 
-// A signal does not end a holder, and does end what it holds: init scripts stop their daemons so.
+// Signals do not terminate a supervisor, but they do terminate its children, because init scripts
+// stop their daemons with signals.
 func TestSignalsReachOnlyTheService(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -179,7 +180,8 @@ func TestSignalsReachOnlyTheService(t *testing.T) {
 	}
 }
 
-// SAFETY §8.4: nobody has to live for it.
+// The supervisor kills the service when the lease expires, without help from any other process
+// (SAFETY §8.4).
 func TestAServiceEndsWithTheLease(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -194,7 +196,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 	if !lives(pid) {
 		t.Fatal("it ended within the lease")
 	}
-	s.lease.Set(8, env.Real{}.Now().Add(patience)) // the node was admitted anew: this one is of before
+	s.lease.Set(8, env.Real{}.Now().Add(patience)) // the node was readmitted, so the supervisor's incarnation is stale
 	s.gone()
 	if lives(pid) || !s.Ended() {
 		t.Errorf("it lives on: %v; noted that it ended: %v", lives(pid), s.Ended())
@@ -205,7 +207,8 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 	}
 }
 
-// Without its holder nobody can say that nothing runs, and nobody does.
+// After its supervisor was killed, a service is never reported as stopped, because that cannot be
+// verified.
 func TestAHolderThatWasKilled(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -232,7 +235,8 @@ func TestAHolderThatWasKilled(t *testing.T) {
 	}
 }
 
-// A holder whose folder was removed under it ends with the lease, and does not try for ever.
+// A supervisor whose directory was removed exits when the lease expires, instead of retrying
+// indefinitely.
 func TestTheFolderIsGone(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -243,7 +247,7 @@ func TestTheFolderIsGone(t *testing.T) {
 	s.gone()
 }
 
-// A process whose first thread has ended works on, though it is listed as a zombie.
+// A process whose main thread has exited keeps running, although it is listed as a zombie.
 func TestAProcessWithoutItsFirstThread(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -266,7 +270,8 @@ func TestAProcessWithoutItsFirstThread(t *testing.T) {
 	}
 }
 
-// A holder whose folder was given to another one says nothing in the name of that.
+// An old supervisor does not write its end marker into a directory that was recreated for a new
+// supervisor.
 func TestAHolderOfBefore(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -280,14 +285,15 @@ func TestAHolderOfBefore(t *testing.T) {
 	}
 }
 
-// A holder that ends late leaves the socket of the next one alone: without it that would count as one that never ran
-// anything.
+// A supervisor that exits late does not remove the socket of its successor. Without its socket, the
+// successor would count as never having run anything.
 func TestAHolderThatEndsAfterTheNextHasBegun(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	next := &service{s.Holder, t, s.lease, exec.Command(os.Args[0])}
 	next.cmd.Env = s.cmd.Env
-	c, err := net.Dial("unix", filepath.Join(s.Dir, socketName)) // so it is told to end when the test wants
+	// connect now, so that the test can stop this supervisor later
+	c, err := net.Dial("unix", filepath.Join(s.Dir, socketName))
 	if err != nil {
 		t.Fatal(err)
 	}

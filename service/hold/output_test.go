@@ -42,7 +42,7 @@ func TestOutputOfADaemonGoesToTheJournal(t *testing.T) {
 	}
 }
 
-// A stopped holder stands for an action that waits in the kernel and ignores SIGKILL.
+// A stopped supervisor simulates an action that waits in the kernel and ignores SIGKILL.
 func TestAnActionCannotOutliveItsTimeout(t *testing.T) {
 	s := begin(t)
 	defer func(d time.Duration) { replyTime = d }(replyTime)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A server stays until it is asked to quit, and whoever asks next knows how it ended.
+// A server runs until it receives a quit request, and later requests still return its exit status.
 func TestAServerStays(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
@@ -62,7 +62,8 @@ func TestAServerStays(t *testing.T) {
 	}
 }
 
-// An action that nobody waits for any more ends: what comes next would run beside it.
+// An action is terminated when its client disconnects, because it would otherwise run concurrently
+// with the next action.
 func TestAnActionEndsWithWhoAsked(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
