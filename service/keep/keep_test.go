@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// local is a memory of ownership seq, which began in an incarnation.
+// local returns the local state for ownership seq, which began in the given incarnation.
 func local(seq, incarnation uint64, p service.Phase) *Local {
 	l := &Local{Seq: seq, Incarnation: incarnation, Phase: p}
 	if p == service.Stuck {
@@ -17,7 +17,7 @@ func local(seq, incarnation uint64, p service.Phase) *Local {
 	return l
 }
 
-// What a node does, and says, by what the log has and what it remembers itself.
+// The cluster state and the local state determine what a node does and reports.
 func TestNext(t *testing.T) {
 	t.Parallel()
 	owner := func(seq uint64, p service.Phase, stop string) *service.Owner {
