@@ -31,7 +31,7 @@ func TestWhatIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	left("b1", "[service db may still run: it does not end service web may still run]")
-	left("b2", "[]") // the next kernel has none of it
+	left("b2", "[]") // nothing survives a reboot
 	if err := os.WriteFile(path(Dir(run)), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
