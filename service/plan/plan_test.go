@@ -15,7 +15,7 @@ var now = time.Unix(1e9, 0)
 
 func ago(d time.Duration) time.Time { return now.Add(-d) }
 
-// one makes a service with what set changes of it.
+// one returns a service with the changes in set applied.
 func one(name string, set ...func(*service.Service)) *service.Service {
 	s := &service.Service{Spec: service.Spec{Name: name}, Seq: 3}
 	for _, f := range set {
@@ -55,7 +55,7 @@ func address(a string) func(*service.Service) {
 
 func last(node string) func(*service.Service) { return func(s *service.Service) { s.Last = node } }
 
-// database runs on n1 or n2, and on n1 rather.
+// database restricts a service to n1 and n2, and prefers n1.
 func database(failback bool) func(*service.Service) {
 	return func(s *service.Service) {
 		s.Domain = service.Domain{Nodes: map[string]int{"n1": 1, "n2": 2}, Ordered: true, Restricted: true, Failback: failback}
@@ -90,7 +90,7 @@ func only(node string) func(*service.Service) {
 	return func(s *service.Service) { s.Domain = service.Domain{Nodes: map[string]int{node: 1}, Restricted: true} }
 }
 
-// nodes are up, but for those that begin with '-', which are off.
+// nodes returns nodes that are up, except for names that begin with '-', which are off.
 func nodes(names ...string) (out []Node) {
 	for _, n := range names {
 		name, off := strings.CutPrefix(n, "-")
@@ -99,7 +99,7 @@ func nodes(names ...string) (out []Node) {
 	return out
 }
 
-// What follows in each situation, and what people are told.
+// TestNext checks the steps and the wait reasons for each situation.
 func TestNext(t *testing.T) {
 	t.Parallel()
 	three := nodes("n1", "n2", "n3")
@@ -114,7 +114,7 @@ func TestNext(t *testing.T) {
 		nodes   []Node
 		s       []*service.Service
 		standby string
-		want    string // steps, then what is said of each service
+		want    string // the steps, then the wait reason of each service
 	}{
 		{"a cold start spreads the services", three, []*service.Service{one("a"), one("b"), one("c")}, "",
 			"start a on n1, start b on n2, start c on n3 | a: it is about to start on n1 | b: it is about to start on n2 | c: it is about to start on n3"},
@@ -279,7 +279,8 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// Who is told that a service does not run is told what to do, unless the cluster does it.
+// The wait of a service that is not running names the command that helps, unless the cluster
+// resolves the wait automatically.
 func TestWhatHelps(t *testing.T) {
 	t.Parallel()
 	weak := nodes("n1")
@@ -311,7 +312,7 @@ func TestWhatHelps(t *testing.T) {
 	}
 }
 
-// What would follow when a node is lost, up to the last service that waits for another.
+// A prediction covers all consequences of losing a node, including those for dependent services.
 func TestWhatWouldBe(t *testing.T) {
 	t.Parallel()
 	st := &service.State{Services: map[string]*service.Service{
@@ -360,7 +361,7 @@ func TestWhatWouldBe(t *testing.T) {
 	}
 }
 
-// Who has a service that is stuck is told why, and what ends that.
+// The wait of a stuck service has the reason and the remedy.
 func TestWhatIsSaidOfAStuckService(t *testing.T) {
 	t.Parallel()
 	s := one("a", on("n1", phase(service.Stuck)), fails("n1", service.Stuck, 0, false))
@@ -371,7 +372,7 @@ func TestWhatIsSaidOfAStuckService(t *testing.T) {
 	}
 }
 
-// An operator's move is not undone by the failback, until the better node has been away.
+// A failback does not undo an operator's move until the preferred node has been unavailable.
 func TestAMoveOutlastsTheFailback(t *testing.T) {
 	t.Parallel()
 	s := one("a", database(true), on("n1"), to("n2"))
@@ -391,12 +392,13 @@ func TestAMoveOutlastsTheFailback(t *testing.T) {
 		t.Fatal(err)
 	}
 	ends(back, "n1")
-	ends(c, "n2") // asking has changed nothing
+	ends(c, "n2") // the prediction has not modified c
 	c.Nodes[0].Incarnation++
 	ends(c, "n1")
 }
 
-// Any better node that has been away gets a moved service back, and those that were passed over stay so.
+// A moved service fails back to any preferred node that has been unavailable, but not to nodes that
+// stayed available.
 func TestAnyBetterNodeThatWasAway(t *testing.T) {
 	t.Parallel()
 	s := one("a", database(true), on("n1"), to("n3"))

@@ -6,7 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// n3 is down, so n1 is not fenced for the stop that has failed, and a stays there until an operator acts.
+// n3 is down, so n1 is not fenced for the failed stop, and service a stays on n1 until an operator
+// acts.
 func TestAStuckServiceDoesNotReserveItsDestination(t *testing.T) {
 	t.Parallel()
 	stuck := on("n1", phase(service.Stuck), func(o *service.Owner) { o.Stop = "it moves to n2" })
