@@ -26,12 +26,13 @@ type realServer struct {
 	spec   *service.Spec
 	params map[string]string
 	job    job
-	local  string // local stands for the node's own disk.
-	// password is that of the root account.
+	local  string // local simulates the node's own disk.
+	// password is the password of the root account.
 	password string
 }
 
-// TestDatabases takes each server through its life. The steps share one data directory, because creating one is slow.
+// TestDatabases takes each server through its lifecycle. The steps share one data directory,
+// because creating one is slow.
 func TestDatabases(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mariadbd", "mariadb", "mariadb-install-db", "mariadb-upgrade", "setpriv")
@@ -78,7 +79,7 @@ func (s *realServer) configure(lines ...string) {
 
 func (s *realServer) start() {
 	s.t.Helper()
-	// The test's directory stands for the filesystem of the service, which is mounted already.
+	// The test's directory simulates the filesystem of the service, which is already mounted.
 	whole := spec(service.Resource{Type: "fs", Params: map[string]string{"directory": s.dir}})
 	whole.Name = s.spec.Name
 	if f, _ := s.TryPart(s.t.Context(), s.rig, whole, s.spec); f != nil {

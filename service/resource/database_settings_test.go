@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// otherFilesystem returns a directory that stands for the local disk of a node.
+// otherFilesystem returns a directory that simulates the local disk of a node.
 func otherFilesystem(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "local")

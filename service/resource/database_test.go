@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-// fake is a server that says what a test wants, and notes its arguments.
+// fake installs a fake server that runs script, and returns a service that uses it.
 func fake(t *testing.T, r *rig, script string) *service.Spec {
 	t.Helper()
 	me, err := user.Current()
@@ -45,7 +45,7 @@ func fake(t *testing.T, r *rig, script string) *service.Spec {
 	return s
 }
 
-// A server that dies while it starts is not waited for, and its own words say why.
+// A start fails immediately if the server exits, and the failure quotes the server's own error.
 func TestAServerThatDoesNotStart(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "because the server's log is in /var/log")
@@ -72,7 +72,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	}
 }
 
-// Words of a server count, those of others do not.
+// Only notifications from the server's user or root are accepted.
 func TestWhatAServerSays(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -108,7 +108,7 @@ func TestWhatAServerSays(t *testing.T) {
 	}
 }
 
-// MariaDB's server is called mysqld, too, and is not taken for MySQL's.
+// MariaDB's server is also installed as mysqld, and must not be mistaken for MySQL's.
 func TestWhoseServerItIs(t *testing.T) {
 	t.Parallel()
 	for have, want := range map[string][2]string{
@@ -135,7 +135,8 @@ func TestWhoseServerItIs(t *testing.T) {
 	}
 }
 
-// Where a profile keeps MySQL from the service's folder, the failure says what to write into it.
+// If an AppArmor profile keeps MySQL from the service's directory, the failure explains what to add
+// to the profile.
 func TestAServerThatIsConfined(t *testing.T) {
 	t.Parallel()
 	profile := filepath.Join(t.TempDir(), "usr.sbin.mysqld")
@@ -171,7 +172,7 @@ func TestWhyAServerHasEnded(t *testing.T) {
 	}
 }
 
-// A server that answers neither a check nor SIGTERM does not get the full time of a shutdown.
+// A server that responds to neither a check nor SIGTERM does not get the full shutdown timeout.
 func TestShutdownOfAHungServer(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -191,7 +192,7 @@ func TestShutdownOfAHungServer(t *testing.T) {
 	}
 }
 
-// A server without a free connection passes its check, but does not get the full time of a shutdown.
+// A server without a free connection passes its check, but does not get the full shutdown timeout.
 func TestServerWithoutAFreeConnection(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -241,14 +242,14 @@ func TestFullFilesystemIsHarmless(t *testing.T) {
 	}
 }
 
-// stubborn is a holder whose server never exits.
+// stubborn is a Holder whose server never exits.
 type stubborn struct{ Holder }
 
 func (stubborn) Quit(context.Context, string, time.Duration) (hold.Result, error) {
 	return hold.Result{TimedOut: true}, nil
 }
 
-// Run waits like the holder of a process that is blocked in the kernel.
+// Run waits like the supervisor of a process that is blocked in the kernel.
 func (stubborn) Run(ctx context.Context, _ time.Duration, _ []string, _ ...string) (hold.Result, error) {
 	<-ctx.Done()
 	return hold.Result{}, ctx.Err()

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// apart runs a holder as on a machine of its own: with a network, and with the folders that daemons write to.
+// apart runs a supervisor as if on a separate machine, with its own network and its own copies of
+// the directories that daemons write to.
 const apart = `
 for d in /run /var/lib/nfs /var/log; do mount -t tmpfs -o mode=755 none $d; done
 mkdir -p /run/lock /run/resource-agents /run/apache2 /run/mysqld /run/postgresql /var/log/apache2 /var/log/nginx /var/log/mysql
@@ -26,8 +27,8 @@ ip link set v0 up
 ip link set v1 up
 exec "$0"`
 
-// debian are agents of Debian's resource-agents, and what each needs: a script that prepares it in the folder
-// W, and its parameters. why is what its start fails with.
+// debian lists agents from Debian's resource-agents. Each has a script that prepares it in the
+// directory @W, and its parameters. why is the expected error of its start.
 var debian = []struct {
 	agent, before, params, why string
 }{
@@ -59,7 +60,7 @@ pid /run/nginx.pid;
 events { }
 http { access_log off; server { listen 127.0.0.1:8081; location /nginx_status { stub_status on; } } }
 X`, params: "configfile=@W/conf status8url=http://127.0.0.1:8081/nginx_status"},
-	// It leaves its server with the output of the start, which has to end all the same.
+	// The server keeps the output of the start action open, but the action must still complete.
 	{agent: "mysql", before: `printf '[mysqld]\nskip-networking\ninnodb_log_file_size=8M\n' >@W/cnf
 mariadb-install-db --user=mysql --datadir=@W/data --skip-test-db --auth-root-authentication-method=socket --innodb-log-file-size=8M`,
 		params: "binary=/usr/sbin/mysqld config=@W/cnf datadir=@W/data user=mysql group=mysql log=/var/log/mysql/x.log " +
@@ -73,7 +74,7 @@ setpriv --reuid postgres --regid postgres --clear-groups @PG/initdb -N -D @W/dat
 	{agent: "nfsserver", params: "nfs_shared_infodir=@W/nfs", why: "locking daemons"}, // needs systemd, or rpcbind
 }
 
-// Agents of Debian run unchanged, and as they run under Pacemaker.
+// Debian's agents run unmodified, as they do under Pacemaker.
 func TestDebiansAgents(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to run the resource agents")
@@ -87,7 +88,7 @@ func TestDebiansAgents(t *testing.T) {
 	}
 	r := newRig(t, "unshare", "-mn", "--propagation", "private", "sh", "-ec", apart)
 	r.OCF = ocf
-	if err := os.Chmod(r.dir, 0o755); err != nil { // servers run as users of their own
+	if err := os.Chmod(r.dir, 0o755); err != nil { // servers run as their own users
 		t.Fatal(err)
 	}
 	pg, err := filepath.Glob("/usr/lib/postgresql/*/bin")
@@ -121,7 +122,7 @@ func TestDebiansAgents(t *testing.T) {
 				do("monitor", "")
 			}
 			do("stop", "")
-			do("stop", "") // what has stopped can be asked again
+			do("stop", "") // stop is idempotent
 			do(probe, stopped)
 		})
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// shell runs a script in a folder with programs of the test before all others.
+// shell runs a script in dir, with the test's programs first in PATH.
 func shell(t *testing.T, dir, script string, args ...string) (string, error) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/bin/sh", append([]string{"-c", script, "sh"}, args...)...)
@@ -19,7 +19,8 @@ func shell(t *testing.T, dir, script string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// A new server's data come into a folder that is empty or missing, and nothing of others is touched for them.
+// A new server is initialized only in an empty or missing directory, and no unrelated files are
+// touched.
 func TestDataOfANewServer(t *testing.T) {
 	t.Parallel()
 	me, err := user.Current()

@@ -24,7 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/hold"
 )
 
-const holdEnv = "BLOCKHOUSE_TEST_HOLD" // has the test binary be a holder
+const holdEnv = "BLOCKHOUSE_TEST_HOLD" // makes the test binary run as a supervisor
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(holdEnv); dir != "" {
@@ -46,7 +46,7 @@ func writeScript(path string, text []byte) error {
 	return os.WriteFile(path, text, 0o755)
 }
 
-// card is a machine's network on paper.
+// card is a fake network.
 type card struct{ has map[netip.Addr]bool }
 
 func (c *card) Take(_ context.Context, a netip.Addr) error { c.has[a] = true; return nil }
@@ -54,7 +54,7 @@ func (c *card) Has(a netip.Addr) (bool, error)             { return c.has[a], ni
 func (c *card) Drop(a netip.Addr) error                    { delete(c.has, a); return nil }
 func (c *card) Remove(a netip.Addr) error                  { return c.Drop(a) }
 
-// rig is a machine with agents of its own, and a service that is held there.
+// rig is a node with test agents and a supervisor for one service.
 type rig struct {
 	*Machine
 	hold.Holder
@@ -63,21 +63,22 @@ type rig struct {
 	dir  string
 }
 
-// agents are what others wrote, with their faults. Each notes what it was asked.
+// agents imitate third-party agents and their faults. Each logs the actions that it runs.
 var agents = map[string]string{
 	"good": `case $1 in
 start) touch $S.up;; stop) rm -f $S.up;; monitor) test -e $S.up || exit 7;;
 meta-data) echo '<actions><action name="start" timeout="90s"/><action name="stop" timeout="100"/></actions>';; esac`,
-	// says that it has stopped, and has not; keeps the output open and ignores SIGTERM
+	// liar reports a successful stop without stopping. Its daemon keeps the output open and ignores
+	// SIGTERM.
 	"liar": `case $1 in start) setsid sh -c 'trap "" TERM; echo $$ >'$S.pid'; while :; do sleep 0.1; done' & while ! test -s $S.pid; do sleep 0.01; done;; monitor) ;; esac`,
 	"poor": `test $1 = start && { echo "ocf-exit-reason:mariadbd is missing" >&2; exit 5; }; exit 0`,
 	"weak": `test $1 = monitor && exit 190; exit 0`,
 	"sick": `test $1 = monitor && { echo "no answer"; exit 1; }; exit 0`,
-	// does not stop, and then answers as it is told
+	// stays fails to stop, and its monitor action exits with the code in the parameter "says".
 	"stays": `case $1 in stop) exit 1;; monitor) exit $OCF_RESKEY_says;; esac`,
 }
 
-// newRig starts a holder; wrap is the command that runs it, if it is not run as it is.
+// newRig starts a supervisor. wrap is an optional command that wraps it.
 func newRig(t *testing.T, wrap ...string) *rig {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "res") // short, for a socket's path
@@ -102,7 +103,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	cmd := exec.Command(wrap[0], wrap[1:]...)
 	cmd.Env = append(os.Environ(), holdEnv+"="+r.Dir)
 	t.Cleanup(func() {
-		l.Set(0, 0) // the holder ends with it
+		l.Set(0, 0) // makes the supervisor exit
 		for syscall.Kill(cmd.Process.Pid, 0) == nil {
 			time.Sleep(5 * time.Millisecond)
 		}
@@ -115,7 +116,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	return r
 }
 
-// asked are the actions so far, without those that only ask.
+// asked returns the actions that have run so far, except for meta-data.
 func (r *rig) asked() (out []string) {
 	b, err := os.ReadFile(filepath.Join(r.dir, "asked"))
 	if err != nil {
@@ -174,7 +175,7 @@ func TestAServiceStartsAndStopsInOrder(t *testing.T) {
 	}
 }
 
-// What an agent says is not what is so.
+// A daemon is killed even if its agent falsely reports a successful stop.
 func TestAgentsAreNotBelieved(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -221,8 +222,8 @@ func TestWhatAgentsAnswer(t *testing.T) {
 	}
 }
 
-// Without a process of it, a service has stopped only if its agents say so: one that cannot tell may have
-// left something in the kernel.
+// A service without processes has stopped only if its agents confirm that. An agent that cannot
+// determine its state may have left something in the kernel.
 func TestWhatRemains(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -239,12 +240,12 @@ func TestWhatRemains(t *testing.T) {
 		{"7", true, "", "nobody knows"},
 		{"0", true, "it says that it runs", "it says that it runs"},
 		{"190", true, "it says that it runs", "nobody knows"},
-		{"1", true, "nobody knows", ""}, // LSB: dead, and its pid file is there
+		{"1", true, "nobody knows", ""}, // LSB: dead, but the PID file exists
 		{"1", false, "nobody knows", ""},
 		{"3", true, "nobody knows", ""},
 		{"4", true, "nobody knows", "nobody knows"},
 		{"5", true, "nobody knows", "nobody knows"},
-		{"5", false, "", "nobody knows"}, // its program is not installed: it has never run
+		{"5", false, "", "nobody knows"}, // its program is not installed, so it has never run
 	} {
 		if err := os.WriteFile(filepath.Join(r.dir, "says"), []byte(c.says), 0o600); err != nil {
 			t.Fatal(err)
@@ -261,7 +262,7 @@ func TestWhatRemains(t *testing.T) {
 	}
 }
 
-// Two services that would take something from each other are not on one node.
+// Two services with conflicting claims do not run on the same node.
 func TestWhatAnotherServiceHas(t *testing.T) {
 	t.Parallel()
 	m := &Machine{}
@@ -328,7 +329,8 @@ func TestAFilesystemIsMountedAndGone(t *testing.T) {
 	}
 }
 
-// What agents have the kernel do outlives their processes, and two machines would have it.
+// Mounts and addresses that agents set up outlive their processes. They must be removed, or two
+// nodes would have them.
 func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
 	t.Parallel()
 	c := &card{map[netip.Addr]bool{netip.MustParseAddr("192.0.2.50"): true}}
@@ -340,7 +342,7 @@ func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
 
 	testproc.NeedRoot(t, "to mount a filesystem")
 	dir := t.TempDir()
-	link := filepath.Join(t.TempDir(), "link") // as people have /srv
+	link := filepath.Join(t.TempDir(), "link") // /srv is often a symbolic link
 	if err := os.Symlink(dir, link); err != nil {
 		t.Fatal(err)
 	}
@@ -361,11 +363,11 @@ func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
 	}
 }
 
-// shelf are disks on paper, which note what is done with them.
+// shelf is a fake Disks that records its calls.
 type shelf struct {
 	on    []Disk
 	asked []string
-	stuck error // of a detach that is not forced
+	stuck error // error of a detach that is not forced
 }
 
 func (d *shelf) Attach(_ context.Context, x Disk) error { d.on = append(d.on, x); return nil }
@@ -381,7 +383,8 @@ func (d *shelf) Detach(_ context.Context, v string, force bool) error {
 	return nil
 }
 
-// A volume comes with its filesystem, and a service that cannot give it back has not stopped.
+// A volume is attached with its filesystem, and a service that cannot detach the volume has not
+// stopped.
 func TestAVolumeIsAttachedAndGone(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

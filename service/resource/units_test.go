@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The agent for systemd's units says that one has stopped only when nothing of it is left.
+// The agent for systemd units reports a unit as stopped only when no process of it is left.
 func TestAgentForUnits(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("../../packaging/ocf/systemd")
@@ -16,7 +16,7 @@ func TestAgentForUnits(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what, state, guard, procs string
-		mute                      bool // systemd does not answer
+		mute                      bool // systemd does not respond
 		monitor, stop             int
 	}{
 		{what: "it runs", state: "active", guard: "active", procs: "7", stop: 1},

@@ -21,7 +21,7 @@ func of(kind, name string, params ...string) service.Resource {
 	return r
 }
 
-// What release 0.2.0 accepted still starts, but cannot be added.
+// A configuration that only release 0.2.0 accepted still starts, but cannot be added.
 func TestStricterRulesForNewServices(t *testing.T) {
 	t.Parallel()
 	var large []string
@@ -124,7 +124,7 @@ func TestMountsOfTwoServicesAreNotNested(t *testing.T) {
 	}
 }
 
-// bouncing is a network whose interface is switched off for the first look.
+// bouncing is a network whose interface is switched off during the first poll.
 type bouncing struct {
 	*card
 	looks  int
