@@ -29,7 +29,7 @@ func parse(t *testing.T, file string, b []byte) *clusterconf.Config {
 	return c
 }
 
-// text is what a file becomes, for people who compare it.
+// text renders the conversion of a file for comparison with a golden file.
 func text(c *clusterconf.Config, lenient bool) string {
 	list, notes := Read(c, lenient)
 	for i := range list {
@@ -55,7 +55,7 @@ func text(c *clusterconf.Config, lenient bool) string {
 	return out.String()
 }
 
-// The shapes in which people have their services.
+// TestShapes converts typical real-world service configurations.
 func TestShapes(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.conf")
@@ -84,8 +84,8 @@ func TestShapes(t *testing.T) {
 	}
 }
 
-// A service of which a part cannot be taken over is not taken over at all, and that is said with the line
-// and what to do: as a refusal, or on request as something that is left out.
+// A service that cannot be imported completely is not imported at all. The note has the line and
+// advice. It is a refusal, unless lenient mode leaves the service out.
 func TestWhatCannotBeTakenOver(t *testing.T) {
 	t.Parallel()
 	for inside, want := range map[string]string{
@@ -110,7 +110,7 @@ func TestWhatCannotBeTakenOver(t *testing.T) {
 	}
 }
 
-// A service without resources is none, and who depends on it is told.
+// A service without resources is not imported, and a service that depends on it is refused.
 func TestAnEmptyService(t *testing.T) {
 	t.Parallel()
 	list, notes := Read(parse(t, "x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes>
@@ -122,7 +122,8 @@ func TestAnEmptyService(t *testing.T) {
 	}
 }
 
-// Services that wait for each other are refused before anything is changed, with who depends on them.
+// Services with circular dependencies, and their dependents, are refused before anything is
+// changed.
 func TestServicesInACircle(t *testing.T) {
 	t.Parallel()
 	one := func(name, on string) string {
@@ -144,8 +145,8 @@ func TestServicesInACircle(t *testing.T) {
 	}
 }
 
-// Whoever depends on another service comes behind it, whatever the order of the file; names that become
-// one are refused.
+// A service comes after the services that it depends on, regardless of the order in the file. Names
+// that collide after normalization are refused.
 func TestServicesAmongEachOther(t *testing.T) {
 	t.Parallel()
 	one := func(name, more string) string {
@@ -168,7 +169,7 @@ func TestServicesAmongEachOther(t *testing.T) {
 	}
 }
 
-// Two services with one mount shared it with rgmanager, and do not here.
+// rgmanager let two services share a mount. Blockhouse does not, and adds a note.
 func TestServicesThatShareAMount(t *testing.T) {
 	t.Parallel()
 	one := func(name, dir string) string {

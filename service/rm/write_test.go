@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// What is written is read as the same, whether rgmanager has it or not.
+// Services survive a round trip through Write and Read, including the features that rgmanager does
+// not have.
 func TestWrittenAndRead(t *testing.T) {
 	t.Parallel()
 	type params = map[string]string
