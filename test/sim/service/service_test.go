@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// SAFETY §8: no service ever runs on two nodes, and when the trouble is over all of them run.
+// No service ever runs on two nodes, and all services run once the faults have stopped (SAFETY §8).
 func TestServices(t *testing.T) {
 	testproc.AllRulesOn(t)
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
@@ -29,13 +29,13 @@ func TestServices(t *testing.T) {
 	}
 }
 
-// mutations are the rules of SAFETY §8 that the simulation must miss.
+// mutations are the rules of SAFETY §8 whose absence the simulation must detect.
 var mutations = []fault.Rule{
 	fault.ServiceOneOwner, fault.ServiceReportsNameOwner, fault.ServiceOutlivesFence,
 	fault.ServiceEndsWithLease, fault.ServiceStartsOnce,
 }
 
-// TestMutations switches off one rule after the other: each must be missed.
+// TestMutations disables each rule in turn and verifies that the simulation detects its absence.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	var ms []testproc.Mutation
@@ -45,7 +45,7 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks for the first seed that misses the rule which is off.
+// TestOneMutation searches for the first seed that detects the disabled rule.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	for s := range 2000 {
