@@ -60,9 +60,9 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 
 // wordForFenced accepts a manual confirmation for a node whose fence is already complete, if the
 // confirmation adds information. Target-level fencing proves that the node can no longer reach
-// storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed by
-// a volume that is to continue without the node's replica, and by a service that the node could not
-// stop. taken is false if nothing is waiting for the confirmation.
+// storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed to
+// continue a volume on a replica that may be missing writes, and to free a service that the node
+// could not stop. taken is false if nothing is waiting for the confirmation.
 func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
 	var rec members.Record
 	var said storage.Worker
