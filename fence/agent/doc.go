@@ -9,7 +9,7 @@
 //     partial input.
 //   - action= is the first line of every input. Without it an agent would reboot the node, because
 //     that is its default, so this package cannot build such an input.
-//   - An action is run only if the agent's metadata advertises it. Every agent must advertise off.
+//   - An action is run only if the agent's metadata advertises it. Even off must be advertised.
 //   - Old option names (port, ipaddr, login, passwd, option …) are translated according to
 //     obsoletes= and deprecated= in the metadata. Untranslated, option=status would make an agent
 //     reboot the node.
