@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// Paths of what a cluster is saved by.
+// Paths for saving and restoring the cluster configuration.
 const (
 	PathSave        = "/v1/cluster/save"         // POST Save
 	PathRestorePlan = "/v1/cluster/restore-plan" // POST Restore
@@ -17,17 +17,17 @@ type Save struct {
 	Passphrase string `json:"passphrase"`
 }
 
-// Saved is the answer; File is what Restore takes (docs/formats/backup.md).
+// Saved is the response to Save. File is the input of Restore (docs/formats/backup.md).
 type Saved struct {
 	APIVersion string    `json:"apiVersion"`
 	Cluster    string    `json:"cluster"`
-	Index      uint64    `json:"index"` // of the log
+	Index      uint64    `json:"index"` // Raft log index
 	Time       time.Time `json:"time"`
 	File       []byte    `json:"file,omitempty"`
 }
 
-// Restore makes the asked node, which has no log, begin the cluster of File anew. Lost and
-// Confirm are as in Force; the plan needs neither.
+// Restore recreates the cluster saved in File on the receiving node, which must have no Raft log.
+// Lost and Confirm have the same meaning as in Force. A request for the plan needs neither.
 type Restore struct {
 	File       []byte   `json:"file"`
 	Passphrase string   `json:"passphrase"`
@@ -38,13 +38,13 @@ type Restore struct {
 	RollbackOptions
 }
 
-// RestorePlan is what a Restore would do now.
+// RestorePlan describes what a Restore would do now.
 type RestorePlan struct {
 	ForcePlan
 	Cluster string    `json:"cluster"`
 	Saved   time.Time `json:"saved"`
-	// Lives is a member that still has the cluster's quorum: this node comes back to it, and
-	// nothing is restored.
+	// Lives names a member that still has quorum. If it is set, this node rejoins that member's
+	// cluster and nothing is restored.
 	Lives string `json:"lives,omitempty"`
 	// Blank reports that this node has lost its identity. It then knows neither the nodes that joined
 	// after the save nor a later key rotation, and the machine that it replaces may still run.

@@ -20,14 +20,16 @@ import (
 // HeaderTimeout carries how long the client waits, in milliseconds.
 const HeaderTimeout = "X-Blockhouse-Timeout"
 
-// HeaderForwarded names the node that passed a request on. Who gets a read with it answers from its own copy.
+// HeaderForwarded names the node that forwarded a request. A node that receives a read with this
+// header serves it from its local cluster state.
 const HeaderForwarded = "X-Blockhouse-Forwarded"
 
-// Client talks to one clusterd, or to any of several (DialAny). It may be used by many goroutines.
+// Client sends requests to one clusterd, or to any of several (see DialAny). It is safe for
+// concurrent use.
 type Client struct {
 	base  string
 	http  *http.Client
-	name  string // of the far end, for messages
+	name  string // server address, for error messages
 	head  http.Header
 	nodes *failover // nil for a client of one node
 }
@@ -48,8 +50,7 @@ func (c *Client) WithHeader(key, value string) *Client {
 	return &other
 }
 
-// Dial makes a client for the daemon on this host (unix socket). It does not
-// connect yet.
+// Dial returns a client for the local daemon's Unix socket. It does not connect yet.
 func Dial(socket string) *Client {
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -63,7 +64,7 @@ func Dial(socket string) *Client {
 // KeptConns is how many connections a client of DialTLS keeps for later requests.
 const KeptConns = 8
 
-// DialTLS makes a client for host:port with a client certificate in cfg.
+// DialTLS returns a client for addr (host:port) that uses the client certificate in cfg.
 func DialTLS(addr string, cfg *tls.Config) *Client {
 	t := &http.Transport{TLSClientConfig: cfg, MaxIdleConnsPerHost: KeptConns, IdleConnTimeout: 10 * time.Second,
 		DialContext: (&net.Dialer{Timeout: 3 * time.Second}).DialContext, TLSHandshakeTimeout: 3 * time.Second}
@@ -73,8 +74,8 @@ func DialTLS(addr string, cfg *tls.Config) *Client {
 // Close drops idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// HostStatus is the status of the cluster, in which Node, Version and OldWorkers are those of the clusterd that c
-// talks to. In the answer to a plain GET they are the leader's.
+// HostStatus returns the cluster status with Node, Version and OldWorkers taken from the clusterd
+// that c is connected to. A plain GET returns the leader's values in these fields.
 func HostStatus(ctx context.Context, c *Client) (Status, error) {
 	s, err := Get[Status](ctx, c, PathStatus)
 	if err != nil || s.Health == HealthUninit {
@@ -85,8 +86,9 @@ func HostStatus(ctx context.Context, c *Client) (Status, error) {
 	return s, err
 }
 
-// Do sends in (nil: no body) and decodes the answer into out (nil: dropped).
-// Every error is an *Error; its Code gives the exit status.
+// Do sends in as the request body and decodes the response into out. If in is nil, the request has
+// no body. If out is nil, the response is discarded. Every error is an *Error, whose Code
+// determines the exit status.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	if c.nodes != nil {
 		return c.nodes.each(ctx, c, func(one *Client) error { return one.Do(ctx, method, path, in, out) })
@@ -125,7 +127,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		return nil
 	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
-		if ctx.Err() != nil { // the deadline fell into the body: a timeout, not a bad answer
+		if ctx.Err() != nil { // the deadline passed while reading the body
 			return c.transportError(ctx, err)
 		}
 		return Errorf(CodeInternal, "", "decode the answer to %s %s: %v", method, path, err)
@@ -133,7 +135,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 	return nil
 }
 
-// answerError makes the error of an answer whose status says failure.
+// answerError converts a response with an HTTP error status to an error.
 func (c *Client) answerError(resp *http.Response) error {
 	var eb ErrorBody
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
@@ -151,7 +153,7 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	if errors.As(err, &ue) {
 		err = ue.Err
 	}
-	// A certificate that was refused says so itself (membership/pki).
+	// The error for a rejected certificate has a Denied method (see membership/pki).
 	var denied interface{ Denied() bool }
 	if errors.As(err, &denied) && denied.Denied() {
 		return Errorf(CodeDenied, "check the address; after a key rotation or a restore, create a new certificate or token on a node",
@@ -172,14 +174,14 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	return Errorf(CodeUnreachable, next, "connect to clusterd at %s: %v", c.name, err)
 }
 
-// Get reads a document.
+// Get sends a GET request and returns the decoded response.
 func Get[T any](ctx context.Context, c *Client, path string) (T, error) {
 	var v T
 	err := c.Do(ctx, http.MethodGet, path, nil, &v)
 	return v, err
 }
 
-// Post sends a change and reads its answer.
+// Post sends a POST request and returns the decoded response.
 func Post[T any](ctx context.Context, c *Client, path string, in any) (T, error) {
 	var v T
 	err := c.Do(ctx, http.MethodPost, path, in, &v)
@@ -193,12 +195,12 @@ func Delete(ctx context.Context, c *Client, path string) (Done, error) {
 	return v, err
 }
 
-// Events reads server-sent events until ctx ends or fn returns an error.
+// Events calls fn for each server-sent event until ctx is done or fn returns an error.
 func (c *Client) Events(ctx context.Context, fn func(Event) error) error {
 	return c.events(ctx, PathEvents, fn)
 }
 
-// RecentEvents reads the events that the daemon still remembers and returns.
+// RecentEvents calls fn for each event that the daemon has retained, and then returns.
 func (c *Client) RecentEvents(ctx context.Context, fn func(Event) error) error {
 	return c.events(ctx, PathEvents+"?follow=0", fn)
 }

@@ -14,17 +14,18 @@ func init() {
 	)
 }
 
-// Disk is a volume that a host has as its disk.
+// Disk is a volume that is attached to a host.
 type Disk struct {
 	Volume    string `json:"volume" yaml:"volume"`
 	Size      int64  `json:"size" yaml:"size"` // bytes
 	Host      string `json:"host" yaml:"host"`
 	Initiator string `json:"initiator" yaml:"initiator"`
 	Target    string `json:"target" yaml:"target"`
-	Shared    bool   `json:"shared" yaml:"shared"` // other hosts may have it, too
-	// Served: a program of the host has it (clusteradm disk serve), not its kernel.
+	Shared    bool   `json:"shared" yaml:"shared"` // other hosts may attach it too
+	// Served is set if a process on the host (clusteradm disk serve) uses the disk instead of the
+	// kernel.
 	Served bool `json:"served,omitempty" yaml:"served,omitempty"`
-	// Lost: the host cannot write any more, and another one may take the disk.
+	// Lost is set if the host can no longer write, so that another host may take over the disk.
 	Lost bool `json:"lost,omitempty" yaml:"lost,omitempty"`
 	// UUID is the UUID of the volume.
 	UUID string `json:"uuid" yaml:"uuid"`
@@ -44,22 +45,24 @@ type DiskAccess struct {
 	Portals []DiskPortal `json:"portals" yaml:"portals"`
 }
 
-// DiskAttach asks for a volume as the disk of a host. Unless Shared, it is refused while another host
-// has it. Repeated, it changes nothing and gives the same grant.
+// DiskAttach is a request to attach a volume to a host. Unless Shared is set, it is refused while
+// the volume is attached to another host. Repeating the request changes nothing and returns the
+// same grant.
 type DiskAttach struct {
 	Volume string `json:"volume"`
 	Shared bool   `json:"shared,omitempty"`
-	GFS2   bool   `json:"gfs2,omitempty"` // the host has seen that filesystem on it
-	// InUse: programs of the host still have the disk, by Grant. They may go on only if nobody else
-	// had it since.
+	GFS2   bool   `json:"gfs2,omitempty"` // the host has detected GFS2 on the volume
+	// InUse is set if applications on the host are still using the disk under Grant. They may
+	// continue only if the disk has not been given to anything else since then.
 	InUse bool   `json:"in_use,omitempty"`
 	Grant uint64 `json:"grant,omitempty"`
 	// Held requests the grant of a disk that the host has already, and attaches nothing. With InUse,
 	// it is refused with ReasonStaleGrant unless the host has had the disk ever since Grant.
 	Held bool `json:"held,omitempty"`
-	// Process of the host gets the disk, not its kernel. It has a name of its own, up to 64 characters of
-	// 0-9 a-z. Of two processes of one host the second is refused, unless it names the first in After and
-	// knows that it is dead.
+	// Process names a process on the host that gets the disk instead of the kernel. The name is
+	// unique to the process and has up to 64 characters from 0-9 and a-z. A second process on the
+	// same host is refused unless it names the first in After, which it may do only if it knows
+	// that the first is dead.
 	Process string `json:"process,omitempty"`
 	After   string `json:"after,omitempty"`
 	// Host gets the disk instead of the caller. An operator may name any host that is not a node. A
@@ -83,16 +86,16 @@ type DiskGrant struct {
 	Volume     string       `json:"volume" yaml:"volume"`
 	Size       int64        `json:"size" yaml:"size"` // bytes
 	Host       string       `json:"host" yaml:"host"`
-	Grant      uint64       `json:"grant" yaml:"grant"` // another one when somebody else had it in between
+	Grant      uint64       `json:"grant" yaml:"grant"` // changes if the disk had another holder in between
 	Shared     bool         `json:"shared" yaml:"shared"`
 	Process    string       `json:"process,omitempty" yaml:"process,omitempty"`
 	Target     string       `json:"target" yaml:"target"`
 	LUN        int          `json:"lun" yaml:"lun"`
-	WWID       string       `json:"wwid" yaml:"wwid"`           // as dm-multipath writes it: 3 and the NAA id
-	Initiator  string       `json:"initiator" yaml:"initiator"` // the name that the host must log in under
+	WWID       string       `json:"wwid" yaml:"wwid"`           // dm-multipath format: 3 followed by the NAA ID
+	Initiator  string       `json:"initiator" yaml:"initiator"` // the name that the host must log in with
 	User       string       `json:"user" yaml:"user"`           // CHAP
 	Secret     string       `json:"secret" yaml:"secret"`
-	Portals    []DiskPortal `json:"portals" yaml:"portals"` // of every node with a copy
+	Portals    []DiskPortal `json:"portals" yaml:"portals"` // of every node with a replica
 	// Service is the HA service that the volume belongs to, if any. For a shared disk it is set only on
 	// the node that runs the service.
 	Service string `json:"service,omitempty" yaml:"service,omitempty"`

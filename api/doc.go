@@ -1,11 +1,9 @@
-// Package api is the contract of the admin plane: the types that /v1 speaks, the
-// errors with their exit codes, and the client. The server's handlers are in
-// node/control; clusteradm prints these very types with -o json; web pages are
-// made of them.
+// Package api defines the management API: the request and response types of /v1, the errors with
+// their exit codes, and the client. The server's handlers are in node/control. clusteradm prints
+// these same types with -o json, and the web UI renders its pages from them.
 //
-// It holds no logic of the cluster. cli, webui and node may import it; it
-// imports nothing of ours.
+// The package contains no cluster logic.
 package api
 
-// Version is what every JSON document carries as apiVersion.
+// Version is the value of apiVersion in every JSON document.
 const Version = "blockhouse/v1"

@@ -8,7 +8,7 @@ import (
 // Code is the machine-readable reason of an error. Codes are only ever appended.
 type Code string
 
-// The codes, with the exit status that clusteradm ends with (docs/manual/clusteradm.md).
+// The error codes, each with the exit status of clusteradm (docs/manual/clusteradm.md).
 const (
 	CodeInternal    Code = "internal"    // 1
 	CodeUsage       Code = "usage"       // 2
@@ -22,7 +22,7 @@ const (
 	CodeRefused     Code = "refused"     // 9: refused for safety
 )
 
-// Exit gives the exit status of a code.
+// Exit returns the exit status for the code.
 func (c Code) Exit() int {
 	switch c {
 	case CodeUsage:
@@ -45,7 +45,7 @@ func (c Code) Exit() int {
 	return 1
 }
 
-// HTTP gives the status that carries a code over HTTP.
+// HTTP returns the HTTP status for the code.
 func (c Code) HTTP() int {
 	switch c {
 	case CodeUsage:
@@ -66,7 +66,7 @@ func (c Code) HTTP() int {
 	return 500
 }
 
-// Error is what a user is told: what failed, why, and what to do next.
+// Error is a user-facing error. It states what failed, why, and what to do next.
 type Error struct {
 	Code    Code   `json:"code" yaml:"code"`
 	Message string `json:"message" yaml:"message"`               // what and why, lowercase
@@ -102,12 +102,13 @@ func (e *Error) WithReason(r Reason) *Error {
 
 func (e *Error) Error() string { return e.Message }
 
-// Errorf makes an Error.
+// Errorf returns an Error with a formatted message.
 func Errorf(c Code, next, format string, a ...any) *Error {
 	return &Error{Code: c, Message: fmt.Sprintf(format, a...), Next: next}
 }
 
-// AsError finds the Error in err, or wraps err as internal.
+// AsError returns the *Error in err's chain. If there is none, it returns a CodeInternal error with
+// the message of err.
 func AsError(err error) *Error {
 	var e *Error
 	if errors.As(err, &e) {
@@ -116,7 +117,7 @@ func AsError(err error) *Error {
 	return &Error{Code: CodeInternal, Message: err.Error()}
 }
 
-// ErrorBody is the document of a failed request.
+// ErrorBody is the response body of a failed request.
 type ErrorBody struct {
 	APIVersion string `json:"apiVersion"`
 	Error      *Error `json:"error"`

@@ -1,14 +1,15 @@
 package api
 
-// PathISNS is the name service of the cluster: it tells hosts where their targets are.
+// PathISNS is the path of the cluster's iSNS server, which hosts use to discover their targets.
 const PathISNS = "/v1/isns"
 
-// Paths of what it knows.
+// Paths of the iSNS objects.
 const (
 	PathISNSClients = PathISNS + "/clients"
 	PathISNSControl = PathISNS + "/control"
 	PathISNSDomains = PathISNS + "/domains"
-	// PathISNSRegistration is about another name server, at which the cluster registers its targets.
+	// PathISNSRegistration configures the external iSNS server with which the cluster registers its
+	// targets.
 	PathISNSRegistration = PathISNS + "/registration"
 )
 
@@ -27,7 +28,7 @@ func init() {
 	)
 }
 
-// ISNSServer is a node that answers.
+// ISNSServer is a node that serves iSNS.
 type ISNSServer struct {
 	Node    string `json:"node" yaml:"node"`
 	Address string `json:"address" yaml:"address"`
@@ -35,29 +36,30 @@ type ISNSServer struct {
 	Error   string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
-// ISNSControl is a control node: an iSCSI name, which anybody can claim, at an address or network.
+// ISNSControl is an iSNS control node. It consists of an iSCSI name, which any client can claim,
+// and the address or network that the client must connect from.
 type ISNSControl struct {
 	Name string `json:"name" yaml:"name"`
 	From string `json:"from" yaml:"from"`
 }
 
-// ISNSSet changes the name service. What is missing stays as it is.
+// ISNSSet changes the iSNS settings. Omitted fields keep their values.
 type ISNSSet struct {
 	Enabled *bool        `json:"enabled,omitempty"`
-	Allow   *ISNSControl `json:"allow,omitempty"` // one more control node
+	Allow   *ISNSControl `json:"allow,omitempty"` // control node to add
 	Deny    *ISNSControl `json:"deny,omitempty"`
 }
 
-// ISNSClient is a machine that has registered.
+// ISNSClient is a host that has registered with the iSNS server.
 type ISNSClient struct {
 	ID      string   `json:"id" yaml:"id"`
-	From    string   `json:"from" yaml:"from"` // where it came from
+	From    string   `json:"from" yaml:"from"` // source address
 	Nodes   []string `json:"nodes" yaml:"nodes"`
 	Types   []string `json:"types" yaml:"types"` // target or initiator, of each node
 	Portals []string `json:"portals" yaml:"portals"`
 }
 
-// ISNSDomain is a discovery domain: its members see each other and nobody else.
+// ISNSDomain is a discovery domain. Its members can discover only each other.
 type ISNSDomain struct {
 	Name    string   `json:"name" yaml:"name"`
 	Members []string `json:"members" yaml:"members"` // iSCSI names
@@ -70,15 +72,15 @@ type ISNSDomainSet struct {
 	Remove []string `json:"remove,omitempty"`
 }
 
-// ISNSRegistration is where the cluster registers its targets.
+// ISNSRegistration describes the external iSNS server with which the cluster registers its targets.
 type ISNSRegistration struct {
 	Enabled bool   `json:"enabled" yaml:"enabled"`
 	Address string `json:"address,omitempty" yaml:"address,omitempty"`
 	Port    int    `json:"port" yaml:"port"`
-	Error   string `json:"error,omitempty" yaml:"error,omitempty"` // of the last try
+	Error   string `json:"error,omitempty" yaml:"error,omitempty"` // of the last attempt
 }
 
-// ISNSRegister changes that. What is missing stays as it is.
+// ISNSRegister changes the ISNSRegistration. Omitted fields keep their values.
 type ISNSRegister struct {
 	Enabled *bool   `json:"enabled,omitempty"`
 	Address *string `json:"address,omitempty"`

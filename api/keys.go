@@ -8,15 +8,17 @@ const (
 	PathCertificate = "/v1/cluster/admin-certs" // POST CertificateRequest
 )
 
-// RotateKeys gives the cluster new keys while it runs: an authority, a key for gossip and one that
-// seals the secrets in the log. While a change is under way it goes on with that one.
+// RotateKeys replaces the keys of a running cluster: the certificate authority, the gossip key, and
+// the key that encrypts secrets in the Raft log. If a rotation is in progress, the request
+// continues that rotation.
 type RotateKeys struct {
-	Without []string `json:"without,omitempty"` // nodes that are away, and have to join anew
-	// GiveUp names the volumes whose in-sync replicas may all be on those nodes, with commas between.
+	Without []string `json:"without,omitempty"` // offline nodes to skip; they must join again
+	// GiveUp is a comma-separated list of the volumes whose in-sync replicas may all be on the
+	// nodes in Without.
 	GiveUp string `json:"give_up,omitempty"`
 }
 
-// KeyChange is how far the last change of the cluster's keys is. Number 0: there never was one.
+// KeyChange is the progress of the latest key rotation. Number is 0 if the keys were never rotated.
 type KeyChange struct {
 	APIVersion string    `json:"apiVersion"`
 	Number     uint64    `json:"number"`
@@ -29,20 +31,20 @@ type KeyChange struct {
 	Ends []Credential `json:"ends,omitempty"`
 }
 
-// KeyWait is a node that a change of the keys waits for.
+// KeyWait is a node that a key rotation is waiting for.
 type KeyWait struct {
 	Node string `json:"node"`
 	Away bool   `json:"away"`
 	Why  string `json:"why,omitempty"`
 }
 
-// CertificateRequest asks for an administrator's certificate.
+// CertificateRequest requests an administrator's certificate.
 type CertificateRequest struct {
 	Name string `json:"name"`
-	CSR  string `json:"csr"` // PEM; the key stays with who asks
+	CSR  string `json:"csr"` // PEM; the private key stays with the caller
 }
 
-// Certificate is one that was made, with the authorities that its holder trusts: PEM.
+// Certificate is an issued certificate and the authorities that its holder trusts, both as PEM.
 type Certificate struct {
 	APIVersion string    `json:"apiVersion"`
 	Name       string    `json:"name"`

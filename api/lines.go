@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// newLineReader returns a function that gives one line a call, without its end.
+// newLineReader returns a function that returns the next line of r without its line ending.
 func newLineReader(r io.Reader) func() (string, error) {
 	br := bufio.NewReader(r)
 	return func() (string, error) {

@@ -14,13 +14,13 @@ import (
 // TargetParam is a parameter of a target that an administrator may set.
 type TargetParam struct {
 	Name     string
-	Default  string   // what our target does without it
-	Min, Max uint64   // of a number; Max 0: not a number
-	Values   []string // of a choice; a list in order of preference is several of them, with commas
+	Default  string   // value used if the parameter is not set
+	Min, Max uint64   // range of a number; Max is 0 if not numeric
+	Values   []string // Values lists the allowed choices. A preference list is several of them, separated by commas.
 }
 
-// TargetParams are those that TargetSet takes, in tgtadm's order: RFC 7143
-// section 13, and tgtadm's own.
+// TargetParams lists the parameters that TargetSet accepts, in tgtadm's order. They are those of
+// RFC 7143 section 13 and tgtadm's own.
 var TargetParams = []TargetParam{
 	{Name: "nop_interval", Default: "1", Max: 3600},
 	{Name: "nop_count", Default: "1", Max: 100},
@@ -50,12 +50,13 @@ var TargetParams = []TargetParam{
 	{Name: "MaxQueueCmd", Default: "128", Min: 1, Max: 512},
 }
 
-// NopInterval is how often a silent connection is pinged, and how long an answer may take
-// before it is reset, whatever a target's nop_interval and nop_count say.
+// NopInterval is how often an idle connection is pinged, and how long the target waits for the
+// reply before it resets the connection. It applies regardless of a target's nop_interval and
+// nop_count.
 const NopInterval = time.Second
 
-// TargetParamNote says what becomes of a parameter that is taken and not obeyed as it
-// stands; empty: it is. Files written for tgt have such values.
+// TargetParamNote returns an explanation if the value is accepted but not applied as given, and ""
+// otherwise. Configuration files written for tgt contain such values.
 func TargetParamNote(name, value string) string {
 	if name != "nop_interval" && name != "nop_count" || value == "" || value == "1" {
 		return ""
@@ -64,18 +65,17 @@ func TargetParamNote(name, value string) string {
 		"Otherwise a write stuck on one path could land after newer ones from another path", name, value)
 }
 
-// Parameters of a target that send initiators to another portal when they log in
-// (RFC 7143 11.13.5), by tgtadm's names. RedirectAddress alone is enough: the port
-// is 3260 without RedirectPort, and the reason Temporary. A login at the very
-// portal that they name is taken.
+// Target parameters that redirect initiators to another portal at login (RFC 7143 11.13.5), under
+// tgtadm's names. Only RedirectAddress is required. The port defaults to 3260 and the reason to
+// Temporary. A login at the portal that the parameters name is accepted.
 const (
 	RedirectAddress = "RedirectAddress"
 	RedirectPort    = "RedirectPort"
 	RedirectReason  = "RedirectReason" // Temporary, Permanent
 )
 
-// RedirectOf is where parameters send initiators, as HOST:PORT, and whether they
-// should remember it; empty: nowhere.
+// RedirectOf returns the portal (HOST:PORT) to which params redirect initiators, and whether the
+// redirection is permanent. The portal is empty if there is no redirection.
 func RedirectOf(params map[string]string) (portal string, permanent bool) {
 	a := params[RedirectAddress]
 	if a == "" {
@@ -88,7 +88,8 @@ func RedirectOf(params map[string]string) (portal string, permanent bool) {
 	return net.JoinHostPort(a, port), params[RedirectReason] == "Permanent"
 }
 
-// checkRedirect is CheckTargetParam for those; ok tells whether name is one.
+// checkRedirect implements CheckTargetParam for the redirect parameters. ok reports whether name is
+// one of them.
 func checkRedirect(name, value string) (ok bool, err error) {
 	switch {
 	case name != RedirectAddress && name != RedirectPort && name != RedirectReason:
@@ -112,13 +113,13 @@ func checkRedirect(name, value string) (ok bool, err error) {
 	return true, nil
 }
 
-// dnsName is a host name (RFC 1123 2.1) that is not made of digits alone.
+// dnsName matches a host name (RFC 1123 2.1) that is not purely numeric.
 var dnsName = regexp.MustCompile(`^([A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?\.)*[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?$`)
 
 var yesNo = []string{"Yes", "No"}
 
-// CheckTargetParam says what is wrong with a parameter; an empty value is the
-// default and always right.
+// CheckTargetParam returns an error if the parameter is unknown or its value is invalid. An empty
+// value selects the default and is always valid.
 func CheckTargetParam(name, value string) error {
 	if ok, err := checkRedirect(name, value); ok {
 		return err

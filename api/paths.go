@@ -1,6 +1,6 @@
 package api
 
-// Paths of /v1. Routes says what each is for.
+// Paths of /v1. Routes describes each of them.
 const (
 	PathStatus       = "/v1/status"
 	PathInit         = "/v1/init"

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// PathPortals are the portals of all nodes.
+// PathPortals is the path of the portals of all nodes.
 const PathPortals = "/v1/portals"
 
 func init() {
@@ -17,38 +17,38 @@ func init() {
 	)
 }
 
-// Portal is an address at which a node takes iSCSI logins.
+// Portal is an address at which a node accepts iSCSI logins.
 type Portal struct {
 	Node    string `json:"node" yaml:"node"`
 	Address string `json:"address" yaml:"address"` // ADDRESS:PORT, IPv6 in brackets
 	// From is "file" (listen.iscsi of the node) or "cluster" (PortalAdd).
 	From string `json:"from" yaml:"from"`
-	// State is open; closed, while no target is there to be served; failed; opening,
-	// until the node has acted on the record; or unknown, while the node says nothing.
+	// State is open, closed (there is no target to serve), failed, opening (the node has not
+	// applied the configuration yet) or unknown (the node is not reporting).
 	State string `json:"state" yaml:"state"`
 	Error string `json:"error,omitempty" yaml:"error,omitempty"` // why it failed
-	// Takeover is what happens to the address when its node cannot serve: rst or serve
-	// (PortalTakeover); empty: nothing. Holder is the node that has it instead.
+	// Takeover is the takeover mode that applies when the node cannot serve: rst, serve, or empty
+	// for none (see PortalTakeover). Holder is the node that has taken over the address.
 	Takeover string `json:"takeover,omitempty" yaml:"takeover,omitempty"`
 	Holder   string `json:"holder,omitempty" yaml:"holder,omitempty"`
 }
 
-// PortalTakeover says what becomes of an address of a node's portals when the node is
-// lost. Mode rst: another node takes it for a while and resets connections, so that
-// initiators with several paths notice at once. Mode serve: the address belongs to no
-// machine, and whichever node serves the volumes has it. Mode none: nothing.
+// PortalTakeover sets what happens to a portal address when its node is lost. In mode rst, another
+// node takes the address temporarily and resets connections, so that multipath initiators detect
+// the failure immediately. In mode serve, the address is a floating IP that follows the node that
+// serves the volumes. In mode none, the address is not taken over.
 type PortalTakeover struct {
 	Mode string `json:"mode"`
 }
 
-// PortalAdd gives a node one more portal.
+// PortalAdd adds a portal to a node.
 type PortalAdd struct {
-	Node    string `json:"node,omitempty"` // empty: the one that is asked
+	Node    string `json:"node,omitempty"` // empty: the receiving node
 	Address string `json:"address"`        // ADDRESS[:PORT]; 3260 without PORT
 }
 
-// PortalAddress gives ADDRESS[:PORT] the port that RFC 7143 14.2 has for iSCSI where
-// it has none. What is no address stays as it is.
+// PortalAddress adds the default iSCSI port (RFC 7143 14.2) to an IP address that has no port. It
+// returns any other string unchanged.
 func PortalAddress(s string) string {
 	if ip, err := netip.ParseAddr(s); err == nil {
 		return netip.AddrPortFrom(ip, 3260).String()

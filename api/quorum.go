@@ -2,21 +2,21 @@ package api
 
 import "strings"
 
-// Paths of what changes the vote.
+// Paths of the requests that change the quorum configuration.
 const (
 	PathArbiter  = "/v1/quorum/arbiter"
 	PathExpected = "/v1/quorum/expected"
 	PathForce    = "/v1/quorum/force"
 )
 
-// Arbiter is who decides which of two voters goes on when they lose each other.
+// Arbiter is the tiebreaker that decides which of two voters continues when they lose contact.
 type Arbiter struct {
 	Address string `json:"address" yaml:"address"` // HOST:PORT of clusterd --arbiter, or iscsi://HOST/IQN/LUN
-	// State: ready (either voter may go on alone), alone (only one node may, because the
-	// other does not vote), closed (it is not asked: other nodes vote), silent (it does
-	// not answer), unknown (no leader says).
+	// State is ready (either voter may continue alone), alone (only one node may, because the other
+	// does not vote), closed (the arbiter is not used because other nodes vote), silent (it does
+	// not respond) or unknown (no leader reports its state).
 	State string `json:"state" yaml:"state"`
-	Text  string `json:"text,omitempty" yaml:"text,omitempty"` // the record, or the error
+	Text  string `json:"text,omitempty" yaml:"text,omitempty"` // the arbiter's record, or the error
 }
 
 // States of an Arbiter.
@@ -28,24 +28,25 @@ const (
 	ArbiterUnknown = "unknown"
 )
 
-// ArbiterSet sets the arbiter of two voters, or with Off takes it away.
+// ArbiterSet configures the arbiter of two voters, or removes it if Off is set.
 type ArbiterSet struct {
 	Address string `json:"address,omitempty"`
-	Secret  string `json:"secret,omitempty"` // token of the service; of a LUN: USER%PASSWORD, or none
-	Off     bool   `json:"off,omitempty"`
+	// Secret is the token of the arbiter service. For a LUN it is USER%PASSWORD, or empty.
+	Secret string `json:"secret,omitempty"`
+	Off    bool   `json:"off,omitempty"`
 }
 
-// ExpectedVotes says how many voters are wanted: 1, 3 or 5.
+// ExpectedVotes sets the desired number of voters: 1, 3 or 5.
 type ExpectedVotes struct {
 	Votes int `json:"votes"`
 }
 
-// ForcePlan is what a quorum by force on the asked node would mean.
+// ForcePlan describes the effect of forcing quorum on the receiving node.
 type ForcePlan struct {
 	APIVersion string   `json:"apiVersion" yaml:"apiVersion"`
-	Node       string   `json:"node" yaml:"node"`           // whose state becomes that of the cluster
-	Lost       []string `json:"lost" yaml:"lost"`           // members that do not answer: they must be off
-	Survivors  []string `json:"survivors" yaml:"survivors"` // members that answer and come along
+	Node       string   `json:"node" yaml:"node"`           // its state becomes the cluster state
+	Lost       []string `json:"lost" yaml:"lost"`           // unreachable members; they must be powered off
+	Survivors  []string `json:"survivors" yaml:"survivors"` // reachable members that stay in the cluster
 	Warning    string   `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// Silent are nodes that do not answer and are not active members in the state that stays. The
 	// discarded history may have admitted them again, so they must be off too.
@@ -71,7 +72,7 @@ type RollbackOptions struct {
 	// Reservations is ReservationsKeep or ReservationsRevoke. By default a restore revokes
 	// persistent registrations and a forced quorum keeps them.
 	Reservations string `json:"reservations,omitempty"`
-	// DetachDisks takes their disks from all hosts that are not nodes.
+	// DetachDisks detaches the disks of all hosts that are not nodes.
 	DetachDisks bool `json:"detach_disks,omitempty"`
 }
 
@@ -90,8 +91,8 @@ func (o RollbackOptions) Revokes(restore bool) bool {
 	return o.Reservations == ReservationsRevoke || o.Reservations == "" && restore
 }
 
-// Names are the lost nodes with commas between, as a script repeats them; none, if all
-// members answer and cannot go on all the same.
+// Names returns the lost nodes, separated by commas, in the form that a script passes as
+// confirmation. It returns "none" if all members are reachable but still cannot continue.
 func (p ForcePlan) Names() string {
 	if len(p.Lost) == 0 {
 		return "none"
@@ -99,8 +100,8 @@ func (p ForcePlan) Names() string {
 	return strings.Join(p.Lost, ",")
 }
 
-// Force makes the asked node's state that of the cluster. Lost repeats the plan's;
-// Confirm is the word absolutely, or ForcePlan.Names.
+// Force forces quorum, which makes the receiving node's state the cluster state. Lost must repeat
+// ForcePlan.Lost. Confirm is the word "absolutely" or the result of ForcePlan.Names.
 type Force struct {
 	Lost     []string `json:"lost"`
 	Confirm  string   `json:"confirm"`

@@ -31,11 +31,12 @@ const (
 	// ForRoot is root on the node that receives the request, on its socket.
 	ForRoot Who = "root"
 
-	// ForMembers are nodes alone, as members in their present incarnation.
+	// ForMembers are only nodes that are members in their current incarnation.
 	ForMembers Who = "members"
-	// ForItself is a node that speaks about itself, evicted or not, in its present incarnation.
+	// ForItself is a node, evicted or not, that makes a request about itself in its current
+	// incarnation.
 	ForItself Who = "itself"
-	// ForApplicants is a node that asks to be let in again, for itself, in whichever incarnation.
+	// ForApplicants is a node, in any incarnation, that requests its own readmission.
 	ForApplicants Who = "applicants"
 )
 
@@ -44,16 +45,16 @@ type Route struct {
 	Method string
 	Path   string // {x} is one segment, escaped
 	Who    Who
-	In     any    // zero value of the request's document; nil: it has none
-	Out    any    // zero value of the answer's; nil: it is no document of this package
-	Text   string // what the names do not say
+	In     any    // zero value of the request body; nil if there is none
+	Out    any    // zero value of the response body; nil if it is not a type of this package
+	Text   string // additional documentation
 }
 
-// Pattern is the route as http.ServeMux has it.
+// Pattern returns the route as an http.ServeMux pattern.
 func (r Route) Pattern() string { return r.Method + " " + r.Path }
 
-// Routes are all requests for people and programs. What is not here is not served. A noun with
-// a file of its own adds its rows there (serve).
+// Routes lists all requests that users and applications can make. A request that is not listed is
+// not served. A feature that has its own file adds its routes there by calling serve.
 var Routes = []Route{
 	{"GET", "/healthz", ForAnyone, nil, nil, "the process answers"},
 	{"GET", "/readyz", ForReaders, nil, nil, "the node has a lease and may use the storage"},
@@ -155,5 +156,5 @@ var Routes = []Route{
 	{"POST", PathClusterConf, ForAdmins, ClusterConfImport{}, ClusterConfImported{}, ""},
 }
 
-// serve adds the requests of a noun to Routes. Its file calls it from init.
+// serve adds the routes of a feature to Routes. The feature's file calls it from init.
 func serve(r ...Route) { Routes = append(Routes, r...) }

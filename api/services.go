@@ -2,16 +2,17 @@ package api
 
 import "time"
 
-// PathServices are the services of the cluster.
+// PathServices is the path of the cluster's HA services.
 const PathServices = "/v1/services"
 
-// PathServiceLock keeps services from starting, everywhere.
+// PathServiceLock is the path of the lock that prevents services from starting on any node.
 const PathServiceLock = "/v1/service-lock"
 
-// PathServicePlan says where services would run if something happened.
+// PathServicePlan is the path that simulates service placement after a hypothetical event.
 const PathServicePlan = "/v1/service-plan"
 
-// PathServiceEvacuation stops the services of the node that is asked, before its shutdown.
+// PathServiceEvacuation is the path that stops the services of the receiving node before it shuts
+// down.
 const PathServiceEvacuation = "/v1/service-evacuation"
 
 func init() {
@@ -39,32 +40,34 @@ const (
 	ServiceStarted  = "started"
 	ServiceStarting = "starting"
 	ServiceStopping = "stopping"
-	ServiceFailed   = "failed"   // it runs, and is not well
+	ServiceFailed   = "failed"   // running but unhealthy
 	ServiceStuck    = "stuck"    // its node could not stop it
-	ServiceStopped  = "stopped"  // no node has it; Why says what it waits for
+	ServiceStopped  = "stopped"  // not assigned to a node; Why has the reason
 	ServiceDisabled = "disabled" // by an operator, or because it failed
 	ServiceLost     = "lost"     // its node is lost, and may still run it
 )
 
-// Service runs on one node of the cluster at a time, and moves when that is lost.
+// Service is an HA service. It runs on one node at a time and fails over when that node is lost.
 type Service struct {
-	Name      string            `json:"name" yaml:"name"`
-	State     string            `json:"state" yaml:"state"`
-	Node      string            `json:"node,omitempty" yaml:"node,omitempty"` // that has it
-	Last      string            `json:"last,omitempty" yaml:"last,omitempty"` // that had it before
-	Why       string            `json:"why,omitempty" yaml:"why,omitempty"`   // why it does not run, or not where it should
+	Name  string `json:"name" yaml:"name"`
+	State string `json:"state" yaml:"state"`
+	Node  string `json:"node,omitempty" yaml:"node,omitempty"` // current node
+	Last  string `json:"last,omitempty" yaml:"last,omitempty"` // previous node
+	// Why explains why the service is not running, or not running where it should.
+	Why       string            `json:"why,omitempty" yaml:"why,omitempty"`
 	For       string            `json:"waits_for,omitempty" yaml:"waits_for,omitempty"`
-	Next      string            `json:"next,omitempty" yaml:"next,omitempty"` // the command that helps
+	Next      string            `json:"next,omitempty" yaml:"next,omitempty"` // suggested command
 	Frozen    bool              `json:"frozen,omitempty" yaml:"frozen,omitempty"`
-	Resources []ServiceResource `json:"resources" yaml:"resources"` // in the order in which they start
-	// Nodes are the only ones that may run it, the best one first; empty: all hosts. If Policy.Prefer
-	// is set, they are merely preferred.
+	Resources []ServiceResource `json:"resources" yaml:"resources"` // in start order
+	// Nodes lists the only nodes that may run the service, the best one first. An empty list allows
+	// all hosts. If Policy.Prefer is set, the nodes are only preferred.
 	Nodes    []string `json:"nodes,omitempty" yaml:"nodes,omitempty"`
 	Failback bool     `json:"failback,omitempty" yaml:"failback,omitempty"` // it returns to a better node
-	Failures []string `json:"failures,omitempty" yaml:"failures,omitempty"` // the last ones, oldest first
-	// Run is the number of its present start, or of the last one; each has its own.
+	Failures []string `json:"failures,omitempty" yaml:"failures,omitempty"` // most recent failures, oldest first
+	// Run identifies the current or most recent start of the service. Each start has its own
+	// number.
 	Run   uint64    `json:"run,omitempty" yaml:"run,omitempty"`
-	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when its node last said something new of it
+	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when its node last reported a change
 
 	// Editing is true until the service's node has applied the last edit.
 	Editing bool `json:"editing,omitempty" yaml:"editing,omitempty"`
@@ -74,20 +77,20 @@ type Service struct {
 	Policy ServicePolicy `json:"policy,omitzero" yaml:"policy,omitempty"`
 }
 
-// What a service waits for (Service.For).
+// Values of Service.For, which states what a service is waiting for.
 const (
-	ForNothing = "nothing"  // it is being done
-	ForFence   = "fence"    // its last node is not known to be harmless yet
-	ForPerson  = "person"   // only somebody who has looked can say that it does not run
+	ForNothing = "nothing"  // the action is in progress
+	ForFence   = "fence"    // its last node is not confirmed as fenced yet
+	ForPerson  = "person"   // an operator must confirm that it is not running
 	ForStart   = "start"    // it was disabled
 	ForThaw    = "unfreeze" // it is frozen
 	ForUnlock  = "unlock"   // all services are locked
 	ForOther   = "other"    // the service on which it depends
-	ForNode    = "node"     // one that can take it
+	ForNode    = "node"     // a node that can run it
 	ForVolume  = "volume"   // no running node has an in-sync replica of its volume
 )
 
-// ServiceResource is a part of a service.
+// ServiceResource is one resource of a service.
 type ServiceResource struct {
 	Type   string            `json:"type" yaml:"type"` // ip, fs, script or ocf:PROVIDER:AGENT
 	Name   string            `json:"name" yaml:"name"`
@@ -99,37 +102,38 @@ type ServiceResource struct {
 	Timeouts ServiceTimeouts `json:"timeouts,omitzero" yaml:"timeouts,omitempty"`
 }
 
-// ServiceAdd makes a service, which starts at once.
+// ServiceAdd creates a service, which starts immediately unless Disabled is set.
 type ServiceAdd struct {
 	Name      string            `json:"name"`
 	Resources []ServiceResource `json:"resources"`
 	Nodes     []string          `json:"nodes,omitempty"`
 	Failback  bool              `json:"failback,omitempty"`
-	RequestID string            `json:"request_id,omitempty"` // a repetition with the same one changes nothing
+	RequestID string            `json:"request_id,omitempty"` // makes the request idempotent
 	// Settings are applied to the new service before it is stored.
 	Settings ServiceEdit `json:"settings,omitzero"`
 	// Disabled adds the service without starting it.
 	Disabled bool `json:"disabled,omitempty"`
 }
 
-// ServiceChange is what an operator wants of a service. What is missing stays as it is.
+// ServiceChange changes the desired state of a service. Omitted fields keep their values.
 type ServiceChange struct {
-	Disabled *bool  `json:"disabled,omitempty"` // false also forgets its failures
-	Frozen   *bool  `json:"frozen,omitempty"`   // nothing is done about it, whatever happens
-	To       string `json:"to,omitempty"`       // the node where it goes, once
+	Disabled *bool  `json:"disabled,omitempty"` // false also clears its failures
+	Frozen   *bool  `json:"frozen,omitempty"`   // the cluster takes no action on a frozen service
+	To       string `json:"to,omitempty"`       // node to move to, without a placement constraint
 	Restart  bool   `json:"restart,omitempty"`
 }
 
-// ServiceRelease is an operator's word for a service whose node is lost.
+// ServiceRelease is an operator's manual confirmation that a service is not running on its lost
+// node.
 type ServiceRelease struct {
-	Confirm  string `json:"confirm"` // the node, of which it is said that nothing of the service runs there
+	Confirm  string `json:"confirm"` // name of the node that runs no part of the service
 	Operator string `json:"operator"`
 	Reason   string `json:"reason,omitempty"`
 }
 
-// ServiceLock is whether services may start. Those that run stay where they are.
+// ServiceLock controls whether services may start. Running services stay where they are.
 type ServiceLock struct {
-	APIVersion string    `json:"apiVersion,omitempty" yaml:"apiVersion"` // of an answer
+	APIVersion string    `json:"apiVersion,omitempty" yaml:"apiVersion"` // set in responses
 	Locked     bool      `json:"locked" yaml:"locked"`
 	By         string    `json:"by,omitempty" yaml:"by,omitempty"`
 	Since      time.Time `json:"since,omitzero" yaml:"since,omitempty"`
@@ -145,12 +149,12 @@ type ServiceEvacuation struct {
 	LimitNS time.Duration `json:"limit_ns,omitempty"`
 }
 
-// NodeStandby takes a node out of the choice for services, or back into it.
+// NodeStandby excludes a node from service placement, or includes it again.
 type NodeStandby struct {
 	On bool `json:"on"`
 }
 
-// ServicePlan is where a service runs, and would run.
+// ServicePlan shows where a service runs now and where it would run after the event.
 type ServicePlan struct {
 	Service string `json:"service" yaml:"service"`
 	Now     string `json:"now,omitempty" yaml:"now,omitempty"`   // node

@@ -6,26 +6,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// IOStats is what was done to a LUN, or by a session. All numbers but InProgress
-// only rise, until the storage worker is started again.
+// IOStats holds the I/O counters of a LUN or a session. All values except InProgress only increase
+// until the storage worker restarts.
 type IOStats struct {
 	Commands   uint64 `json:"commands" yaml:"commands"`       // received
-	InProgress uint64 `json:"in_progress" yaml:"in_progress"` // received and not ended: the queue depth
-	Reads      uint64 `json:"reads" yaml:"reads"`             // that ended with a status; likewise Writes
+	InProgress uint64 `json:"in_progress" yaml:"in_progress"` // received and not completed (queue depth)
+	Reads      uint64 `json:"reads" yaml:"reads"`             // completed with a status, as are Writes
 	Writes     uint64 `json:"writes" yaml:"writes"`
 	Unmaps     uint64 `json:"unmaps" yaml:"unmaps"`
 	ReadBytes  uint64 `json:"read_bytes" yaml:"read_bytes"`
 	WriteBytes uint64 `json:"write_bytes" yaml:"write_bytes"`
 	Aborted    uint64 `json:"aborted" yaml:"aborted"` // ended without a status
-	// Errors by kind: a sense key (medium_error, …), reservation_conflict,
-	// task_set_full or other. Kinds that did not occur are left out.
+	// Errors counts errors by kind: a sense key (medium_error, …), reservation_conflict,
+	// task_set_full or other. Kinds that did not occur are omitted.
 	Errors map[string]uint64 `json:"errors,omitempty" yaml:"errors,omitempty"`
 	// Latency per class of command: read, write, other. See internal/latency for
 	// the bounds of the buckets.
 	Latency map[string]latency.Histogram `json:"latency,omitempty" yaml:"latency,omitempty"`
 }
 
-// Failed is the number of commands that ended with another status than GOOD.
+// Failed returns the number of commands that completed with a status other than GOOD.
 func (i *IOStats) Failed() (n uint64) {
 	for _, e := range i.Errors {
 		n += e
@@ -33,25 +33,26 @@ func (i *IOStats) Failed() (n uint64) {
 	return n
 }
 
-// LUNStats are the numbers of a LUN on one node.
+// LUNStats holds the statistics of a LUN on one node.
 type LUNStats struct {
 	Node     string `json:"node" yaml:"node"`
 	Target   string `json:"target" yaml:"target"`
 	LUN      int    `json:"lun" yaml:"lun"`
 	Volume   string `json:"volume" yaml:"volume"` // name
 	UUID     string `json:"uuid" yaml:"uuid"`
-	Sessions int    `json:"sessions" yaml:"sessions"` // that exist and have used it
-	// Oldest is for how long the oldest command of the volume has been in its backend, to within a second.
+	Sessions int    `json:"sessions" yaml:"sessions"` // open sessions that have used the LUN
+	// Oldest is how long the volume's oldest command has been in the backend, accurate to one
+	// second.
 	Oldest time.Duration `json:"oldest_ns,omitempty" yaml:"oldest_ns,omitempty"`
 	IOStats
 }
 
-// NodeStats are the numbers of one node's storage worker. With Error there are
-// none.
+// NodeStats holds the statistics of one node's storage worker. If Error is set, there are no
+// statistics.
 type NodeStats struct {
 	Node     string     `json:"node" yaml:"node"`
 	Time     time.Time  `json:"time" yaml:"time"`     // when they were read
-	Worker   string     `json:"worker" yaml:"worker"` // incarnation; with another one all numbers began at 0
+	Worker   string     `json:"worker" yaml:"worker"` // worker incarnation; a new one resets all counters
 	Error    string     `json:"error,omitempty" yaml:"error,omitempty"`
 	LUNs     []LUNStats `json:"luns" yaml:"luns"`
 	Sessions []Session  `json:"sessions" yaml:"sessions"`
@@ -68,7 +69,7 @@ type NodeStats struct {
 	PendingBytes int64  `json:"pending_bytes" yaml:"pending_bytes"`
 }
 
-// Stats is the answer to PathStats: every storage node, in order of its name.
+// Stats is the response of PathStats. It lists every storage node, sorted by name.
 type Stats struct {
 	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
 	Nodes      []NodeStats `json:"nodes" yaml:"nodes"`

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Order says on one line what is tried to fence the node, first to last. The same text
-// means the same methods.
+// Order returns a one-line description of the node's fence methods in the order in which they are
+// tried. Equal descriptions mean equal methods.
 func (m FenceMethods) Order() string {
 	s := []string{"target"}
 	for _, x := range m.Methods {

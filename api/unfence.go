@@ -1,8 +1,8 @@
 package api
 
-// Unfence lets a node in again that is kept out, and has a member run "on" on its own
-// fence devices that want that.
+// Unfence readmits a node that is kept out. It also makes a member run the "on" action on those of
+// its own fence devices that require unfencing.
 type Unfence struct {
-	Node     string `json:"node"` // empty: the node that is asked
+	Node     string `json:"node"` // empty: the receiving node
 	Operator string `json:"operator,omitempty"`
 }

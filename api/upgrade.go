@@ -1,30 +1,31 @@
 package api
 
-// PathUpgrade tells and raises the cluster format.
+// PathUpgrade is the path for reading and raising the cluster format.
 const PathUpgrade = "/v1/upgrade"
 
-// Format is the cluster format: what members may write into the log that all of them read.
+// Format is the cluster format, which determines what members may write to the shared Raft log.
 type Format struct {
 	InForce  uint32 `json:"in_force" yaml:"in_force"`
-	Possible uint32 `json:"possible" yaml:"possible"` // newest that the program of every member knows
-	Known    uint32 `json:"known" yaml:"known"`       // newest that the program of the answering node knows
+	Possible uint32 `json:"possible" yaml:"possible"` // newest format that every member's binary supports
+	Known    uint32 `json:"known" yaml:"known"`       // newest format that the responding node supports
 }
 
-// Upgrade is how far a rolling upgrade has come.
+// Upgrade is the progress of a rolling upgrade.
 type Upgrade struct {
 	APIVersion string        `json:"apiVersion" yaml:"apiVersion"`
 	Stale      bool          `json:"stale" yaml:"stale"` // read without a quorum
 	Format     Format        `json:"format" yaml:"format"`
 	Nodes      []UpgradeNode `json:"nodes" yaml:"nodes"`
-	// Missing are the members whose program must be newer before the next format.
+	// Missing lists the members that must be upgraded before the next format can be enabled.
 	Missing []string `json:"missing" yaml:"missing"`
 }
 
-// UpgradeNode is the program of a member.
+// UpgradeNode describes the software version of a member.
 type UpgradeNode struct {
-	Name    string `json:"name" yaml:"name"`
-	Version string `json:"version,omitempty" yaml:"version,omitempty"` // of its clusterd; empty: it does not answer
-	Format  uint32 `json:"format" yaml:"format"`                       // newest cluster format that it knows
-	// OldWorkers are its processes that still run the program from before its last upgrade.
+	Name string `json:"name" yaml:"name"`
+	// of its clusterd; empty if the node is unreachable
+	Version string `json:"version,omitempty" yaml:"version,omitempty"`
+	Format  uint32 `json:"format" yaml:"format"` // newest cluster format that it supports
+	// OldWorkers lists the node's processes that still run the binary from before its last upgrade.
 	OldWorkers []string `json:"old_workers,omitempty" yaml:"old_workers,omitempty"`
 }

@@ -2,78 +2,85 @@ package api
 
 import "time"
 
-// Replica is one copy of a volume.
+// Replica describes one replica of a volume.
 type Replica struct {
 	Node string `json:"node" yaml:"node"`
-	// State is primary, in-sync, resyncing, stale (out of sync and nothing is copied to
-	// it now), or new (it never had all of the data).
+	// State is primary, in-sync, resyncing, stale (out of sync and not being resynchronized) or new
+	// (never fully synchronized).
 	State string `json:"state" yaml:"state"`
-	Role  string `json:"role,omitempty" yaml:"role,omitempty"` // what its storage worker does: standby, promoting, serving, handing, recovering, suspended
-	Why   string `json:"why,omitempty" yaml:"why,omitempty"`   // what it waits for
-	Dirty int64  `json:"dirty" yaml:"dirty"`                   // bytes that it lacks
-	// Of a volume that is not served: what this copy lacks, for people, and the nodes whose copies
-	// are known to be newer, the newest first, with commas.
+	// Role is the state of the replica's storage worker: standby, promoting, serving, handing,
+	// recovering or suspended.
+	Role  string `json:"role,omitempty" yaml:"role,omitempty"`
+	Why   string `json:"why,omitempty" yaml:"why,omitempty"` // what it waits for
+	Dirty int64  `json:"dirty" yaml:"dirty"`                 // out-of-sync bytes
+	// Lacks and Newer are set for a volume that is not served. Lacks is a human-readable
+	// description of what this replica is missing. Newer is a comma-separated list of the nodes
+	// whose replicas are known to be newer, the newest first.
 	Lacks string `json:"lacks,omitempty" yaml:"lacks,omitempty"`
 	Newer string `json:"newer,omitempty" yaml:"newer,omitempty"`
-	// Of a resync under way: Done bytes are compared, Sent of them differed and were
-	// copied, Rate a second are compared, and it ends in ETA.
-	Done     int64         `json:"done,omitempty" yaml:"done,omitempty"`
-	Sent     int64         `json:"sent,omitempty" yaml:"sent,omitempty"`
-	Rate     int64         `json:"rate,omitempty" yaml:"rate,omitempty"`
-	ETA      time.Duration `json:"eta_ns,omitempty" yaml:"eta_ns,omitempty"`
-	Repaired int64         `json:"repaired,omitempty" yaml:"repaired,omitempty"` // blocks of 4 KiB that another copy mended
-	Replaces string        `json:"replaces,omitempty" yaml:"replaces,omitempty"` // the node whose copy goes when this one is in sync
+	// Done, Sent, Rate and ETA describe a running resync: the bytes compared so far, the bytes that
+	// differed and were copied, the bytes compared per second, and the estimated remaining time.
+	Done int64         `json:"done,omitempty" yaml:"done,omitempty"`
+	Sent int64         `json:"sent,omitempty" yaml:"sent,omitempty"`
+	Rate int64         `json:"rate,omitempty" yaml:"rate,omitempty"`
+	ETA  time.Duration `json:"eta_ns,omitempty" yaml:"eta_ns,omitempty"`
+	// 4 KiB blocks repaired from another replica
+	Repaired int64 `json:"repaired,omitempty" yaml:"repaired,omitempty"`
+	// node whose replica is removed once this one is in sync
+	Replaces string `json:"replaces,omitempty" yaml:"replaces,omitempty"`
 }
 
-// DeletedVolume can be taken back.
+// DeletedVolume is a deleted volume that is retained so that it can be undeleted.
 type DeletedVolume struct {
 	Name     string    `json:"name" yaml:"name"`
 	UUID     string    `json:"uuid" yaml:"uuid"`
 	Size     int64     `json:"size" yaml:"size"`         // bytes
-	Replicas []string  `json:"replicas" yaml:"replicas"` // nodes with a copy
+	Replicas []string  `json:"replicas" yaml:"replicas"` // nodes with a replica
 	Deleted  time.Time `json:"deleted" yaml:"deleted"`
-	// Until is when it is erased, or earlier if its room is needed; missing: not by itself.
+	// Until is when the volume is erased, unless its space is needed earlier. It is omitted if the
+	// volume is not erased automatically.
 	Until time.Time `json:"until,omitzero" yaml:"until,omitempty"`
-	Takes int64     `json:"takes" yaml:"takes"`                     // bytes on all nodes that said it
-	Cause string    `json:"cause,omitempty" yaml:"cause,omitempty"` // why it cannot be taken back
-	Store string    `json:"store,omitempty" yaml:"store,omitempty"` // as Volume has it
-	LV    string    `json:"lv,omitempty" yaml:"lv,omitempty"`       // likewise
+	Takes int64     `json:"takes" yaml:"takes"`                     // bytes used on all nodes that reported
+	Cause string    `json:"cause,omitempty" yaml:"cause,omitempty"` // why it cannot be undeleted
+	Store string    `json:"store,omitempty" yaml:"store,omitempty"` // as in Volume
+	LV    string    `json:"lv,omitempty" yaml:"lv,omitempty"`       // as in Volume
 	// Tenant and Labels are as in Volume.
 	Tenant string `json:"tenant,omitempty" yaml:"tenant,omitempty"`
 	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 }
 
-// VolumeUndelete takes a deleted volume back.
+// VolumeUndelete restores a deleted volume.
 type VolumeUndelete struct {
-	As        string `json:"as,omitempty"`         // its name from now on; empty: the one that it had
-	RequestID string `json:"request_id,omitempty"` // a repetition with the same one changes nothing
+	As        string `json:"as,omitempty"`         // new name; empty keeps the old name
+	RequestID string `json:"request_id,omitempty"` // makes the request idempotent
 }
 
-// LostVolume is one of which nodes have files, and the log knows nothing.
+// LostVolume is a volume whose files exist on nodes but which is missing from the cluster state.
 type LostVolume struct {
-	Name     string   `json:"name" yaml:"name"` // empty: its files do not say it
+	Name     string   `json:"name" yaml:"name"` // empty if the files do not record it
 	UUID     string   `json:"uuid" yaml:"uuid"`
 	Size     int64    `json:"size" yaml:"size"`                       // bytes
-	Replicas []string `json:"replicas" yaml:"replicas"`               // nodes with a copy that can be read
-	Cause    string   `json:"cause,omitempty" yaml:"cause,omitempty"` // why another one cannot
+	Replicas []string `json:"replicas" yaml:"replicas"`               // nodes with a readable replica
+	Cause    string   `json:"cause,omitempty" yaml:"cause,omitempty"` // why another replica is unreadable
 }
 
-// VolumeAdopt makes a volume again of such files.
+// VolumeAdopt recreates a volume from the files of a LostVolume.
 type VolumeAdopt struct {
-	As        string `json:"as,omitempty"`         // its name from now on; empty: the one that it had
-	RequestID string `json:"request_id,omitempty"` // a repetition with the same one changes nothing
+	As        string `json:"as,omitempty"`         // new name; empty keeps the old name
+	RequestID string `json:"request_id,omitempty"` // makes the request idempotent
 }
 
 // VolumeHandover moves the primary of a volume; the initiators see a pause.
 type VolumeHandover struct {
-	To   string `json:"to,omitempty"`   // empty: the in-sync member that serves the fewest volumes
-	Stay bool   `json:"stay,omitempty"` // it comes back there after a failover, and is not moved for balance
+	To string `json:"to,omitempty"` // empty: the in-sync member that serves the fewest volumes
+	// Stay makes the primary return to this node after a failover, and exempts it from rebalancing.
+	Stay bool `json:"stay,omitempty"`
 }
 
-// ReplicaAdd gives a volume one more copy.
+// ReplicaAdd adds a replica to a volume.
 type ReplicaAdd struct {
-	Node     string `json:"node,omitempty"`     // empty: chosen
-	Replaces string `json:"replaces,omitempty"` // its copy goes when the new one is in sync
+	Node     string `json:"node,omitempty"`     // empty: the cluster chooses
+	Replaces string `json:"replaces,omitempty"` // node whose replica is removed once the new one is in sync
 }
 
 // VolumeResize makes a volume larger.
@@ -81,23 +88,24 @@ type VolumeResize struct {
 	Size int64 `json:"size"` // bytes, rounded up to the block size
 }
 
-// VolumeLimits are how much hosts may do with a volume; 0 is as much as it can.
+// VolumeLimits limits the I/O that hosts may send to a volume. 0 means no limit.
 type VolumeLimits struct {
-	IOPS  int64 `json:"iops,omitempty" yaml:"iops,omitempty"`   // reads and writes a second
-	Bytes int64 `json:"bytes,omitempty" yaml:"bytes,omitempty"` // a second
-	// Burst is how much of it a volume that was idle may make up for at once.
+	IOPS  int64 `json:"iops,omitempty" yaml:"iops,omitempty"`   // reads and writes per second
+	Bytes int64 `json:"bytes,omitempty" yaml:"bytes,omitempty"` // per second
+	// Burst is how much unused allowance, measured in time, a volume that was idle may use at once.
 	Burst time.Duration `json:"burst_ns,omitempty" yaml:"burst_ns,omitempty"`
 }
 
-// VolumeForce makes the copy on Node the truth, whatever it lacks. Confirm is the
-// volume's name, typed again.
+// VolumeForce force-promotes the replica on Node, even if it is missing data. Confirm must repeat
+// the volume's name.
 type VolumeForce struct {
 	Node     string `json:"node"`
 	Operator string `json:"operator"`
 	Reason   string `json:"reason"`
 	Confirm  string `json:"confirm"`
-	Epoch    uint64 `json:"epoch,omitempty"` // that the operator saw; 0: whichever it is
-	// GiveUp are nodes that run and have a newer copy, with commas: what only they have is lost.
+	Epoch    uint64 `json:"epoch,omitempty"` // the epoch that the operator saw; 0 matches any
+	// GiveUp is a comma-separated list of running nodes that have a newer replica. Data that exists
+	// only on these nodes is lost.
 	GiveUp string `json:"give_up,omitempty"`
 }
 

@@ -5,14 +5,14 @@ import (
 	"strings"
 )
 
-// Words is a list of words, such as roles, in a document that can be compared with ==. JSON and
-// YAML have it as a list.
+// Words is a list of words, such as roles, stored as a string so that the containing struct can be
+// compared with ==. It is encoded as a list in JSON and YAML.
 type Words string
 
-// WordsOf makes Words of a list.
+// WordsOf converts a list to Words.
 func WordsOf(list ...string) Words { return Words(strings.Join(list, " ")) }
 
-// List gives the words one by one; nil if there is none.
+// List returns the words as a slice, or nil if there are none.
 func (w Words) List() []string {
 	if w == "" {
 		return nil
@@ -36,7 +36,7 @@ func (w *Words) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// UnmarshalYAML is for the decoders of YAML.
+// UnmarshalYAML decodes a YAML list of strings.
 func (w *Words) UnmarshalYAML(decode func(any) error) error {
 	var list []string
 	if err := decode(&list); err != nil {
