@@ -1,9 +1,6 @@
-// Package cli holds every command that a user types: the noun-verb tree
-// (cli/verbs), the demo, and the legacy faces that argv[0] picks. The commands
-// talk to clusterd through package api, or work on a device by themselves.
-//
-// cmd imports it; it imports api, config, dlm, the storage row's initiator and gfs,
-// and nothing of node.
+// Package cli contains all user commands: the noun-verb tree (cli/verbs), the demo, and the
+// compatibility commands that are selected by argv[0]. The commands either call clusterd through
+// package api or work directly on a device.
 package cli
 
 import (
@@ -29,9 +26,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
 )
 
-// Main runs the command that argv0 names and returns its exit status. A name
-// that is no face is clusteradm itself. SIGINT, SIGTERM and SIGHUP end it in
-// order.
+// Main runs the command that argv0 names and returns its exit status. If the name is not a
+// compatibility command, Main runs clusteradm. SIGINT, SIGTERM and SIGHUP stop the command
+// gracefully.
 func Main(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	name := filepath.Base(argv0)
 	if i := slices.IndexFunc(faces, func(f verbs.Face) bool { return f.Name == name }); i >= 0 {
@@ -54,7 +51,8 @@ func signals() (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 }
 
-// faces are the names that a link to one of our binaries may have.
+// faces lists the compatibility commands, which are the names that a link to one of our binaries
+// may have.
 var faces = allFaces()
 
 func allFaces() []verbs.Face {
@@ -109,8 +107,9 @@ func allFaces() []verbs.Face {
 	return l
 }
 
-// fenceManual is two programs by one name: with arguments an operator's command, and
-// without them a fence agent, which finds its options on standard input.
+// fenceManual implements two commands under one name. With arguments, it is the operator's
+// confirmation command. Without arguments, it is a fence agent that reads its options from standard
+// input.
 func fenceManual(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	if len(args) == 0 && !isTerminal(stdin) {
 		params, err := fenceagent.Options(stdin)

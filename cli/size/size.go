@@ -1,8 +1,6 @@
-// Package size reads and writes the sizes that a user types. Units are binary:
-// 64M, 64Mi and 64MiB are all 64 x 2^20 bytes. Decimal units (MB) are refused
-// and not guessed, because the field uses both meanings.
-//
-// Only cli imports it.
+// Package size parses and formats the sizes that users type. Units are binary, so 64M, 64Mi and
+// 64MiB all mean 64 x 2^20 bytes. Decimal units such as MB are rejected, because the storage
+// industry uses them with both meanings.
 package size
 
 import (
@@ -14,20 +12,20 @@ import (
 	"strings"
 )
 
-// Help is the sentence for flag help.
+// Help describes the size syntax in flag help.
 const Help = "64M, 1GiB, 1.5G or bytes; units are binary (K=1024)"
 
 // Errors.
 var (
 	ErrSyntax = errors.New("not a size")          // wrapped by every error of Parse
-	ErrZero   = errors.New("must be more than 0") // for callers that need some bytes
+	ErrZero   = errors.New("must be more than 0") // for callers that need a positive size
 )
 
 const prefixes = "KMGTPE"
 
-// Parse gives the bytes of a size like "4096", "64M", "1GiB" or "1.5 G". The
-// number may have a fraction if the product is a whole number of bytes. It is
-// never negative and never rounded.
+// Parse returns the number of bytes in a size such as "4096", "64M", "1GiB" or "1.5 G". The number
+// may have a fraction if the result is a whole number of bytes. The result is never negative and
+// never rounded.
 func Parse(s string) (int64, error) {
 	t := strings.TrimSpace(s)
 	i := strings.IndexFunc(t, func(r rune) bool { return (r < '0' || r > '9') && r != '.' })
@@ -42,8 +40,8 @@ func Parse(s string) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("%w: %q: %w", ErrSyntax, s, err)
 	}
-	// SetString also takes fractions, exponents and signs; the scan above let
-	// only digits and dots through.
+	// SetString also accepts fractions, exponents and signs, but the scan above allows only digits
+	// and dots.
 	r, ok := new(big.Rat).SetString(num)
 	if strings.HasSuffix(num, ".") || strings.HasPrefix(num, ".") || !ok {
 		return 0, fmt.Errorf("%w: %q: write a number and a unit, such as 64M or 1.5GiB", ErrSyntax, s)
@@ -58,7 +56,7 @@ func Parse(s string) (int64, error) {
 	return r.Num().Int64(), nil
 }
 
-// exponent gives the power of two of a unit; "" and "B" are bytes.
+// exponent returns the power of two for a unit. "" and "B" mean bytes.
 func exponent(unit string) (uint, error) {
 	if unit == "" || unit == "B" {
 		return 0, nil
@@ -76,8 +74,8 @@ func exponent(unit string) (uint, error) {
 	return 0, fmt.Errorf("unknown unit %q: use K, M, G, T, P or E (binary)", unit)
 }
 
-// Format writes n with the largest unit that leaves at least 1, and one
-// decimal where n is not a multiple of it: "64 MiB", "1.5 GiB", "512 B".
+// Format formats n in the largest unit that gives a value of at least 1, with one decimal place if
+// needed: "64 MiB", "1.5 GiB", "512 B".
 func Format(n int64) string {
 	if n < 1024 && n > -1024 {
 		return fmt.Sprintf("%d B", n)
