@@ -14,10 +14,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
-// dying is how long a process that was killed may hold what it had.
+// dying is how long a killed process may take to release its claims.
 const dying = 2 * time.Second
 
-// ServedError is an ErrTaken that names the process which has it, or "?".
+// ServedError wraps ErrTaken and identifies the process that holds the claim. PID is "?" if it is
+// unknown.
 type ServedError struct{ PID string }
 
 func (e *ServedError) Error() string {

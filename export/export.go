@@ -1,12 +1,10 @@
-// Package export keeps a volume open over our own initiator and multipath, and offers it to the programs of
-// this machine: as an NBD export on a unix socket, as a file, or as both. It needs neither root nor iSCSI or
-// device-mapper in the kernel.
+// Package export opens a volume through our user-space initiator and multipath layer and exposes it
+// to local applications as an NBD export on a Unix socket, as a file, or as both. It needs neither
+// root nor the kernel's iSCSI initiator or device-mapper.
 //
-//	export.go  the sessions and what is offered over them
-//	socket.go  the unix socket, and who else has it or the volume
-//	fusefile/  the file
-//
-// Storage row: it imports multipath, initiator, block and nothing of the cluster.
+//	export.go   the sessions and the exports on top of them
+//	socket.go   the Unix socket, and detection of other processes that use it
+//	fusefile/   the file export
 package export
 
 import (
@@ -32,14 +30,16 @@ import (
 
 // Options of Open.
 type Options struct {
-	// Name is what NBD clients may call the export, and what mount(8) shows.
+	// Name is the export name for NBD clients and the device name that mount(8) shows.
 	Name string
-	// Disk says how the volume is reached. Its session's Host is made here: the ISID belongs to the volume, so
-	// that a new process ends what one that was killed has left at the target.
+	// Disk describes the paths to the volume. Open sets Disk.Session.Host so that the ISID is tied
+	// to the volume. A new process therefore replaces the sessions that a killed process left at
+	// the target.
 	Disk multipath.Options
 
-	// Look tells where the volume is reached now, if that can change: copies move to other nodes. It is asked
-	// again and again. ErrLost: this process may not use the volume any more. nil: neither can happen.
+	// Look is polled for the current paths to the volume, which change when replicas move to other
+	// nodes. It returns ErrLost if this process may no longer use the volume. Look may be nil if
+	// neither can happen.
 	Look func(context.Context) ([]multipath.Target, error)
 
 	Socket   string // of the NBD server; empty: none
@@ -48,21 +48,23 @@ type Options struct {
 	Logger   *zap.Logger // nil = none
 }
 
-// Times of Close.
+// Timeouts of Close.
 const (
-	// LeaveTime is how long programs may take to close the file, and requests of NBD clients to end.
+	// LeaveTime is how long Close waits for applications to close the file and for NBD requests to
+	// complete.
 	LeaveTime = 15 * time.Second
-	// FlushTime is how long the last flush may take: another node may have to take the volume over first.
+	// FlushTime is how long the final flush may take. It allows for a failover of the volume to
+	// another node.
 	FlushTime = 45 * time.Second
 )
 
-// lookEvery is the time between two questions to Options.Look.
+// lookEvery is the interval between calls to Options.Look.
 const lookEvery = 5 * time.Second
 
-// ErrLost means that the volume has been taken from this process, for good.
+// ErrLost means that this process has permanently lost access to the volume.
 var ErrLost = errors.New("the volume was taken away")
 
-// Export is a volume that is offered.
+// Export is an exported volume.
 type Export struct {
 	o      Options
 	disk   *bytewise.Device
@@ -71,14 +73,14 @@ type Export struct {
 	nbd    *nbd.Server
 	file   *fusefile.File
 	served sync.WaitGroup
-	life   context.Context // ends with Close
+	life   context.Context // canceled by Close
 	stop   context.CancelFunc
 	done   chan struct{}
 	once   sync.Once             // closes done
-	lost   atomic.Pointer[error] // says ErrLost
+	lost   atomic.Pointer[error] // an error that wraps ErrLost
 }
 
-// Open logs in and offers the volume. When it returns, programs can use it.
+// Open logs in and exports the volume. Applications can use the export as soon as Open returns.
 func Open(ctx context.Context, o Options) (*Export, error) {
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -97,13 +99,14 @@ func Open(ctx context.Context, o Options) (*Export, error) {
 func (e *Export) open(ctx context.Context) error {
 	o := e.o
 	lun := fmt.Sprintf("%s/%d", o.Disk.Paths[0].IQN, o.Disk.Paths[0].LUN)
-	// Two processes with the same ISIDs would end each other's sessions again and again.
+	// Two processes with the same ISIDs would keep terminating each other's sessions.
 	if err := e.claim(lun, o.Disk.Session.InitiatorName); err != nil {
 		return fmt.Errorf("%s: %w", lun, err)
 	}
 	o.Disk.Session.Host = "export " + o.Disk.Session.InitiatorName + " " + lun
-	o.Disk.Logger, o.Disk.Session.Logger = o.Logger, o.Logger.WithOptions(zap.IncreaseLevel(zap.WarnLevel)) // the paths say enough
-	// In any order the portals have the ISIDs that they had before.
+	// multipath already logs path events
+	o.Disk.Logger, o.Disk.Session.Logger = o.Logger, o.Logger.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
+	// Sort the paths so that each portal gets the same ISID regardless of the given order.
 	o.Disk.Paths = slices.Clone(o.Disk.Paths)
 	slices.SortFunc(o.Disk.Paths, func(a, b multipath.Target) int { return cmp.Compare(a.Portal, b.Portal) })
 	d, err := multipath.Open(ctx, o.Disk)
@@ -139,7 +142,7 @@ func (e *Export) open(ctx context.Context) error {
 	return nil
 }
 
-// look keeps up with where the volume is.
+// look polls Options.Look and adds new paths to d. It ends the export if the volume is lost.
 func (e *Export) look(d *multipath.Device, every time.Duration) {
 	t := time.NewTicker(every)
 	defer t.Stop()
@@ -173,25 +176,26 @@ func (e *Export) serve(l net.Listener) {
 
 func (e *Export) end() { e.once.Do(func() { close(e.done) }) }
 
-// Info is what the volume is now.
+// Info returns the current properties of the volume.
 func (e *Export) Info() block.Info { return e.disk.Info() }
 
-// ReadAt reads from the volume, beside its programs.
+// ReadAt reads from the volume. It may be called while applications use the export.
 func (e *Export) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return e.disk.ReadAt(ctx, p, off)
 }
 
-// Done is closed when something is not offered any more: somebody unmounted the file, or the volume is lost.
+// Done returns a channel that is closed when any part of the export ends, for example because the
+// file was unmounted externally or the volume was lost.
 func (e *Export) Done() <-chan struct{} { return e.done }
 
-// Close takes back what is offered, makes everything that was written durable, and logs out. Without an
-// error nothing of it is lost, and nobody has been interrupted. When ctx ends it hurries; so it does when the
-// volume is lost, and returns ErrLost.
+// Close removes the exports, flushes all writes and logs out. If it returns nil, no write was lost
+// and no application was interrupted. Close stops waiting when ctx is done. If the volume is lost,
+// Close does not wait and returns ErrLost.
 func (e *Export) Close(ctx context.Context) error {
 	e.stop()
 	ctx, hurry := context.WithCancel(ctx)
 	defer hurry()
-	if e.lost.Load() != nil { // nobody waits for what can never be written
+	if e.lost.Load() != nil { // do not wait for writes that can never complete
 		hurry()
 	}
 	var unserved, unmounted, unflushed error

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/sockname"
 )
 
-// ErrTaken means that another process has what was asked for.
+// ErrTaken means that another process is using the requested volume or socket.
 var ErrTaken = errors.New("taken")
 
 // maxSocket is sizeof(sun_path) less the final zero (unix(7)).
@@ -30,7 +30,8 @@ func listener(addr string) string {
 	return fmt.Sprint(owner.Pid)
 }
 
-// listen opens a socket that only this user can use. One that was left by a process that is gone is replaced.
+// listen opens a Unix socket that only the current user can use. It replaces a stale socket left by
+// a dead process.
 func (e *Export) listen(path string) (net.Listener, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -62,7 +63,8 @@ func (e *Export) listen(path string) (net.Listener, error) {
 			return nil, err
 		}
 	}
-	// Linux gives the file the mode that the socket has when it is bound: at no moment may others connect.
+	// Linux creates the socket file with the mode that the socket has at bind time. Set the mode
+	// first, so that other users can never connect.
 	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var err error
 		if e := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) }); e != nil {

@@ -15,13 +15,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/bytewise"
 )
 
-// disk is the filesystem: its root is the one file that it has.
+// disk is the FUSE filesystem. Its root is its only file.
 //
-// The file behaves as a block device does: its size is fixed, writes behind it find no space, O_TRUNC
-// changes nothing. Nothing of it is in the page cache unless a program maps it, so that a reader sees what the
-// volume holds now, and a write that returned is with the volume.
+// The file behaves like a block device. Its size is fixed, writes past the end fail with ENOSPC,
+// and O_TRUNC has no effect. The file bypasses the page cache unless an application maps it, so a
+// read returns the volume's current data, and a completed write has reached the volume.
 type disk struct {
-	fuse.RawFileSystem // answers ENOSYS to the rest
+	fuse.RawFileSystem // returns ENOSYS for all other operations
 
 	ctx      context.Context
 	d        *bytewise.Device
@@ -33,7 +33,7 @@ type disk struct {
 
 func (k *disk) String() string { return subtype }
 
-// status makes an errno of an error, as the kernel does for disks.
+// status converts an error to the errno that the kernel would return for a disk.
 func (k *disk) status(op string, off, n int64, err error) fuse.Status {
 	switch {
 	case err == nil:
@@ -59,17 +59,18 @@ func (k *disk) attr(out *fuse.Attr) {
 	out.SetTimes(&k.since, &k.since, &k.since)
 }
 
-// GetAttr tells the size that the volume has now: the answer is valid for no time.
+// GetAttr returns the current size of the volume. The kernel does not cache the result, because its
+// timeout is zero.
 func (k *disk) GetAttr(_ <-chan struct{}, _ *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	k.attr(&out.Attr)
 	return fuse.OK
 }
 
-// SetAttr lets programs set times, which are not kept, and the size that it has. O_TRUNC does not
-// come here (CAP_ATOMIC_O_TRUNC).
+// SetAttr accepts timestamps, which it discards, and a size equal to the current size. O_TRUNC does
+// not reach SetAttr because of CAP_ATOMIC_O_TRUNC.
 func (k *disk) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if n, ok := in.GetSize(); ok && int64(n) != k.d.Info().Size {
-		return fuse.EINVAL // ftruncate(2) of a disk
+		return fuse.EINVAL // like ftruncate(2) on a block device
 	}
 	if in.Valid&(fuse.FATTR_MODE|fuse.FATTR_UID|fuse.FATTR_GID) != 0 {
 		return fuse.EPERM
@@ -93,7 +94,7 @@ func (k *disk) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRe
 		return fuse.ReadResultData(nil), fuse.OK
 	}
 	if st := k.status("read", off, int64(len(buf)), k.d.ReadAt(k.ctx, buf, off)); !st.Ok() {
-		return nil, st // with a result the library would forget the error
+		return nil, st // with a non-nil result, the library would drop the error
 	}
 	return fuse.ReadResultData(buf), fuse.OK
 }
@@ -115,17 +116,18 @@ func (k *disk) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	return uint32(len(data)), fuse.OK
 }
 
-// Flush is close(2), which makes nothing durable.
+// Flush handles close(2), which does not make data durable.
 func (k *disk) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.OK }
 
 func (k *disk) Fsync(<-chan struct{}, *fuse.FsyncIn) fuse.Status {
 	return k.status("fsync", 0, 0, k.d.Flush(k.ctx))
 }
 
-// piece is how much of a long range is zeroed at once.
+// piece is the maximum number of bytes that are zeroed in one call.
 const piece = 1 << 30
 
-// Fallocate punches holes and writes zeroes, as it does on a block device. Both leave zeroes.
+// Fallocate punches a hole or zeroes a range, as on a block device. In both cases the range then
+// reads as zeroes.
 func (k *disk) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	var fl block.Flags
 	switch in.Mode &^ unix.FALLOC_FL_KEEP_SIZE {
@@ -176,7 +178,7 @@ func (k *disk) Lseek(_ <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fu
 	if in.Whence == unix.SEEK_DATA {
 		return fuse.Status(syscall.ENXIO)
 	}
-	out.Offset = uint64(size) // where every file has a hole
+	out.Offset = uint64(size) // every file has an implicit hole at its end
 	return fuse.OK
 }
 

@@ -1,18 +1,17 @@
-// Package fusefile shows a block.Device as a regular file, over FUSE: it needs no kernel module but
-// fuse, and no root.
+// Package fusefile exposes a block.Device as a regular file through FUSE. It needs only the fuse
+// kernel module, and does not need root.
 //
-// The file lies on an empty file, over which it is mounted. The mount ends with the process, however that
-// ends: fusermount3 waits for it (auto_unmount). What is left then is the empty file, which only root can open,
-// so that nobody takes it for the disk. In the moment before the mount nobody but root can read it. What a
-// program wrote to it then is kept, and is an error.
+// The file is mounted over an empty placeholder file. The mount is removed when the process exits
+// for any reason, because fusermount3 waits for the exit (auto_unmount). The placeholder that
+// remains can be opened only by root, so that applications do not mistake it for the disk. Just
+// before the mount, only root can read the placeholder. If an application writes to it at that
+// moment, the data is kept and Mount returns an error.
 //
-// If a process that is not root is killed, fusermount3 3.14 leaves its mount in place, disconnected. The next
-// Mount of that path removes it.
+// If a process that is not root is killed, fusermount3 3.14 leaves its mount in place,
+// disconnected. The next Mount of that path removes it.
 //
-//	mount.go  mounting, and its end
-//	file.go   what programs do with the file
-//
-// Storage row: it imports block only.
+//	mount.go   mounting and unmounting
+//	file.go    the file operations
 package fusefile
 
 import (
@@ -41,17 +40,17 @@ import (
 const (
 	subtype  = "blockhouse" // mount(8) shows the type fuse.blockhouse
 	maxWrite = 1 << 20      // bytes of one read or write; the kernel splits longer ones
-	// ended is how long the kernel may take to end what it was told to end.
+	// ended is how long the kernel may take to finish an unmount or an abort.
 	ended = 10 * time.Second
-	// dying is how long a process that was killed may hold what it had.
+	// dying is how long a killed process may take to release the path.
 	dying = 3 * time.Second
 )
 
 // Errors of Mount that callers may want to explain.
 var (
-	// ErrNoFUSE: this machine has no FUSE, or this user may not use it.
+	// ErrNoFUSE means that FUSE is not available on this machine or to this user.
 	ErrNoFUSE = errors.New("FUSE cannot be used")
-	// ErrTaken: something else lies at the path.
+	// ErrTaken means that something else occupies the path.
 	ErrTaken = errors.New("the path is taken")
 
 	errHeld = fmt.Errorf("%w: another process begins or ends to use it", ErrTaken)
@@ -60,7 +59,7 @@ var (
 // Options of Mount.
 type Options struct {
 	Device   *bytewise.Device
-	Source   string // what mount(8) shows as the device; "blockhouse"
+	Source   string // device name in mount(8); default "blockhouse"
 	ReadOnly bool
 	Logger   *zap.Logger // nil = none
 }
@@ -71,15 +70,16 @@ type File struct {
 	bin   string // fusermount3
 	log   *zap.Logger
 	under *placeholder
-	comm  *os.File // as long as it is open, fusermount3 lets the mount be
+	comm  *os.File // fusermount3 unmounts when this is closed
 	stop  context.CancelFunc
-	minor uint32 // of the mount's device number: its name in fusectl
+	minor uint32 // minor device number of the mount, its name in fusectl
 	done  chan struct{}
 
 	helper sync.WaitGroup // reaps fusermount3
 }
 
-// Mount puts the device at path, which does not exist or is an empty file. Only this user can open it.
+// Mount mounts the device at path, which must not exist or must be an empty file. Only the current
+// user can open it.
 func Mount(path string, o Options) (*File, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -121,10 +121,10 @@ func Mount(path string, o Options) (*File, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), ended)
 	defer cancel()
-	return nil, errors.Join(err, f.Close(ctx)) // Close tells what was written
+	return nil, errors.Join(err, f.Close(ctx)) // Close reports writes to the placeholder
 }
 
-// serve answers the kernel until the mount is over.
+// serve starts handling FUSE requests in the background until the mount ends.
 func (f *File) serve(fd int, o Options) error {
 	ctx, stop := context.WithCancel(context.Background())
 	f.stop = stop
@@ -139,7 +139,7 @@ func (f *File) serve(fd int, o Options) error {
 		MaxWrite: maxWrite, MaxBackground: 64, DisableXAttrs: true, DisableSplice: true, Logger: said,
 		ExtraCapabilities: fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_ASYNC_DIO | fuse.CAP_DIRECT_IO_ALLOW_MMAP,
 	})
-	if err != nil { // it closed fd
+	if err != nil { // NewServer has closed fd
 		close(f.done)
 		return err
 	}
@@ -150,8 +150,9 @@ func (f *File) serve(fd int, o Options) error {
 	return nil
 }
 
-// settle has the kernel learn that the file is not to be polled. Go's runtime polls what this process
-// opens, in a way that keeps the goroutines waiting that would have to answer.
+// settle polls the file once so that the kernel learns that it does not support polling. Otherwise,
+// when this process opens the file, the Go runtime would poll it in a way that blocks the
+// goroutines that must handle the poll request.
 func (f *File) settle() error {
 	fd, err := unix.Open(f.path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -166,7 +167,7 @@ func (f *File) settle() error {
 	return errors.Join(err, unix.Close(fd))
 }
 
-// check finds fusermount3, and whether FUSE is there for this user.
+// check returns the path of fusermount3, or an error if the current user cannot use FUSE.
 func check() (string, error) {
 	bin, err := exec.LookPath("fusermount3")
 	if err != nil {
@@ -179,8 +180,8 @@ func check() (string, error) {
 	return bin, unix.Close(fd)
 }
 
-// mount has fusermount3 mount, which leaves a descriptor of /dev/fuse with us and stays until
-// comm is closed, by us or by our end.
+// mount runs fusermount3 and returns the /dev/fuse descriptor that it passes back. fusermount3
+// keeps running until comm is closed, either explicitly or by the exit of this process.
 func (f *File) mount(o Options) (int, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -215,7 +216,7 @@ func (f *File) mount(o Options) (int, error) {
 	return fd, nil
 }
 
-// receive takes a descriptor from a socket.
+// receive receives a file descriptor over a Unix socket.
 func receive(sock int) (int, error) {
 	var data [1]byte
 	oob := make([]byte, unix.CmsgSpace(4))
@@ -239,14 +240,14 @@ func receive(sock int) (int, error) {
 	}
 }
 
-// Path is where the file is.
+// Path returns the path of the file.
 func (f *File) Path() string { return f.path }
 
-// Done is closed when the mount is over, also when somebody else unmounted it.
+// Done returns a channel that is closed when the mount ends, even if another process unmounted it.
 func (f *File) Done() <-chan struct{} { return f.done }
 
-// Close unmounts. Programs that have the file open may go on until ctx ends; what they do then fails. It
-// does not flush the device.
+// Close unmounts the file. Applications that have it open may continue until ctx is done, and then
+// their I/O fails. Close does not flush the device.
 func (f *File) Close(ctx context.Context) (err error) {
 	defer func() {
 		f.stop()
@@ -257,7 +258,8 @@ func (f *File) Close(ctx context.Context) (err error) {
 	if f.over() {
 		return nil
 	}
-	// Lazily: nobody finds the file any more, and the mount ends with the last program that has it open.
+	// Unmount lazily. The file can no longer be opened, and the mount ends when the last
+	// application closes it.
 	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.over() {
 		return fmt.Errorf("unmount %s: %w: %s", f.path, err, bytes.TrimSpace(out))
 	}
@@ -282,7 +284,7 @@ func (f *File) Close(ctx context.Context) (err error) {
 	}
 }
 
-// over tells whether the mount is.
+// over reports whether the mount has ended.
 func (f *File) over() bool {
 	select {
 	case <-f.done:
@@ -297,19 +299,20 @@ type placeholder struct {
 	path string
 	f    *os.File
 	mode fs.FileMode
-	made bool // by us, now or before we were killed
+	made bool // created by this process or by a killed predecessor
 }
 
-// Modes of the placeholder: a program that opens it in the place of the disk fails.
+// Permission modes of the placeholder. They make an application fail if it opens the placeholder
+// instead of the disk.
 const (
 	shut    fs.FileMode = 0
-	waiting fs.FileMode = 0o200 // fusermount3 asks whether we may write
+	waiting fs.FileMode = 0o200 // fusermount3 checks for write permission
 )
 
-// lay finds or makes the file to mount on, and holds it.
+// lay opens or creates the placeholder and locks it.
 func lay(bin, path string) (*placeholder, error) {
 	st, err := os.Lstat(path)
-	if errors.Is(err, syscall.ENOTCONN) { // of a process that was killed together with its fusermount3
+	if errors.Is(err, syscall.ENOTCONN) { // left by a process that was killed along with its fusermount3
 		if out, err := exec.Command(bin, "-u", "-z", "--", path).CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("%w: %s is a dead mount: %s", ErrTaken, path, bytes.TrimSpace(out))
 		}
@@ -347,23 +350,24 @@ func lay(bin, path string) (*placeholder, error) {
 	return p, nil
 }
 
-// there tells whether the placeholder is what lies at its path, and empty.
+// there reports whether the placeholder is still at its path and is empty.
 func (p *placeholder) there() bool {
 	now, err := os.Lstat(p.path)
 	was, err2 := p.f.Stat()
 	return err == nil && err2 == nil && os.SameFile(now, was) && was.Size() == 0
 }
 
-// cover shuts the placeholder once it is covered.
+// cover removes all permissions from the placeholder once the mount hides it.
 func (p *placeholder) cover() error { return p.f.Chmod(shut) }
 
-// written tells whether a program took the placeholder for the disk.
+// written reports whether an application has written to the placeholder instead of the disk.
 func (p *placeholder) written() bool {
 	st, err := p.f.Stat()
 	return err == nil && st.Size() > 0
 }
 
-// remove puts things back as they were, unless something else lies there by now.
+// remove deletes the placeholder or restores its original mode, unless another file has replaced
+// it. If the placeholder was written to, remove keeps it and returns an error.
 func (p *placeholder) remove() error {
 	defer p.f.Close()
 	switch {
