@@ -293,9 +293,9 @@ type Target struct {
 	Offline  bool              `json:"offline,omitempty" yaml:"offline,omitempty"` // refuses logins
 }
 
-// TargetSet changes a target. Params are recorded but not applied yet, because all targets share
-// one set of limits. An empty value resets a parameter to its default. The names are those of RFC
-// 7143 section 13, and tgtadm's nop_interval, nop_count and MaxQueueCmd.
+// TargetSet changes a target. An empty value in Params resets a parameter to its default. The names
+// are those of RFC 7143 section 13, and tgtadm's nop_interval, nop_count and MaxQueueCmd (see
+// TargetParams and TargetParamNote).
 type TargetSet struct {
 	Params  map[string]string `json:"params,omitempty"`
 	Offline *bool             `json:"offline,omitempty"`
