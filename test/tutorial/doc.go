@@ -1,3 +1,3 @@
-// Package tutorial runs docs/manual/coming-from-tgt-and-cman.md: each command of the page, as it
-// stands there, against a cluster of real processes, and compares what it writes.
+// Package tutorial tests docs/manual/coming-from-tgt-and-cman.md. It runs each command of the page
+// verbatim against a cluster of real processes and compares the output with the page.
 package tutorial
