@@ -1,7 +1,8 @@
-// Package rows is a client of a database that keeps account of what it was told, outside of the system under
-// test: a row whose INSERT was acknowledged is there for ever, and none is there that nobody sent.
+// Package rows is a test client for a database. It records acknowledgments outside the system under
+// test and checks two properties: a row whose INSERT was acknowledged is never lost, and no row
+// exists that was not sent.
 //
-// Its workers are mariadb(1), which speaks to MySQL, too. Only tests import it.
+// Its workers run mariadb(1), which also works with MySQL.
 package rows
 
 import (
@@ -17,26 +18,28 @@ import (
 	"time"
 )
 
-// silence is how long a client waits for an answer before it connects anew. What it had sent may be there or not.
+// silence is how long a client waits for a response before it reconnects. The unacknowledged row
+// may or may not have been inserted.
 const silence = 5 * time.Second
 
-// Rows writes rows and knows which must be there.
+// Rows inserts rows and tracks which of them must exist.
 type Rows struct {
-	client []string // the command of mariadb, with where the server is
+	client []string // mariadb command line with the server address
 
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
 	mu     sync.Mutex
-	acked  []map[int]bool // by worker: numbers whose INSERT was answered
+	acked  []map[int]bool // by worker: numbers whose INSERT was acknowledged
 	issued []int          // by worker: the last number that was sent
-	last   time.Time      // of an answer
-	gap    time.Duration  // the longest time between two
-	count  int            // of answers
-	why    string         // the last thing that a client complained of
+	last   time.Time      // time of the last acknowledgment
+	gap    time.Duration  // longest time between two acknowledgments
+	count  int            // number of acknowledgments
+	why    string         // last error of any client
 }
 
-// New makes the table. client is the command of mariadb(1) with where the server is, and who logs in.
+// New creates the table. client is the mariadb(1) command line, including the server address and
+// the user.
 func New(t testing.TB, workers int, client ...string) *Rows {
 	t.Helper()
 	r := &Rows{client: client, issued: make([]int, workers)}
@@ -55,7 +58,7 @@ func (r *Rows) command(ctx context.Context, args ...string) *exec.Cmd {
 	return c
 }
 
-// Ask gives the answer to a query, a line for each row.
+// Ask runs a query and returns the result, one line per row.
 func (r *Rows) Ask(ctx context.Context, query string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -66,7 +69,7 @@ func (r *Rows) Ask(ctx context.Context, query string) (string, error) {
 	return string(out), nil
 }
 
-// Must asks until there is an answer.
+// Must retries a query until it succeeds, and fails the test after two minutes.
 func (r *Rows) Must(t testing.TB, query string) (out string) {
 	t.Helper()
 	var err error
@@ -79,7 +82,8 @@ func (r *Rows) Must(t testing.TB, query string) (out string) {
 	return ""
 }
 
-// Load begins to write. Each worker waits for pause between two rows: the processors are the server's.
+// Load starts inserting rows. Each worker sleeps for pause between two rows, to leave CPU time for
+// the server.
 func (r *Rows) Load(pause time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
@@ -127,7 +131,8 @@ func (r *Rows) connected(ctx context.Context, w int, pause time.Duration) error 
 		r.issued[w]++
 		seq := r.issued[w]
 		r.mu.Unlock()
-		// It says the number when the row was acknowledged; after an error it says nothing, and ends.
+		// The client prints the number once the INSERT is acknowledged. After an error it prints no
+		// number and exits.
 		if _, err := fmt.Fprintf(in, "INSERT INTO acked.t VALUES (%d, %d, 'x'); SELECT %d;\n", w, seq, seq); err != nil || !answers.Scan() {
 			break
 		}
@@ -154,22 +159,22 @@ func (r *Rows) answered(w, seq int) {
 	r.count++
 }
 
-// Mark begins a measurement: the gap counts from now on.
+// Mark starts a new measurement of the longest gap.
 func (r *Rows) Mark() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last, r.gap = time.Now(), 0
 }
 
-// Since is how many rows were acknowledged so far, the longest time between two answers since Mark, and what a
-// client complained of last.
+// Since returns the total number of acknowledged rows, the longest gap between two acknowledgments
+// since Mark, and the last client error.
 func (r *Rows) Since() (count int, gap time.Duration, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.count, max(r.gap, time.Since(r.last)), r.why
 }
 
-// Halt ends the load, and waits for what is under way.
+// Halt stops the load and waits for the workers.
 func (r *Rows) Halt() {
 	if r.stop != nil {
 		r.stop()
@@ -178,8 +183,8 @@ func (r *Rows) Halt() {
 	}
 }
 
-// Verify compares the table with the account: rows that were acknowledged and are not there, and rows that
-// nobody has sent. There must be no load.
+// Verify compares the table with the recorded acknowledgments. It returns the acknowledged rows
+// that are missing and the rows that were never sent. The load must not be running.
 func (r *Rows) Verify(t testing.TB) (lost, ghosts []string) {
 	t.Helper()
 	r.mu.Lock()
