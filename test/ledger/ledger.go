@@ -1,7 +1,5 @@
-// Package ledger is a client of a volume that keeps account of what it wrote, outside of the
-// system under test.
-//
-// Only tests import it.
+// Package ledger is a test client for a volume. It records what it wrote outside the system under
+// test, so that it can verify what it reads.
 package ledger
 
 import (
@@ -17,45 +15,45 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// Unit is what one write changes, in bytes: a block of the ledger.
+// Unit is the size of a ledger block, and of each write, in bytes.
 const Unit = 4096
 
-// Ledger writes numbered blocks to a volume and keeps account of them outside of the
-// system under test. Each block is a register: a write raises its number by one, and a
-// Read must see a number that is
+// Ledger writes blocks with sequence numbers to a volume and tracks them outside the system under
+// test. Each block is a register whose number every write increments. The number that a Read
+// returns must meet two conditions:
+//   - It is no lower than any number that was acknowledged or read before the read started.
+//     Otherwise a write was lost, an old write overwrote a newer one, or the data is stale.
+//   - It is no higher than the last number that was issued before the read completed.
 //
-//	no lower than any that was acknowledged, or read, before it began:
-//	    else a write was lost, landed late over a younger one, or the data are stale;
-//	no higher than what was issued before it ended.
-//
-// One writer writes a block; everybody reads it.
+// Each block has one writer and any number of readers.
 type Ledger struct {
 	dev block.Device
-	run uint32 // tells the blocks of one ledger from those of others
+	run uint32 // distinguishes this ledger's blocks from those of others
 
 	wg   sync.WaitGroup
 	stop context.CancelFunc
 
 	mu     sync.Mutex
 	rows   []row
-	ops    int       // completed, since begin
-	last   time.Time // when one completed last
+	ops    int       // completed since Mark
+	last   time.Time // time of the last completion
 	gap    time.Duration
 	gapAt  time.Time
 	wrong  []string
 	errors int
 }
 
-// row is one block: numbers of the newest write that was issued, acknowledged, and seen.
+// row holds the sequence numbers of the newest issued, acknowledged and observed write of one
+// block.
 type row struct{ issued, acked, seen uint64 }
 
-// New begins to keep account of the first blocks of a device.
+// New returns a ledger that tracks the given number of blocks at the start of dev.
 func New(dev block.Device, blocks int) *Ledger {
 	return &Ledger{dev: dev, run: rand.Uint32(), rows: make([]row, blocks)}
 }
 
-// fill makes the bytes of one write: every 16 of them tell which it was, so that a torn
-// one shows.
+// fill generates the data of one write. Every 16 bytes identify the write, so that a torn write is
+// detected.
 func (l *Ledger) fill(p []byte, b int, seq uint64) {
 	for o := 0; o < len(p); o += 16 {
 		binary.LittleEndian.PutUint32(p[o:], l.run)
@@ -64,7 +62,7 @@ func (l *Ledger) fill(p []byte, b int, seq uint64) {
 	}
 }
 
-// parse tells the number of a block, 0 if it was never written.
+// parse returns the sequence number in a block, or 0 if the block was never written.
 func (l *Ledger) parse(p []byte, b int) (seq uint64, err error) {
 	if bytes.Count(p, []byte{0}) == len(p) {
 		return 0, nil
@@ -84,7 +82,7 @@ func (l *Ledger) complain(format string, a ...any) {
 	}
 }
 
-// doneLocked notes a completed I/O.
+// doneLocked records a completed I/O.
 func (l *Ledger) doneLocked(now time.Time) {
 	l.ops++
 	if g := now.Sub(l.last); g > l.gap {
@@ -93,8 +91,8 @@ func (l *Ledger) doneLocked(now time.Time) {
 	l.last = now
 }
 
-// Load starts writers and readers. Each waits for pause between two calls: short enough to
-// measure a gap, long enough to leave the processors to the cluster.
+// Load starts writers and readers. Each sleeps for pause between two calls. The pause should be
+// short enough to measure a gap in I/O, and long enough to leave CPU time for the cluster.
 func (l *Ledger) Load(writers, readers int, pause time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.stop = cancel
@@ -126,16 +124,17 @@ func (l *Ledger) Load(writers, readers int, pause time.Duration) {
 	}
 }
 
-// Blocks is how many there are.
+// Blocks returns the number of tracked blocks.
 func (l *Ledger) Blocks() int { return len(l.rows) }
 
-// Running tells whether there is a load.
+// Running reports whether the load is running.
 func (l *Ledger) Running() bool { return l.stop != nil }
 
-// Use goes on with another device that leads to the same volume. There must be no load.
+// Use switches to another device for the same volume. The load must not be running.
 func (l *Ledger) Use(dev block.Device) { l.dev = dev }
 
-// Write writes the next number of a block, with fua so that it is durable. It tells whether to go on.
+// Write writes the next sequence number to block b, durably if fua is set. It returns false after
+// an I/O error.
 func (l *Ledger) Write(b int, p []byte, fua bool) bool {
 	l.mu.Lock()
 	l.rows[b].issued++
@@ -160,7 +159,7 @@ func (l *Ledger) Write(b int, p []byte, fua bool) bool {
 	return true
 }
 
-// Read reads a block and judges what it finds. It tells whether to go on.
+// Read reads block b and validates its content. It returns false after an I/O error.
 func (l *Ledger) Read(b int, p []byte) bool {
 	l.mu.Lock()
 	least := max(l.rows[b].acked, l.rows[b].seen)
@@ -189,7 +188,7 @@ func (l *Ledger) Read(b int, p []byte) bool {
 	return true
 }
 
-// Mark begins a measurement: the gap counts from now on.
+// Mark starts a new measurement of the longest gap.
 func (l *Ledger) Mark() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,15 +198,15 @@ func (l *Ledger) Mark() {
 	}
 }
 
-// Since is the longest time between two completed calls since mark, the one that is not
-// over included, and how many completed.
+// Since returns the longest gap between two completed calls since Mark, including the current gap,
+// and the number of calls that completed.
 func (l *Ledger) Since() (gap time.Duration, ops int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(l.gap, time.Since(l.last)), l.ops
 }
 
-// Unanswered is how many blocks have a write that was issued and is not acknowledged.
+// Unanswered returns the number of blocks with a write that was issued but not acknowledged.
 func (l *Ledger) Unanswered() (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -219,7 +218,7 @@ func (l *Ledger) Unanswered() (n int) {
 	return n
 }
 
-// Halt ends the load and waits for what is under way.
+// Halt stops the load and waits for I/O in progress.
 func (l *Ledger) Halt() {
 	if l.stop != nil {
 		l.stop()
@@ -228,7 +227,7 @@ func (l *Ledger) Halt() {
 	}
 }
 
-// Verify reads every block while nobody writes, and gives all that was wrong so far.
+// Verify reads every block and returns all violations found so far. No writes may be running.
 func (l *Ledger) Verify() []string {
 	p := make([]byte, Unit)
 	for b := range l.rows {
@@ -239,15 +238,15 @@ func (l *Ledger) Verify() []string {
 	return l.Verdict()
 }
 
-// Verdict is all that was wrong so far.
+// Verdict returns all violations found so far.
 func (l *Ledger) Verdict() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]string{}, l.wrong...)
 }
 
-// Copies compares the files of a volume's copies with the ledger: all of them have what
-// was acknowledged, and the same where nothing is in doubt.
+// Copies compares the files of a volume's replicas with the ledger and returns the violations.
+// Every replica must contain all acknowledged writes, and the replicas must agree with each other.
 func (l *Ledger) Copies(files map[string]string) (wrong []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
