@@ -1,10 +1,9 @@
-// Package libiscsi runs libiscsi's conformance program, iscsi-test-cu, against a
-// target and judges its logs.
+// Package libiscsi runs libiscsi's conformance suite, iscsi-test-cu, against a target and evaluates
+// its logs.
 //
-// The program's exit code is 0 also when tests fail, and a test that it skips is
-// counted as passed; so each test runs in a process of its own, with a time
-// limit, and the verdict comes from its log (one process a test, because
-// a crash or a hang would otherwise hide the rest).
+// The suite exits with 0 even when tests fail, and counts skipped tests as passed, so the verdict
+// is taken from the log. Each test runs in its own process with a time limit, because a crash or a
+// hang would otherwise hide the remaining tests.
 package libiscsi
 
 import (
@@ -24,10 +23,11 @@ import (
 const Program = "iscsi-test-cu"
 
 const (
-	// KnownBad looks at a flag before any callback can have run; no target passes it (libiscsi 1.19).
+	// KnownBad is a test that checks a flag before any callback can have run, so no target passes
+	// it (libiscsi 1.19).
 	KnownBad = "iSCSI.iSCSITMF.LUNResetSimpleAsync"
-	// UnmapSingle asks for the block behind the requested one where a physical block holds several:
-	// with 4096-byte blocks it passes.
+	// UnmapSingle is a test that queries the block after the requested one if a physical block
+	// holds several logical blocks. It passes with 4096-byte blocks.
 	UnmapSingle = "SCSI.GetLBAStatus.UnmapSingle"
 )
 
@@ -38,7 +38,7 @@ type Verdict string
 const (
 	Pass  Verdict = "PASS"
 	Fail  Verdict = "FAIL"
-	Skip  Verdict = "SKIP"  // not run, or not to its end, because the target lacks something
+	Skip  Verdict = "SKIP"  // skipped, fully or partly, because the target lacks a feature
 	Hang  Verdict = "HANG"  // killed at the time limit
 	Crash Verdict = "CRASH" // the program died
 	NoRun Verdict = "NORUN" // no summary in the log
@@ -48,14 +48,14 @@ const (
 type Result struct {
 	Test    string
 	Verdict Verdict
-	Why     string // first line that tells
+	Why     string // first log line that explains the verdict
 	Log     string
 	Took    time.Duration
 }
 
 var testName = regexp.MustCompile(`^(SCSI|iSCSI)\.[A-Za-z0-9]+\.[A-Za-z0-9_-]+`)
 
-// List asks the program for its tests.
+// List returns the names of the suite's tests.
 func List(ctx context.Context) ([]string, error) {
 	out, err := exec.CommandContext(ctx, Program, "-l").CombinedOutput()
 	if err != nil && len(out) == 0 {
@@ -125,7 +125,7 @@ func (r *Runner) Run(ctx context.Context, test string) Result {
 // summary is the row "tests  TOTAL RAN PASSED FAILED INACTIVE" of CUnit.
 var summary = regexp.MustCompile(`(?m)^\s*tests\s+(\d+)\s+(\d+)\s+(\d+)\s+(\d+)\s+(\d+)`)
 
-// Judge reads the log of one test that ended by itself with err.
+// Judge returns the verdict and its reason from the log of a test that exited on its own with err.
 func Judge(log string, err error) (Verdict, string) {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -168,8 +168,7 @@ func lastLine(log string) string {
 	return strings.TrimSpace(ls[len(ls)-1])
 }
 
-// Count is how many tests of a family ended how; fail counts hangs and crashes
-// too.
+// Count holds the number of tests of a family with each verdict. Fail includes hangs and crashes.
 type Count struct{ Pass, Fail, Skip int }
 
 func (c *Count) add(v Verdict) {
@@ -199,8 +198,8 @@ func Families(rs []Result) (names []string, counts map[string]Count, all Count) 
 	return names, counts, all
 }
 
-// Best takes of each test's results the best: a test that is skipped on one
-// logical unit and passes on another has passed. A failure anywhere is kept.
+// Best merges the results of each test. A test that is skipped on one logical unit and passes on
+// another counts as passed. A failure on any logical unit is kept.
 func Best(rs []Result) []Result {
 	rank := func(v Verdict) int {
 		switch v {
