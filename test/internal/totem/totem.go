@@ -1,4 +1,5 @@
-// Package totem writes the configuration of Debian's corosync, which tests run beside clusterd.
+// Package totem generates the configuration of Debian's corosync, which tests run alongside
+// clusterd.
 package totem
 
 import (
@@ -9,8 +10,8 @@ import (
 // Node is a member of a corosync cluster.
 type Node struct{ Name, IP string }
 
-// Config is a corosync.conf with the default times, without encryption and with the log on
-// stderr. The ids of the nodes are 1, 2, ...
+// Config returns a corosync.conf with default timeouts, no encryption, and logging to stderr. The
+// node IDs are 1, 2, and so on.
 func Config(cluster string, nodes []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "totem {\n version: 2\n cluster_name: %s\n transport: knet\n crypto_cipher: none\n crypto_hash: none\n}\n"+
