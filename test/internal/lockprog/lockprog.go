@@ -1,8 +1,8 @@
-// Package lockprog has programs of random lock operations, to compare lock managers step by step. A program is the
-// work of some processes on two nodes; what each step brings is told before the next one begins. The same seed gives
-// the same program, and dlm/core runs it while it is made, so that it does what makes sense at each point.
-//
-// Only tests import it.
+// Package lockprog generates programs of random lock operations, for comparing lock managers step
+// by step. A program consists of the operations of several processes on two nodes. All events of a
+// step are delivered before the next step starts. The same seed produces the same program. dlm/core
+// executes the program while it is being generated, so that each step makes sense in the current
+// state.
 package lockprog
 
 import (
@@ -17,10 +17,10 @@ import (
 // Processes is how many processes a program has at a time. Process p runs on node Node(p).
 const Processes = 4
 
-// ValueLen is the length of value blocks, as programs have them from the kernel.
+// ValueLen is the length of a lock value block, as the kernel provides it to applications.
 const ValueLen = 32
 
-// Node is where a process runs: 1 or 2.
+// Node returns the node on which a process runs: 1 or 2.
 func Node(process int) int { return process%2 + 1 }
 
 // Op is what a step does.
@@ -28,27 +28,27 @@ type Op uint8
 
 // The operations.
 const (
-	Lock    Op = iota // asks for a new lock
-	Adopt             // takes over the lock that a process of the same node has left
-	Convert           // asks for another mode
+	Lock    Op = iota // requests a new lock
+	Adopt             // adopts an orphan lock of the same node
+	Convert           // requests another mode
 	Unlock
-	Cancel // what the lock waits for
-	Exit   // the process is gone, and another one takes its place
-	Purge  // ends what processes of the node have left
+	Cancel // cancels the lock's pending request
+	Exit   // the process exits and a new one replaces it
+	Purge  // releases the node's orphan locks
 )
 
 // Step is an operation of a process.
 type Step struct {
 	Op      Op
 	Process int
-	Lock    int    // its number; Lock and Adopt give new ones
+	Lock    int    // lock number; Lock and Adopt assign new ones
 	Name    string // of the resource; for new locks
 	Mode    core.Mode
 	Flags   core.Flags
-	Value   []byte // the lock's value block, as its process has it
+	Value   []byte // the process's copy of the lock value block
 }
 
-// String is for people.
+// String returns a human-readable description of the step.
 func (s Step) String() string {
 	names := [...]string{"lock", "adopt", "convert", "unlock", "cancel", "exit", "purge"}
 	what := fmt.Sprintf("process %d of node %d: %s", s.Process, Node(s.Process), names[s.Op])
@@ -84,16 +84,16 @@ func flagNames(f core.Flags) string {
 
 func text(value []byte) string { return strings.TrimRight(string(value), "\x00") }
 
-// Event is what the process of a lock is told.
+// Event is a notification to the process that owns a lock.
 type Event struct {
 	Lock   int
-	Status core.Status // how its operation ended; 0: it is in the way of Wanted
+	Status core.Status // result of the operation; 0 means the lock blocks a request for Wanted
 	Wanted core.Mode
 	Marks  core.Marks
-	Value  []byte // that came with it; nil: none
+	Value  []byte // value block that came with the event, or nil
 }
 
-// String is for people.
+// String returns a human-readable description of the event.
 func (e Event) String() string {
 	if e.Status == 0 {
 		return fmt.Sprintf("%d is in the way of %v", e.Lock, e.Wanted)
@@ -110,14 +110,15 @@ func (e Event) String() string {
 	return s
 }
 
-// Manager is a lock manager that runs a program. Do gives what processes are told until everything is quiet again: the
-// events of a lock in their order, those of different locks in any. An error is one of dlm/core's, for a step that is
-// refused; others end the comparison.
+// Manager is a lock manager that runs a program. Do executes a step and returns all events until
+// the manager is idle again. The events of one lock are in order, and those of different locks may
+// be in any order. For a refused step, Do returns one of the errors of dlm/core. Any other error
+// ends the comparison.
 type Manager interface {
 	Do(Step) ([]Event, error)
 }
 
-// Refused tells whether a step was refused, by its error.
+// Refused reports whether err means that a step was refused.
 func Refused(err error) bool {
 	for _, e := range []error{core.ErrInvalid, core.ErrBusy, core.ErrNotFound, core.ErrOtherMode} {
 		if errors.Is(err, e) {
@@ -127,13 +128,13 @@ func Refused(err error) bool {
 	return false
 }
 
-// Outcome is what became of a step, in one form for all lock managers.
+// Outcome is the result of a step, in a form that is common to all lock managers.
 type Outcome struct {
-	Refused error // nil: it was not
+	Refused error // nil if the step was accepted
 	Events  []Event
 }
 
-// String is for people.
+// String returns a human-readable description of the outcome.
 func (o Outcome) String() string {
 	if o.Refused != nil {
 		return "refused: " + o.Refused.Error()
@@ -148,38 +149,39 @@ func (o Outcome) String() string {
 	return strings.Join(all, "; ")
 }
 
-// Equal compares outcomes.
+// Equal reports whether two outcomes are the same.
 func (o Outcome) Equal(p Outcome) bool { return o.String() == p.String() }
 
-// Clone is a copy whose events can be changed.
+// Clone returns a copy whose events can be modified.
 func (o Outcome) Clone() Outcome { return Outcome{o.Refused, slices.Clone(o.Events)} }
 
-// claim is a lock as its process knows it.
+// claim is the state of a lock as its process sees it.
 type claim struct {
 	process int
 	name    string
 	held    core.Mode
-	wants   core.Mode // None: nothing
+	wants   core.Mode // None if no request is pending
 	flags   core.Flags
-	value   []byte // nil: it has nothing to do with value blocks
+	value   []byte // nil if the lock uses no value block
 	gone    bool
-	left    bool // its process is gone, and it stays
+	left    bool // orphaned by the exit of its process
 }
 
-// Player has a lock manager run a program, and keeps account of what the processes are told.
+// Player runs a program on a lock manager and tracks the events that the processes receive.
 type Player struct {
 	m       Manager
 	claims  []*claim
 	masters map[string]int
 }
 
-// NewPlayer begins.
+// NewPlayer returns a Player for m.
 func NewPlayer(m Manager) *Player { return &Player{m: m, masters: map[string]int{}} }
 
-// Remote tells whether another node decides about the lock of a step: the one that first asked for its resource does.
+// Remote reports whether another node is the master of the step's resource. The master is the node
+// that first requested the resource.
 func (p *Player) Remote(s Step) bool { return p.masters[p.claims[s.Lock].name] != Node(s.Process) }
 
-// Resource is what the lock of a step is on.
+// Resource returns the name of the resource of the step's lock.
 func (p *Player) Resource(s Step) string { return p.claims[s.Lock].name }
 
 // Do runs a step.
@@ -208,7 +210,7 @@ func (p *Player) Hear(o *Outcome, events []Event) {
 	slices.SortStableFunc(o.Events, func(a, b Event) int { return a.Lock - b.Lock })
 }
 
-// did writes down what a process does.
+// did records the effect of a step on the claims.
 func (p *Player) did(s Step, refused bool) {
 	switch s.Op {
 	case Lock:
@@ -252,7 +254,8 @@ func (p *Player) did(s Step, refused bool) {
 	}
 }
 
-// hear takes in an event. What a process finds in its value block then is what came, or else what was there.
+// hear applies an event to its claim. The process's value block becomes the one in the event, or
+// stays unchanged if the event has none.
 func (p *Player) hear(e *Event) {
 	c := p.claims[e.Lock]
 	if e.Status == 0 {

@@ -8,17 +8,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/wire"
 )
 
-// Ours is dlm/core on two nodes, which hear each other through dlm/wire.
+// Ours runs dlm/core on two nodes that exchange messages through dlm/wire.
 type Ours struct {
 	nodes   [2]*core.Space
-	clients [Processes]uint32 // the process that is there now
+	clients [Processes]uint32 // current client ID of each process
 	last    uint32
 	locks   map[int]core.LockID
-	post    []parcel // in its order
+	post    []parcel // undelivered messages, in order
 	events  []Event
 }
 
-// parcel is a message on its way.
+// parcel is a message in transit.
 type parcel struct {
 	from, to uint32
 	bytes    []byte
@@ -75,7 +75,7 @@ func (o *Ours) Do(s Step) ([]Event, error) {
 	return events, err
 }
 
-// settle has all messages arrive.
+// settle delivers all pending messages.
 func (o *Ours) settle() error {
 	o.collect()
 	for len(o.post) > 0 {
@@ -99,7 +99,7 @@ func (o *Ours) settle() error {
 	return nil
 }
 
-// collect takes what the nodes want to be told, and sent.
+// collect gathers the nodes' outgoing messages and events.
 func (o *Ours) collect() {
 	for i, s := range o.nodes {
 		for _, m := range s.Messages() {

@@ -7,14 +7,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// Program is a program, and what dlm/core makes of it.
+// Program is a sequence of steps and their outcomes in dlm/core.
 type Program struct {
 	Seed  uint64
 	Steps []Step
 	Ours  []Outcome
 }
 
-// New makes the program of a seed: so many steps, and then those that unlock what there is.
+// New generates the program for a seed. It has the given number of random steps, followed by steps
+// that unlock all remaining locks.
 func New(seed uint64, steps int) (*Program, error) {
 	m, err := NewOurs()
 	if err != nil {
@@ -24,7 +25,7 @@ func New(seed uint64, steps int) (*Program, error) {
 	out := &Program{Seed: seed}
 	for len(out.Steps) < steps || g.pick(alive) >= 0 {
 		s := g.step()
-		if len(out.Steps) >= steps { // the end: all that is left can be had by somebody
+		if len(out.Steps) >= steps { // final phase: unlock everything that is still held
 			s = g.unlock(g.pick(alive))
 		}
 		o, err := g.p.Do(s)
@@ -53,7 +54,7 @@ func (g *generator) in(percent int) bool { return g.IntN(100) < percent }
 
 func (g *generator) resource() string { return fmt.Sprintf("%d-%d", g.seed, g.IntN(resources)) }
 
-// pick is a lock that fits, or -1.
+// pick returns a random lock for which fits is true, or -1 if there is none.
 func (g *generator) pick(fits func(*claim) bool) int {
 	var all []int
 	for i, c := range g.p.claims {
@@ -97,7 +98,7 @@ func (g *generator) step() Step {
 	case turn < 19 && g.pick(alive) >= 0:
 		return g.cancel(g.pick(alive))
 	case turn < 20 && g.pick(waits) >= 0:
-		return g.convert(g.pick(waits)) // refused: it is busy
+		return g.convert(g.pick(waits)) // refused because the lock is busy
 	case turn < 30 && live > 4, live >= most, stuck > 5:
 		if i := g.pick(alive); i >= 0 {
 			return g.unlock(i)
@@ -108,10 +109,11 @@ func (g *generator) step() Step {
 	return g.lock()
 }
 
-// ends tells whether a process can end here. What it waits for may not be in the way of the comparison: the kernel ends
-// its locks in their order, so that one makes room for another, which is gone or left in the next moment
-// (dlm_clear_proc_locks in fs/dlm/lock.c); and it does itself harm when it keeps a lock that was still to be granted
-// (orphan_proc_lock and do_purge end it twice).
+// ends reports whether the process can exit now without its pending requests invalidating the
+// comparison. The kernel has two quirks here. It releases a process's locks one by one, so
+// releasing one lock can grant another that is released or orphaned a moment later
+// (dlm_clear_proc_locks in fs/dlm/lock.c). It also corrupts its own state if it orphans a lock that
+// is not granted yet, because orphan_proc_lock and do_purge then release the lock twice.
 func (g *generator) ends(process int) bool {
 	return g.pick(func(c *claim) bool {
 		return waits(c) && c.process == process && (c.held == core.None && c.flags&core.Persistent != 0 ||
@@ -121,7 +123,8 @@ func (g *generator) ends(process int) bool {
 
 func (g *generator) mode() core.Mode { return core.Mode(g.IntN(int(core.EX) + 1)) }
 
-// block is what a process has in its value block when it uses the lock: who may write has written, mostly.
+// block returns the value block that the process passes with its next operation on the lock. A
+// holder that may write usually writes a new value.
 func (g *generator) block(c *claim) []byte {
 	if c.value == nil || c.held < core.PW || g.in(25) {
 		return c.value
@@ -150,7 +153,7 @@ func (g *generator) lock() Step {
 	case turn < 27:
 		s.Flags |= core.Expedite
 		if g.in(90) {
-			s.Mode = core.NL // else it is refused
+			s.Mode = core.NL // any other mode is refused
 		}
 	case turn < 28:
 		s.Flags |= core.QueCvt // refused
@@ -160,10 +163,14 @@ func (g *generator) lock() Step {
 	return s
 }
 
-// order are flags that change who is next, and in which mode. They are left out where the kernel does what nobody wants
-// (fs/dlm/lock.c): who could go on as soon as it has its place waits there until something else happens on the
-// resource, and who holds more than the other mode loses that (can_be_granted); and a conversion that another node
-// grants in the other mode is taken for what was asked for (__receive_convert_reply).
+// order returns random flags that change the grant order or the granted mode. It omits them in
+// three cases in which the kernel misbehaves (fs/dlm/lock.c):
+//   - A request that could be granted as soon as it is queued keeps waiting until something else
+//     happens on the resource.
+//   - A lock that is held in a stronger mode than the alternate mode loses the stronger mode
+//     (can_be_granted).
+//   - A conversion that another node grants in the alternate mode is treated as granted in the
+//     requested mode (__receive_convert_reply).
 func (g *generator) order(name string, mode core.Mode, c *claim) core.Flags {
 	waits := g.pick(func(o *claim) bool { return o != c && o.name == name && !o.held.Compatible(mode) }) >= 0
 	loses := func(other core.Mode) bool {
@@ -189,7 +196,7 @@ func (g *generator) adopt() Step {
 		s.Mode = g.mode()
 	}
 	if g.in(40) {
-		s.Process = g.IntN(Processes) // on the other node there is nothing
+		s.Process = g.IntN(Processes) // the other node does not have this orphan
 	}
 	if g.in(50) {
 		s.Flags |= core.Persistent
