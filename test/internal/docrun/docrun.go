@@ -1,22 +1,20 @@
-// Package docrun reads the commands of a markdown page and compares what they
-// write with what the page says, so that a page stays true.
+// Package docrun extracts the commands from a Markdown page and compares their actual output with
+// the output that the page shows, so that the page stays correct.
 //
-// A block of commands is a fenced code block with the info string console, and
-// perhaps a second word that says where it runs:
+// A command block is a fenced code block with the info string console. An optional second word
+// specifies where it runs:
 //
-//	console          where the page's test runs: a cluster of real processes
-//	console lab      in a guest of test/lab: a kernel's initiator is needed
-//	console host     nowhere: a program of the host's, which is not ours
-//	console shared   on hosts of test/lab that share a disk
-//	console missing  nowhere: not built yet, and the test sees that it is not
+//	console           where the page's test runs, on a cluster of real processes
+//	console lab       in a guest of test/lab, because it needs a kernel initiator
+//	console host      not run, because it uses a host tool that is not ours
+//	console shared    on hosts of test/lab that share a disk
+//	console missing   not run; not implemented yet, which the test verifies
 //
-// In a block a line "$ COMMAND" is a command for bash, "> MORE" goes on with it
-// (a here-document), and the lines up to the next command are what it writes,
-// standard output and standard error as they come. "(exit status N)" as the last
-// of them is its exit status, without it 0. In the output "…" stands for any text
-// within its line, and a line that is only "…" for any lines.
-//
-// Only tests import it.
+// In a block, a line "$ COMMAND" is a bash command, and "> MORE" continues it (a here-document).
+// The lines up to the next command are its output, with standard output and standard error
+// interleaved. A last line "(exit status N)" gives the exit status, which is otherwise 0. In the
+// output, "…" matches any text within its line, and a line that is only "…" matches any number of
+// lines.
 package docrun
 
 import (
@@ -28,7 +26,7 @@ import (
 	"strings"
 )
 
-// Kind says where the commands of a block run.
+// Kind specifies where the commands of a block run.
 type Kind string
 
 // The kinds, by the second word of the info string.
@@ -47,7 +45,7 @@ type Block struct {
 	Commands []Command
 }
 
-// Command is one command line and what it must give.
+// Command is one command line with its expected output and exit status.
 type Command struct {
 	Line int    // in the page, from 1
 	Text string // for bash; several lines if a here-document follows
@@ -55,7 +53,7 @@ type Command struct {
 	Exit int
 }
 
-// Read parses a page of the file system.
+// Read reads and parses the page in file.
 func Read(file string) ([]Block, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -69,9 +67,8 @@ var (
 	exits = regexp.MustCompile(`^\(exit status (\d+)\)$`)
 )
 
-// Parse reads the blocks of commands of a page; name stands before errors. What
-// looks like a block of commands and is none is an error, so that none is left out
-// by a slip.
+// Parse returns the command blocks of a page. Errors are prefixed with name. A malformed command
+// block is an error, so that no block is skipped by accident.
 func Parse(name, page string) ([]Block, error) {
 	var out []Block
 	var in string // the open fence
@@ -153,7 +150,7 @@ func (b *Block) line(n int, l string) error {
 	return nil
 }
 
-// Program is the first word of the command that is no assignment.
+// Program returns the first word of the command that is not a variable assignment.
 func (c Command) Program() string {
 	for _, w := range strings.Fields(c.Text) {
 		if !strings.Contains(w, "=") {
@@ -180,10 +177,10 @@ func (c Command) Check(output string, exit int) error {
 
 // Match compares lines with those of a page, in which "…" is a wildcard.
 func Match(want, got []string) error {
-	// far is how far one can get: for the message.
+	// far is the furthest line of want that was reached, for the error message.
 	far := 0
 	var match func(i, j int) bool
-	seen := map[[2]int]bool{} // pairs that failed, so that it ends soon
+	seen := map[[2]int]bool{} // memoizes failed pairs, to keep the search short
 	match = func(i, j int) bool {
 		far = max(far, i)
 		switch {
