@@ -1,4 +1,5 @@
-// Package services measures how long a service is away when its machine loses its power, beside corosync and
-// Pacemaker with Debian's defaults, in the same run and by turns. Both may switch the machine off at no cost
-// (fence_dummy). `make bench-services` runs it; it is a measurement and no test.
+// Package services measures how long a service is unavailable after its node loses power. It
+// compares the result with corosync and Pacemaker with Debian's defaults, alternating within one
+// run. Power fencing takes no time for either side (fence_dummy). It is a benchmark, not a test,
+// and `make bench-services` runs it.
 package services
