@@ -1,6 +1,6 @@
-// Command lvm compares the commands of volume groups with Debian's lvm2: the same work on the
-// same loop devices, in turns, in one run. `make bench-lvm` runs it as root. It is a measurement
-// and no test. Neither side has device-mapper, and ours alone flushes the disks.
+// Command lvm benchmarks our volume group commands against Debian's lvm2. Both do the same work on
+// the same loop devices, alternating within one run. It is a benchmark, not a test, and `make
+// bench-lvm` runs it as root. Neither side uses device-mapper, and only our side flushes the disks.
 package main
 
 import (
@@ -114,7 +114,7 @@ func load() string {
 	return first
 }
 
-// turns runs a command by lvm2 and by us, one after the other, and gives the medians.
+// turns runs a command alternately with lvm2 and with our implementation, and returns the medians.
 func (b *bench) turns(args func(i int) []string) (theirs, ours sample, err error) {
 	var l, o []sample
 	for i := range b.reps + 1 {
@@ -128,7 +128,7 @@ func (b *bench) turns(args func(i int) []string) (theirs, ours sample, err error
 		if err != nil {
 			return theirs, ours, err
 		}
-		if i > 0 { // the first ones read the programs from the disk
+		if i > 0 { // the first runs load the binaries from disk
 			l, o = append(l, t), append(o, u)
 		}
 	}
@@ -145,7 +145,7 @@ func median(l []sample) sample {
 	return sample{wall[len(l)/2], cpu[len(l)/2]}
 }
 
-// sample is what a run took: on the clock, and of the processors.
+// sample is the wall-clock time and CPU time of one run.
 type sample struct{ wall, cpu time.Duration }
 
 func (b *bench) time(name string, args ...string) (sample, error) {
@@ -159,7 +159,7 @@ func (b *bench) time(name string, args ...string) (sample, error) {
 	return sample{time.Since(start), c.ProcessState.UserTime() + c.ProcessState.SystemTime()}, nil
 }
 
-// fill makes the devices, and a group with all volumes.
+// fill creates the loop devices and a volume group with all logical volumes.
 func (b *bench) fill(disks, volumes int) error {
 	var filter strings.Builder
 	for i := range disks {
@@ -183,7 +183,7 @@ backup { backup_dir="%[2]s/backup" archive_dir="%[2]s/archive" }
 		return err
 	}
 	for _, name := range []string{"vgs", "lvs", "lvcreate",
-		"vgcreate"} { // clusteradm answers to the name by which it is called
+		"vgcreate"} { // clusteradm selects the command by its name
 		if err := os.Symlink(b.bin, filepath.Join(b.dir, name)); err != nil {
 			return err
 		}
