@@ -1,6 +1,5 @@
-// Package load is a load generator on our own initiator: a fixed number of
-// commands in flight on each of some sessions, for a fixed time. The benchmarks use
-// it against every target alike.
+// Package load is a load generator based on our own initiator. It keeps a fixed number of commands
+// in flight on each session for a fixed time. The benchmarks use it for every target.
 package load
 
 import (
@@ -18,29 +17,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Target is a logical unit with blocks of 512 bytes, and how to talk to it.
+// Target describes a logical unit with 512-byte blocks and how to connect to it.
 type Target struct {
 	Portal string // ADDRESS:PORT
 	IQN    string
 	LUN    scsi.LUN
-	Size   int64 // bytes that are used, from the beginning
-	// Digests asks for header and data digests; a target that refuses is an error.
+	Size   int64 // bytes to use, starting at offset 0
+	// Digests requests header and data digests. It is an error if the target refuses them.
 	Digests  bool
 	Sessions int
-	// Path is the ISID's qualifier of the first session (initiator.Config.Path). Two
-	// clients of one target need ranges of their own.
+	// Path is the ISID qualifier of the first session (initiator.Config.Path). Two clients of one
+	// target need disjoint ranges of qualifiers.
 	Path uint16
 }
 
-// Pattern is what every session does.
+// Pattern is the I/O pattern that every session runs.
 type Pattern struct {
 	Write  bool
-	Random bool // else sequential, every session from another place
-	Size   int  // bytes of a command, a multiple of 512
+	Random bool // otherwise sequential, each session from a different offset
+	Size   int  // bytes per command, a multiple of 512
 	Depth  int  // commands in flight on each session
 }
 
-// Result is what was done in Took, all sessions together.
+// Result is the work that all sessions together completed in Took.
 type Result struct {
 	IOs       int
 	Bytes     int64
@@ -48,7 +47,7 @@ type Result struct {
 	Latencies []time.Duration // of each command, in ascending order
 }
 
-// Quantile is the latency below which the share q of the commands lies.
+// Quantile returns the q-quantile of the command latencies.
 func (r *Result) Quantile(q float64) time.Duration {
 	if len(r.Latencies) == 0 {
 		return 0
@@ -64,7 +63,7 @@ type Client struct {
 
 const block = 512
 
-// Open logs the sessions in. Close the client.
+// Open logs in all sessions. The caller must close the client.
 func Open(ctx context.Context, t Target) (_ *Client, err error) {
 	c := &Client{t: t}
 	defer func() {
@@ -88,7 +87,7 @@ func Open(ctx context.Context, t Target) (_ *Client, err error) {
 		if p := s.Params(); p.HeaderDigest != t.Digests || p.DataDigest != t.Digests {
 			return nil, fmt.Errorf("%s: digests %v/%v were negotiated, want %v", t.IQN, p.HeaderDigest, p.DataDigest, t.Digests)
 		}
-		// It takes the unit attentions too.
+		// OpenLUN also clears pending unit attentions.
 		d, err := s.OpenLUN(ctx, t.LUN)
 		if err != nil {
 			return nil, err
@@ -112,8 +111,8 @@ func (c *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// Fill writes every block once, so that the store has given all of them their places: what the
-// first write costs is another question than what a write costs.
+// Fill writes every block once, so that the backing store allocates all of them and later
+// measurements exclude the cost of allocation.
 func (c *Client) Fill(ctx context.Context) error {
 	const piece = 1 << 20
 	buf := make([]byte, piece)
@@ -134,9 +133,9 @@ func (c *Client) Fill(ctx context.Context) error {
 	return nil
 }
 
-// Run warms up and then measures. begin and end are called at the edges of the
-// measured time, for what the caller measures itself. If no command completes within
-// that time, Run measures until one does, for at most another minute.
+// Run warms up and then measures. It calls begin and end at the start and end of the measured
+// interval, for the caller's own measurements. If no command completes within that interval, Run
+// measures until one does, for at most another minute.
 func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration, begin, end func()) (Result, error) {
 	if p.Size <= 0 || p.Size%block != 0 || int64(p.Size) > c.t.Size || p.Depth < 1 {
 		return Result{}, fmt.Errorf("pattern %+v on %d bytes: size and depth must be positive, the size a multiple of %d", p, c.t.Size, block)
@@ -189,14 +188,14 @@ func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration
 					}
 					var se *initiator.StatusError
 					if errors.As(err, &se) && se.Sense != nil && se.Sense.Key == scsi.UnitAttention {
-						continue // a node with another copy came or went
+						continue // a node with another replica joined or left
 					}
 					if err != nil {
 						errs[i] = fmt.Errorf("command at block %d: %w", lba, err)
 						phase.Store(stop)
 						break
 					}
-					// Only what lies in the measured time as a whole counts.
+					// Count only commands that ran entirely within the measured interval.
 					if was == on && phase.Load() == on {
 						if lat = append(lat, time.Since(t0)); len(lat) == 1 {
 							counted.Store(true)
