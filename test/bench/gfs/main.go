@@ -1,7 +1,7 @@
-// Command gfs compares mkfs-gfs and fsck-gfs with Debian's gfs2-utils: the same
-// work, on the same files, in turns, in one run. `make bench-gfs` runs it. It is a
-// measurement and no test. Goals are on what a user waits for, the clock; CPU time
-// stands beside it, for other programs may share the CPUs.
+// Command gfs benchmarks mkfs-gfs and fsck-gfs against Debian's gfs2-utils. Both do the same work
+// on the same files, alternating within one run. It is a benchmark, not a test, and `make
+// bench-gfs` runs it. The goals apply to wall-clock time, which is what a user waits for. CPU time
+// is shown too, because other processes may share the CPUs.
 package main
 
 import (
@@ -46,7 +46,7 @@ type Sample struct {
 	Writes int     `json:"write_calls,omitempty"`
 }
 
-// Row is the same work by both.
+// Row holds the results of both implementations for the same work.
 type Row struct {
 	Name   string   `json:"name"`
 	Theirs []Sample `json:"gfs2_utils"`
@@ -54,7 +54,8 @@ type Row struct {
 	Goals  []Goal   `json:"goals"`
 }
 
-// Goal is an upper bound on ours : theirs; without Most it is only shown.
+// Goal is an upper bound on the ratio of our result to theirs. If Most is 0, the ratio is only
+// displayed.
 type Goal struct {
 	What string  `json:"what"`
 	Most float64 `json:"most"`
@@ -83,7 +84,7 @@ type bench struct {
 	rep   *Report
 }
 
-// fill is the child that makes the files.
+// fill runs in a child process and populates the image with files.
 func fill(img, files string) error {
 	n, err := strconv.Atoi(files)
 	if err != nil {
@@ -128,7 +129,7 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()
-	// clusteradm answers to the name by which it is called.
+	// clusteradm selects the command by the name under which it is invoked.
 	if err := os.Symlink(filepath.Join(b.bin, "clusteradm"), filepath.Join(b.dir, "fsck-gfs")); err != nil {
 		return err
 	}
@@ -145,7 +146,7 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 		{"mkfs, 10 TiB, 5 journals", b.mkfsBig},
 		{"fsck -n, 10 TiB, empty", b.fsckEmpty},
 		{fmt.Sprintf("fsck -n, 10 TiB, %d files", b.files), func(r *Row) error { return b.fsckFull(r, big) }},
-		// 32 KiB a file is more than the mean of populate.
+		// 32 KiB per file exceeds the mean file size of populate.
 		{fmt.Sprintf("fsck -n, %d GiB, %d files", small(b.files)>>30, b.files), func(r *Row) error { return b.fsckFull(r, small(b.files)) }},
 		{"jadd, 8 journals of 32 MB, in a guest", b.jadd},
 	} {
@@ -207,7 +208,7 @@ func (b *bench) exec(name string, args ...string) (Sample, error) {
 	return s, nil
 }
 
-// turns runs both in turns; each gets the number of the run.
+// turns runs theirs and ours b.reps times each, alternating which goes first.
 func (b *bench) turns(r *Row, theirs, ours func() (Sample, error)) error {
 	for i := range b.reps {
 		for k := range 2 {
@@ -227,7 +228,7 @@ func (b *bench) turns(r *Row, theirs, ours func() (Sample, error)) error {
 
 func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
 
-// sparse makes an empty file anew.
+// sparse creates or recreates an empty sparse file.
 func sparse(path string, size int64) error {
 	return errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, size))
 }
@@ -300,7 +301,7 @@ func (b *bench) mkfsBig(r *Row) error {
 	return nil
 }
 
-// checkers compares fsck on one image; both only look.
+// checkers compares both fsck implementations on one image, in read-only mode.
 func (b *bench) checkers(r *Row, img string) error {
 	return b.turns(r, func() (Sample, error) { return b.exec("fsck.gfs2", "-n", "-q", img) },
 		func() (Sample, error) { return b.exec(b.path("fsck-gfs"), "-n", "-q", img) })
@@ -320,18 +321,18 @@ func (b *bench) fsckEmpty(r *Row) error {
 	return nil
 }
 
-// small is a filesystem that so many files nearly fill.
+// small returns the size of a filesystem that this number of files nearly fills.
 func small(files int) int64 { return max(int64(files)<<15, 1<<30) }
 
 func (b *bench) fsckFull(r *Row, size int64) error {
 	img := b.path("full")
 	defer os.Remove(img)
-	// Small journals: the image may lie in memory.
+	// Use small journals, because the image may be stored in memory.
 	if _, err := b.mkfs("mkfs.gfs2", img, size, "-J", "32"); err != nil {
 		return err
 	}
-	// In a process of its own: what it needs would count for our children, who
-	// inherit the peak of their parent's memory.
+	// Populate in a separate process. Children inherit their parent's peak memory usage, so
+	// populating here would inflate their measurements.
 	if _, err := b.exec("/proc/self/exe", "fill", img, strconv.Itoa(b.files)); err != nil {
 		return err
 	}
@@ -343,8 +344,8 @@ func (b *bench) fsckFull(r *Row, size int64) error {
 	return nil
 }
 
-// jadd lets a test of the lab measure: gfs2_jadd works on a mounted filesystem
-// only, so it needs a kernel that has gfs2.
+// jadd delegates the measurement to a lab test, because gfs2_jadd works only on a mounted
+// filesystem and therefore needs a kernel with gfs2.
 func (b *bench) jadd(r *Row) error {
 	if _, err := testproc.Find("linux.uml"); err != nil {
 		b.rep.Notes = append(b.rep.Notes, "the lab's kernel is not installed: jadd is not measured")
@@ -441,7 +442,7 @@ const (
 	markEnd   = "<!-- bench-gfs end -->\n"
 )
 
-// splice puts text between the marks of the page at path, or makes the page.
+// splice puts text between the markers of the page at path. It creates the page if necessary.
 func splice(path, text string) error {
 	page, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
