@@ -1,5 +1,5 @@
-// Package rounds has clients do the same over and over for a while, and says how often they did and
-// how long it took. The benchmark of locks counts every system with it.
+// Package rounds makes clients repeat an operation for a fixed time and reports the count and the
+// latency. The lock benchmark measures every system with it.
 package rounds
 
 import (
@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Result is what came of a run.
+// Result is the result of a run.
 type Result struct {
 	Rounds int           `json:"rounds"`
 	Took   time.Duration `json:"took"`
@@ -19,14 +19,14 @@ type Result struct {
 	P99    time.Duration `json:"p99"`
 }
 
-// Rate is how many rounds there were a second, of all clients together.
+// Rate returns the number of rounds per second, summed over all clients.
 func (r Result) Rate() float64 { return float64(r.Rounds) / r.Took.Seconds() }
 
-// warm is the share of a run that comes before it, and does not count.
+// warm sets the warm-up, which lasts 1/warm of the run's duration and is not measured.
 const warm = 4
 
-// Run has clients 0 to n-1 call once again and again for d. It ends with the first error. All of them
-// share one processor, which leaves the others to what is measured.
+// Run makes clients 0 to n-1 call once repeatedly for the duration d, and stops at the first error.
+// The clients share one CPU, which leaves the others to the system being measured.
 func Run(
 	ctx context.Context, n int, d time.Duration, once func(ctx context.Context, client int) error,
 ) (Result, error) {
