@@ -1,3 +1,3 @@
-// Package dlm measures cluster locks, and beside them, in the same run, those of etcd: three members of each
-// on this machine. `make bench-dlm` runs it; it is a measurement and no test.
+// Package dlm benchmarks cluster locks against etcd's locks in the same run, with three members of
+// each on this machine. It is a benchmark, not a test, and `make bench-dlm` runs it.
 package dlm

@@ -1,12 +1,13 @@
 //go:build ignore
 
-// Command bench-etcd is etcd for the benchmark of locks: a member as it is run everywhere, and programs
-// that take locks with etcd's own package for that.
+// Command bench-etcd is the etcd side of the lock benchmark. It runs either a standard etcd member
+// or clients that take locks with etcd's concurrency package.
 //
-//	bench-etcd member FLAGS…          etcd itself
-//	bench-etcd load ENDPOINT…         runs what standard input says, a JSON document each: see run
+//	bench-etcd member FLAGS…    runs etcd itself
+//	bench-etcd load ENDPOINT…   executes each JSON document on standard input (see run)
 //
-// It has its own go.mod, etcd.mod, since nothing else needs etcd. `make bench-dlm` builds it.
+// It has its own module file, etcd.mod, because nothing else needs etcd. `make bench-dlm` builds
+// it.
 package main
 
 import (
@@ -40,7 +41,8 @@ func main() {
 	}
 }
 
-// run is what clients do for a while: lock and unlock, each its own lock or all the same.
+// run describes one benchmark run. The clients repeatedly lock and unlock either their own lock or,
+// if Hot is set, one shared lock.
 type run struct {
 	Clients int           `json:"clients"`
 	Hot     bool          `json:"hot"`
@@ -55,7 +57,7 @@ func load(ctx context.Context, endpoints []string) error {
 	defer c.Close()
 
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	var sessions []*concurrency.Session // of each client, as other programs would have them
+	var sessions []*concurrency.Session // one per client, as separate applications would have
 	for {
 		var r run
 		if err := in.Decode(&r); errors.Is(err, io.EOF) {
