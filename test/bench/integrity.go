@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/integrity"
 )
 
-// openIntegrity opens a store with checksums, which are made anew: the data in it were
-// there before, as for a volume that is given checksums later.
+// openIntegrity opens a backing store with newly created checksums over existing data, as when
+// checksums are enabled on an existing volume.
 func openIntegrity(ctx context.Context, path string) (_ block.Device, err error) {
 	o := file.Options{Cache: file.Buffered}
 	data, err := file.Open(path, o)

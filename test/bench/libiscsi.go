@@ -11,23 +11,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Our own load generator has a thread or two for what it measures. libiscsi's client, in C and on
-// one, says whether the ratios are those of the targets: qemu-img drives it.
+// Our own load generator uses one or two threads. libiscsi's single-threaded C client, driven by
+// qemu-img, confirms that the measured ratios come from the targets and not from the generator.
 
 var qemuTook = regexp.MustCompile(`completed in ([0-9.]+) seconds`)
 
-// libiscsi has qemu-img do the pattern, from places that are far from each other, for about as
-// long as a run.
+// libiscsi runs the pattern with qemu-img at widely spaced offsets, for about the duration of one
+// run.
 func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 	prog, err := testproc.Find("qemu-img")
 	if err != nil {
 		return err
 	}
-	n := int(o.time/time.Millisecond) * 30 // commands: more than one at a time end faster
+	n := int(o.time/time.Millisecond) * 30 // commands; a deeper queue completes them faster
 	if s.Pattern.Depth == 1 {
 		n /= 6
 	}
-	const apart = 7919 // blocks, a prime: no place comes twice
+	const apart = 7919 // stride in blocks; prime, so that no offset repeats
 	args := []string{"bench", "-f", "raw", "-t", "none", "-c", strconv.Itoa(n), "-d", strconv.Itoa(s.Pattern.Depth), "-s", strconv.Itoa(s.Pattern.Size),
 		"-S", strconv.Itoa(apart * s.Pattern.Size)}
 	if s.Pattern.Write {

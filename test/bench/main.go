@@ -1,10 +1,10 @@
-// Command bench compares our target with Debian's tgtd: same machine, same file
-// system, same load, page cache warm, in one run, in turns. `make bench-target` runs
-// it. It is a measurement and no test: IOPS on shared cores are noise, the ratios of
-// medians of alternating runs and the CPU time per command are less so.
+// Command bench compares our target with Debian's tgtd. Both use the same machine, filesystem and
+// load with a warm page cache, alternating within one run. It is a benchmark, not a test, and `make
+// bench-target` runs it. Absolute IOPS on shared cores are noisy. The ratios of the medians of
+// alternating runs, and the CPU time per command, are more reliable.
 //
-// tgtd runs twice, with Debian's defaults and tuned. CPU is that of the target's
-// process, user and system, from /proc/PID/stat.
+// tgtd is measured twice, with Debian's defaults and tuned. CPU time is the user and system time of
+// the target's process.
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-// pattern is a load with its name.
+// pattern is a named I/O pattern.
 type pattern struct {
 	name string
 	p    load.Pattern
@@ -226,7 +226,7 @@ func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *re
 	return rep, nil
 }
 
-// measureRow runs one pattern on every server, in each variant, in turns.
+// measureRow runs one pattern on every server and in each variant, in rotation.
 func measureRow(ctx context.Context, o *options, rep *report, name string, p load.Pattern, targets map[string]load.Target, procs map[string]*proc, w io.Writer) (err error) {
 	type cell struct {
 		*series
@@ -263,7 +263,7 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 	}
 	for i := range o.reps {
 		for k := range cells {
-			c := cells[(k+i)%len(cells)] // nobody is always first
+			c := cells[(k+i)%len(cells)] // rotate, so that no server is always first
 			var cpu0, cpu1 time.Duration
 			var e0, e1 error
 			done := func() error { return nil }
@@ -288,17 +288,17 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 	return nil
 }
 
-// fill makes a file of random bytes and leaves it in the page cache.
+// fill creates a file of random bytes and leaves it in the page cache.
 func fill(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = io.CopyN(f, rand.NewChaCha8([32]byte{1}), size)
-	return errors.Join(err, f.Sync(), f.Close()) // or the kernel writes it back while others are measured
+	return errors.Join(err, f.Sync(), f.Close()) // sync now, or writeback would disturb later runs
 }
 
-// profile takes a CPU profile of our target while a run goes on.
+// profile takes a CPU profile of our target during a run.
 func profile(o *options, s *series) (func() error, error) {
 	if err := os.MkdirAll(o.profile, 0o755); err != nil {
 		return nil, err
@@ -312,7 +312,8 @@ func profile(o *options, s *series) (func() error, error) {
 
 var perfIOPS = regexp.MustCompile(`iops average (\d+)`)
 
-// crossCheck lets libiscsi's iscsi-perf, which only reads, say the same thing once.
+// crossCheck repeats the random-read measurements with libiscsi's iscsi-perf, which supports only
+// reads.
 func (r *report) crossCheck(ctx context.Context, o *options, targets map[string]load.Target) error {
 	prog, err := testproc.Find("iscsi-perf")
 	if err != nil {
@@ -328,7 +329,8 @@ func (r *report) crossCheck(ctx context.Context, o *options, targets map[string]
 			for _, s := range o.servers {
 				t := targets[s]
 				secs := max(1, int(o.time/time.Second))
-				// A session of its own name: none of ours is thrown out.
+				// Use a separate initiator name, so that the login does not replace one of our
+				// sessions.
 				c := exec.CommandContext(ctx, prog, "-i", "iqn.2026-01.org.blockhouse:iscsi-perf", "-b", row.blocks, "-m", row.depth, "-t", strconv.Itoa(secs+1), "-r",
 					fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.IQN, t.LUN))
 				out, err := c.CombinedOutput()

@@ -27,7 +27,7 @@ const (
 	iqnIntegrity = "iqn.2026-01.org.blockhouse:ours-integrity"
 )
 
-// tuned is the tgtd that somebody set up with care.
+// tuned holds the parameters of a carefully tuned tgtd.
 var tuned = []string{"MaxRecvDataSegmentLength=262144", "MaxXmitDataSegmentLength=262144", "FirstBurstLength=262144", "MaxBurstLength=1048576",
 	"MaxOutstandingR2T=8", "InitialR2T=No"}
 
@@ -41,9 +41,9 @@ type proc struct {
 
 func (p *proc) pid() int { return p.cmd.Process.Pid }
 
-// stop ends the process, by its pid.
+// stop stops the process, which it addresses by PID.
 func (p *proc) stop() error {
-	if p.stdin != nil { // ours ends by itself
+	if p.stdin != nil { // our target exits when its stdin closes
 		_ = p.stdin.Close()
 		done := make(chan error, 1)
 		go func() { done <- p.cmd.Wait() }()
@@ -60,7 +60,7 @@ func (p *proc) stop() error {
 	return nil
 }
 
-// startOurs starts this program as the target's process.
+// startOurs starts this binary as the target process.
 func startOurs(self []string, args ...string) (*proc, error) {
 	p := &proc{}
 	p.cmd = exec.Command(self[0], append(append(self[1:len(self):len(self)], "serve"), args...)...)
@@ -90,7 +90,7 @@ func startOurs(self []string, args ...string) (*proc, error) {
 	return p, nil
 }
 
-// tgtd is Debian's target with a control socket of its own.
+// tgtd is Debian's target daemon, running with a private control socket.
 type tgtd struct {
 	proc
 	dir, ctl string
@@ -102,8 +102,8 @@ func startTgtd(dir string) (*tgtd, error) {
 		return nil, err
 	}
 	var last string
-	// Between the choice of a port and its use another process can take it; tgtd then
-	// falls back to port 3260 without a word, so its portals are looked at.
+	// Another process can take the port before tgtd binds it. tgtd then silently falls back to port
+	// 3260, so check its portals.
 	for range 5 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -149,11 +149,11 @@ func (g *tgtd) adm(args ...string) (string, error) {
 	return string(out), nil
 }
 
-// target makes a target with one LUN on path, open to all.
+// target creates a target that is open to all initiators, with one LUN backed by path.
 func (g *tgtd) target(tid int, iqn, path string, params []string, store string) error {
 	id := strconv.Itoa(tid)
 	steps := [][]string{{"--mode", "target", "--op", "new", "--tid", id, "-T", iqn}}
-	// tgtd offers no digest unless told to; whether one is used is the client's choice.
+	// tgtd offers digests only if they are configured. The client decides whether to use them.
 	for _, p := range append([]string{"HeaderDigest=CRC32C,None", "DataDigest=CRC32C,None"}, params...) {
 		k, v, _ := strings.Cut(p, "=")
 		steps = append(steps, []string{"--mode", "target", "--op", "update", "--tid", id, "-n", k, "-v", v})

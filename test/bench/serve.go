@@ -21,14 +21,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// served is what the serving process tells its parent on stdout.
+// served is the message that the serving process sends to its parent on stdout.
 type served struct {
 	Portal string `json:"portal"`
 }
 
-// serve is the process that is measured: target.Server over block/file behind the
-// gates of the storage worker, with the worker's settings. What it lacks of a worker
-// is the link to control, which has no part in the data path. It ends with its stdin.
+// serve is the process being measured. It runs target.Server on block/file behind the storage
+// worker's gates, with the worker's settings. Unlike a real worker it has no link to the control
+// process, which is not on the data path. It exits when its stdin closes.
 func serve(args []string) error {
 	fl := flag.NewFlagSet("serve", flag.ContinueOnError)
 	plain := fl.String("file", "", "store of target "+iqnPlain)
@@ -82,7 +82,7 @@ func serve(args []string) error {
 	return err
 }
 
-// openStore opens a store in the cache mode that tgtd's default has, the page cache.
+// openStore opens a backing store with the page cache, which is also tgtd's default.
 func openStore(path string, integrity bool) (block.Device, error) {
 	if integrity {
 		return openIntegrity(context.Background(), path)

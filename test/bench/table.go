@@ -24,7 +24,7 @@ type sample struct {
 	CPU  float64       `json:"cpu_us_per_io"` // of the target's process
 }
 
-// series is a row on one server in one variant.
+// series holds the samples of one row for one server in one variant.
 type series struct {
 	Row      string       `json:"row"`
 	Pattern  load.Pattern `json:"pattern"`
@@ -56,7 +56,7 @@ func pick[T any](s *series, f func(*sample) T) (out []T) {
 	return out
 }
 
-// mid is the median of each number over the runs.
+// mid returns the median of each value over the runs.
 func (s *series) mid() sample {
 	return sample{
 		IOPS: median(pick(s, func(x *sample) float64 { return x.IOPS })), MBs: median(pick(s, func(x *sample) float64 { return x.MBs })),
@@ -79,7 +79,7 @@ func (s *series) line() string {
 		s.Row, s.Sessions, s.Digests, s.Server, m.IOPS, lo, hi, m.MBs, us(m.P50), us(m.P99), m.CPU)
 }
 
-// cross is what iscsi-perf says.
+// cross is a result from iscsi-perf.
 type cross struct {
 	Row    string  `json:"row"`
 	Server string  `json:"server"`
@@ -126,7 +126,7 @@ func (r *report) find(row, server string, sessions int, digests bool) *series {
 	return nil
 }
 
-// verdict is a goal and what came out.
+// verdict is a goal and the measured result.
 type verdict struct {
 	Row  string  `json:"row"`
 	What string  `json:"what"`
@@ -136,8 +136,8 @@ type verdict struct {
 	OK   bool    `json:"ok"`
 }
 
-// sessionsNoise: four sessions count as no worse than one down to this share of the
-// ratio, since both ratios are measured.
+// sessionsNoise allows for measurement noise. The ratio with four sessions counts as no worse than
+// the ratio with one session if it is at least this fraction of it.
 const sessionsNoise = 0.9
 
 func (r *report) judge() {
@@ -189,7 +189,7 @@ func (r *report) judge() {
 	}
 }
 
-// markdown is the table and what of the goals was met.
+// markdown returns the table and a summary of which goals were met.
 func (r *report) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, %s; load average %s before and %s after. %s. Initiator and target share the CPUs.\n",
@@ -251,7 +251,7 @@ const (
 	markEnd   = "<!-- bench-target end -->\n"
 )
 
-// splice puts text between the marks of a page, or makes the page.
+// splice puts text between the markers of a page. It creates the page if it is empty.
 func splice(page, text string) (string, error) {
 	if page == "" {
 		return "# Speed of the target\n\n" + markBegin + text + markEnd, nil

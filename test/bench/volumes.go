@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 )
 
-// What volumes are measured beside.
+// The configurations that the volume benchmark compares.
 const (
 	srvVolume    = "volume"
 	srvTwo       = "two copies"
@@ -35,14 +35,16 @@ const (
 	srvFio       = "fio io_uring"
 )
 
-// halfway are the rows that only volumes have: what a second copy costs is told at this depth.
+// halfway lists the additional rows of the volume benchmark. The cost of a second replica is
+// reported at this queue depth.
 var halfway = []pattern{
 	{"randread 4k qd16", load.Pattern{Random: true, Size: 4 << 10, Depth: 16}},
 	{"randwrite 4k qd16", load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 16}},
 }
 
-// volumes compares what users get, `lun create` in a running cluster, with tgtd as it comes and with
-// aio, with fio on a file of the same file system without any target, and with an earlier release.
+// volumes benchmarks what users get from `lun create` in a running cluster. It compares that with
+// tgtd (default and aio), with fio running directly on a file of the same filesystem, and with an
+// earlier release.
 func volumes(args []string, w io.Writer) error {
 	fl := flag.NewFlagSet("bench volumes", flag.ContinueOnError)
 	o := options{}
@@ -98,7 +100,7 @@ func volumes(args []string, w io.Writer) error {
 	}
 	for k, p := range []struct {
 		dir   string
-		names []string // of the columns with one copy, two, and so on
+		names []string // column names for one, two and three replicas
 	}{
 		{*bin, []string{srvVolume, srvTwo, srvThree}},
 		{*before, []string{srvOldVolume, srvOldTwo, srvOldThree}},
@@ -134,7 +136,7 @@ type cell struct {
 	pids   func() []int
 	file   string
 	client *load.Client
-	others []string // portals of the nodes with the other copies
+	others []string // portals of the nodes with the other replicas
 }
 
 func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err error) {
@@ -161,7 +163,7 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 			all := map[string]*series{}
 			for i := range o.reps {
 				for k := range cells {
-					c := cells[(k+i)%len(cells)] // nobody is always first
+					c := cells[(k+i)%len(cells)] // rotate, so that no column is always first
 					if c.file != "" && by.name != "" {
 						continue
 					}
@@ -181,13 +183,14 @@ func compare(ctx context.Context, o *options, cells []*cell, w io.Writer) (err e
 	return nil
 }
 
-// clients are who does a pattern: our load generator, and libiscsi's.
+// clients lists the load generators: ours and libiscsi's.
 var clients = []struct {
-	name string // behind that of the row
+	name string // suffix of the row name
 	run  func(*cell, context.Context, *options, *series) error
 }{{"", (*cell).run}, {", libiscsi", (*cell).libiscsi}}
 
-// patiently runs a pattern again if it fails: on a busy machine a volume may move to another node for a while.
+// patiently retries a pattern that fails, because on a busy machine a volume may temporarily move
+// to another node.
 func (c *cell) patiently(ctx context.Context, o *options, s *series, run func(*cell, context.Context, *options, *series) error) error {
 	err := run(c, ctx, o, s)
 	for range 3 {
@@ -202,7 +205,7 @@ func (c *cell) patiently(ctx context.Context, o *options, s *series, run func(*c
 	return err
 }
 
-// show prints a row: each column, and what one is of another.
+// show prints the result of each column of a row, and the ratios between columns.
 func show(w io.Writer, row string, cells []*cell, all map[string]*series) {
 	for _, c := range cells {
 		if s := all[c.name]; s != nil {
@@ -241,7 +244,7 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 	return nil
 }
 
-// again begins a new session, with the next node that has a copy.
+// again opens a new session to the next node that has a replica.
 func (c *cell) again(ctx context.Context) error {
 	_ = c.client.Close()
 	if len(c.others) > 0 {
@@ -263,7 +266,7 @@ func cpuTimes(pids []int) (sum time.Duration, err error) {
 	return sum, err
 }
 
-// fio has the kernel do the same with the file, without any target.
+// fio runs the same pattern directly on the file, without a target.
 func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	prog, err := testproc.Find("fio")
 	if err != nil {
@@ -300,13 +303,13 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	return nil
 }
 
-// cluster is one of real nodes.
+// cluster is a cluster of real clusterd processes.
 type cluster struct {
 	bin, dir, net string
 	cmds          []*exec.Cmd
 }
 
-// startCluster makes a cluster of n nodes on loopback addresses of its own.
+// startCluster creates a cluster of n nodes on dedicated loopback addresses.
 func startCluster(dir, bin string, k, n int) (_ *cluster, err error) {
 	c := &cluster{bin: bin, dir: dir, net: fmt.Sprintf("127.%d.%d", 100+k, 1+os.Getpid()%250)}
 	defer func() {
@@ -370,7 +373,7 @@ func (c *cluster) start(i int) error {
 	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		_, err := c.adm(i, "status")
 		var x *exec.ExitError
-		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8: nobody answers
+		if err == nil || errors.As(err, &x) && x.ExitCode() != 8 { // 8 means unreachable
 			return nil
 		}
 		if time.Now().After(end) {
@@ -391,7 +394,7 @@ func (c *cluster) adm(i int, args ...string) (string, error) {
 	return string(out), nil
 }
 
-// volume makes one as users do; the first node serves it.
+// volume creates a volume with the command that users run. The first node serves it.
 func (c *cluster) volume(name string, copies int, size int64) (load.Target, error) {
 	nodes := []string{"n1", "n1,n2", "n1,n2,n3"}[copies-1]
 	_, err := c.adm(1, "lun", "create", name, "--target", c.iqn(), "--size", strconv.FormatInt(size, 10), "--replicas", strconv.Itoa(copies), "--node", nodes, "--lun", strconv.Itoa(copies))
@@ -409,7 +412,7 @@ func (c *cluster) volume(name string, copies int, size int64) (load.Target, erro
 	return t, err
 }
 
-// workers are the processes that serve storage.
+// workers returns the PIDs of the storage workers.
 func (c *cluster) workers() (pids []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, p := range all {
@@ -426,7 +429,7 @@ func (c *cluster) workers() (pids []int) {
 	return pids
 }
 
-// stop ends the nodes and their workers, each by its pid.
+// stop stops the nodes and their workers. It addresses each node by PID.
 func (c *cluster) stop() {
 	for _, cmd := range c.cmds {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
