@@ -1,4 +1,4 @@
-// Package version says what binary this is. The Makefile sets Version.
+// Package version reports the version of this binary. The Makefile sets Version.
 package version
 
 import (
@@ -17,7 +17,8 @@ func init() {
 	}
 }
 
-// installed is the version of a program that go install fetched: only such a module has a sum.
+// installed returns the module version of a binary that go install downloaded, and "devel"
+// otherwise. Only a downloaded module has a checksum.
 func installed(bi *debug.BuildInfo) string {
 	if bi.Main.Sum == "" {
 		return devel
@@ -25,7 +26,7 @@ func installed(bi *debug.BuildInfo) string {
 	return strings.TrimPrefix(bi.Main.Version, "v")
 }
 
-// String is the version with the commit it was built from, where known.
+// String returns the version, followed by the commit it was built from if that is known.
 func String() string {
 	s := Version
 	if bi, ok := debug.ReadBuildInfo(); ok {
