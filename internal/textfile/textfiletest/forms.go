@@ -1,5 +1,5 @@
-// Package textfiletest saves a sample again as people, Windows and office programs do, for the
-// tests of whatever reads such files.
+// Package textfiletest generates the variants of a sample file that users, Windows and office
+// applications produce, for testing code that reads such files.
 package textfiletest
 
 import (
@@ -10,15 +10,16 @@ import (
 	"unicode/utf16"
 )
 
-// Form is a sample in another form.
+// Form is one variant of a sample.
 type Form struct {
 	Name string
 	File []byte
-	Why  string // part of the refusal; empty: it has to be read
+	Why  string // expected part of the error; empty if the file must be accepted
 }
 
-// Forms are those of a sample. comment begins a comment of its format, and closing ends it ("" if
-// the line does). Names with ? are no offence in every format: they are read, or refused for Why.
+// Forms returns the variants of a sample. In the sample's format, comment starts a comment and
+// closing ends it. closing is "" if comments run to the end of the line. A variant whose name ends
+// in "?" is valid in some formats, so it may be either accepted or rejected with Why.
 func Forms(sample, comment, closing string) []Form {
 	wide := func(order binary.AppendByteOrder, mark string) []byte {
 		var b []byte
@@ -45,7 +46,8 @@ func Forms(sample, comment, closing string) []Form {
 		}
 		return sample + comment + " " + words + "\n"
 	}
-	// The blank behind the first word of the last line that has one inside.
+	// odd replaces the space after the first word with r, in the last non-comment line that has
+	// such a space.
 	odd := func(r string) string {
 		for i := len(lines) - 1; i >= 0; i-- {
 			text := strings.TrimLeft(lines[i], " \t")
@@ -85,8 +87,8 @@ func Forms(sample, comment, closing string) []Form {
 	}
 }
 
-// Check reads every form of a sample and compares the results: each is the sample's, or a refusal
-// that says why.
+// Check reads every variant of a sample. Each must either give the same result as the sample or
+// fail with the expected explanation.
 func Check[T any](t *testing.T, sample, comment, closing string, read func(file []byte) (T, error)) {
 	t.Helper()
 	want, err := read([]byte(sample))
