@@ -1,8 +1,8 @@
-// Package textfile reads text as people have it: saved by editors of other systems, sent by
-// mail, copied from a web page. Every file of ours that a person writes is read through it, so
-// that one that can be understood in one format can be in all.
+// Package textfile reads text files that may have been saved by editors on other systems, sent by
+// mail or copied from a web page. All hand-written input files are read through it, so that every
+// file format accepts the same encodings.
 //
-// It knows encodings and line ends, and nothing of what stands in a file.
+// The package handles only encodings and line endings. It does not parse the content.
 package textfile
 
 import (
@@ -16,7 +16,8 @@ import (
 	"unicode/utf8"
 )
 
-// others are files that are no text, by how they begin, and what to do about them.
+// others lists the magic numbers of common non-text files, with a description for the error
+// message.
 var others = []struct{ begin, what string }{
 	{"PK\x03\x04", "a ZIP archive, as word processors and spreadsheets save"},
 	{"\xd0\xcf\x11\xe0", "a document of an office program"},
@@ -28,18 +29,18 @@ var others = []struct{ begin, what string }{
 	{"\x28\xb5\x2f\xfd", "packed by zstd"},
 }
 
-// Error is why something cannot be read as text.
+// Error describes why input cannot be read as text.
 type Error struct {
-	Line int // 0: the file as a whole
+	Line int // 0 if the error concerns the whole file
 	Why  string
 }
 
-// Error is the reason alone: callers put the file and the line before it.
+// Error returns only the reason. Callers prefix the file name and line number.
 func (e *Error) Error() string { return e.Why }
 
-// Decode gives a file's text: without a byte-order mark, in UTF-8 where it was UTF-16 or UTF-32,
-// and with line ends of one byte. Lines keep their numbers. Bytes that are no UTF-8 stay as they
-// are, because a path may have them; Cause names them where a parser stumbles.
+// Decode returns the text of a file. It removes a byte-order mark, converts UTF-16 and UTF-32 to
+// UTF-8, and converts line endings to "\n". Line numbers are preserved. Invalid UTF-8 bytes are
+// kept, because a path may contain them. Cause reports such bytes if a parser rejects their line.
 //
 // The error is an *Error.
 func Decode(b []byte) (string, error) {
@@ -54,18 +55,18 @@ func Decode(b []byte) (string, error) {
 	}
 	text = strings.ReplaceAll(text, "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n")
-	text = strings.TrimSuffix(text, "\x1a") // the end of a file of DOS
+	text = strings.TrimSuffix(text, "\x1a") // DOS end-of-file marker
 	if before, _, nul := strings.Cut(text, "\x00"); nul {
 		return "", &Error{lineOf(before), "there is a NUL byte, which no text has: save the file anew as plain text"}
 	}
 	return unfence(text), nil
 }
 
-// lineOf is the line that follows a text.
+// lineOf returns the line number at the end of the text before.
 func lineOf(before string) int { return 1 + strings.Count(before, "\n") }
 
-// unicodeText undoes UTF-16 and UTF-32. Without a mark it is UTF-16 if every other byte is NUL, as
-// in any text that is mostly ASCII.
+// unicodeText decodes UTF-16 and UTF-32. Input without a byte-order mark is treated as UTF-16 if
+// every other byte is NUL, as in any UTF-16 text that is mostly ASCII.
 func unicodeText(b []byte) (string, error) {
 	var order binary.ByteOrder = binary.LittleEndian
 	wide := 2
@@ -107,8 +108,8 @@ func unicodeText(b []byte) (string, error) {
 	return out.String(), nil
 }
 
-// alternate tells whether the bytes at odd (1) or even (0) places are NUL and the others are not,
-// for nearly all of the beginning.
+// alternate reports whether the start of b has NUL bytes at most of its odd (odd = 1) or even (odd
+// = 0) positions, and at no other position.
 func alternate(b []byte, odd int) bool {
 	b = b[:min(len(b), 1024)]
 	nul := 0
@@ -123,7 +124,7 @@ func alternate(b []byte, odd int) bool {
 	return len(b) >= 4 && nul*4 > len(b)
 }
 
-// unfence empties the lines ``` around a text that was copied out of a page in Markdown.
+// unfence blanks the ``` lines around text that was copied from a Markdown page.
 func unfence(text string) string {
 	if !strings.HasPrefix(strings.TrimSpace(text), "```") {
 		return text
@@ -137,8 +138,9 @@ func unfence(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Line gives the one line of a file that holds a value, such as a secret or a token: without
-// line ends behind it, and without what an editor or a Windows shell put around it. It is not looked into.
+// Line returns the single line of a file that holds one value, such as a secret or a token. It
+// removes trailing line endings, and undoes any byte-order mark and encoding that an editor or a
+// Windows shell added. It does not inspect the value.
 func Line(b []byte) ([]byte, error) {
 	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
 		if !bytes.HasPrefix(b, []byte(mark)) {
@@ -158,11 +160,11 @@ func Line(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// ErrLines is Line's answer to a file of several lines.
+// ErrLines is returned by Line for a file with more than one line.
 var ErrLines = errors.New("there is more than one line")
 
-// Cause names what is wrong with a line in a way that nobody sees on a screen, and is "" where
-// there is nothing of the kind. It is for a line that a parser has refused.
+// Cause describes a problem in a line that is hard to see on a screen, such as a non-breaking
+// space. It returns "" if there is none. Call it for a line that a parser has rejected.
 func Cause(text string, line int) string {
 	lines := strings.Split(text, "\n")
 	if line < 1 || line > len(lines) {
@@ -185,7 +187,7 @@ func Cause(text string, line int) string {
 	return ""
 }
 
-// Because adds to a parser's words what Cause finds in the line that it refused.
+// Because appends to a parser's error message any problem that Cause finds in the rejected line.
 func Because(why, text string, line int) string {
 	if c := Cause(text, line); c != "" {
 		return why + "; " + c
