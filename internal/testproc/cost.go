@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Cost is the processor time that f takes in its own goroutine: the least of a few runs, so
-// that neither a busy machine nor other tests count.
+// Cost returns the CPU time that f uses in the calling goroutine. It takes the minimum of several
+// runs, so that a busy machine and other tests do not affect the result.
 func Cost(t testing.TB, f func()) time.Duration {
 	t.Helper()
 	runtime.LockOSThread()
@@ -31,12 +31,12 @@ func Cost(t testing.TB, f func()) time.Duration {
 	return least
 }
 
-// CPU is the processor time that living processes have taken so far, all threads together.
+// CPU returns the total CPU time that the given running processes have used, across all threads.
 func CPU(t testing.TB, pids ...int) (sum time.Duration) {
 	t.Helper()
 	for _, pid := range pids {
 		var ts unix.Timespec
-		// The clock of another process: clock_getcpuclockid(3) makes the same number.
+		// Compute the clock ID of another process in the same way as clock_getcpuclockid(3).
 		const sched = 2
 		if err := unix.ClockGettime(int32(^pid)<<3|sched, &ts); err != nil {
 			t.Fatalf("read the processor time of process %d: %v", pid, err)

@@ -11,15 +11,15 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Disk is a file system that can begin to answer EIO while it is used, as a disk that dies.
+// Disk controls a filesystem that can start returning EIO while it is in use, like a failing disk.
 type Disk struct {
 	dead atomic.Bool
-	slow atomic.Int64 // what each call takes
+	slow atomic.Int64 // delay of each call, in ns
 	hung sync.RWMutex // locked while the disk hangs
 }
 
-// FailingFS puts a file system at dir, for the time of the test, that has the files of the folder below.
-// It assigns the test to the system tier.
+// FailingFS mounts a filesystem at dir until the test ends. The filesystem exposes the files of the
+// directory below. FailingFS assigns the test to the system tier.
 func FailingFS(t testing.TB, dir, below string) *Disk {
 	t.Helper()
 	NeedFUSE(t)
@@ -31,10 +31,12 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 		t.Fatal(err)
 	}
 	d := &Disk{}
-	// Not mounted directly: the library lets the programs of the test inherit that descriptor, and then
-	// whoever looks at the disk hangs when the test was killed.
+	// Do not use a direct mount. With a direct mount, the library lets the test's child processes
+	// inherit the FUSE descriptor, and any access to the filesystem then hangs after the test is
+	// killed.
 	s, err := fuse.NewServer(&failing{fs.NewNodeFS(root, &fs.Options{}), d}, dir,
-		// The kernel must not drop cached pages when the mtime changes: it could read one again before a write to it has arrived.
+		// The kernel must not drop cached pages when the mtime changes, because it could reread a
+		// page before a write to that page has arrived.
 		&fuse.MountOptions{FsName: "failing", ExplicitDataCacheControl: true})
 	if err != nil {
 		t.Fatalf("a file system that fails cannot be mounted at %s: %v", dir, err)
@@ -46,7 +48,7 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 	t.Cleanup(func() {
 		err := s.Unmount()
 		for end := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(end); err = s.Unmount() {
-			time.Sleep(50 * time.Millisecond) // on a busy machine a killed process has it open for a while
+			time.Sleep(50 * time.Millisecond) // on a busy machine, a killed process keeps files open for a while
 		}
 		if err != nil {
 			t.Errorf("unmount %s: %v", dir, err)
@@ -55,16 +57,16 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 	return d
 }
 
-// Die has the disk answer EIO to whatever has to reach it.
+// Die makes every call that reaches the disk fail with EIO.
 func (d *Disk) Die() { d.dead.Store(true) }
 
-// Mend puts a good disk in the place of a dead one, with the same files.
+// Mend makes a dead disk work again, with the same files.
 func (d *Disk) Mend() { d.dead.Store(false) }
 
-// Slow has each call that reaches the disk take so long.
+// Slow delays every call that reaches the disk by each.
 func (d *Disk) Slow(each time.Duration) { d.slow.Store(int64(each)) }
 
-// Hang has every call that reaches the disk wait until resume is called.
+// Hang blocks every call that reaches the disk until resume is called.
 func (d *Disk) Hang() (resume func()) {
 	d.hung.Lock()
 	return sync.OnceFunc(d.hung.Unlock)
@@ -75,13 +77,14 @@ func (d *Disk) answers() {
 	defer d.hung.RUnlock()
 }
 
-// failing answers EIO to what reaches a dead disk.
+// failing wraps a filesystem and returns EIO while its disk is dead.
 type failing struct {
 	fuse.RawFileSystem
 	disk *Disk
 }
 
-// Init implements fuse.RawFileSystem. The kernel is not shown the files below: it would go on with them.
+// Init implements fuse.RawFileSystem. It does nothing, so that the underlying files are not passed
+// to the kernel, which would then access them directly.
 func (d *failing) Init(*fuse.Server) {}
 
 func (d *failing) either(f func() fuse.Status) fuse.Status {
@@ -103,7 +106,7 @@ func (d *failing) Write(c <-chan struct{}, in *fuse.WriteIn, data []byte) (n uin
 	return n, s
 }
 
-// Writev implements fuse.RawFileSystem: Write is called instead.
+// Writev implements fuse.RawFileSystem. It returns ENOSYS so that Write is called instead.
 func (d *failing) Writev(<-chan struct{}, *fuse.WriteIn, [][]byte) (uint32, fuse.Status) {
 	return 0, fuse.ENOSYS
 }

@@ -10,13 +10,15 @@ import (
 	"testing"
 )
 
-// ArtefactEnv names the folder under which artefacts are kept; unset means a folder below os.TempDir.
+// ArtefactEnv is the environment variable that names the directory for test artifacts. The default
+// is a directory under os.TempDir.
 const ArtefactEnv = "BLOCKHOUSE_ARTEFACTS"
 
 var artefacts sync.Map // testing.TB → string
 
-// ArtefactDir returns a folder of this test for logs and captures. It is removed when the test passes; when it fails the
-// folder stays and its path is logged. Every call with the same t returns the same folder.
+// ArtefactDir returns the test's directory for logs and captures. The directory is removed if the
+// test passes. If the test fails, the directory is kept and its path is logged. Every call with the
+// same t returns the same directory.
 func ArtefactDir(t testing.TB) string {
 	t.Helper()
 	if d, ok := artefacts.Load(t); ok {
@@ -33,7 +35,7 @@ func ArtefactDir(t testing.TB) string {
 	if err != nil {
 		t.Fatalf("create artefact folder: %v; set %s to a writable folder", err, ArtefactEnv)
 	}
-	// hostfs of a guest and child processes under another uid read it.
+	// A guest's hostfs and child processes with another UID must be able to read the directory.
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -50,15 +52,15 @@ func ArtefactDir(t testing.TB) string {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Errorf("remove artefacts: %v", err)
 		}
-		_ = os.Remove(root) // goes only when it is empty
+		_ = os.Remove(root) // succeeds only if it is empty
 	})
 	return dir
 }
 
 var sbinDirs = []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}
 
-// Find searches a program in $PATH and then in the folders of system programs, which are not in the path of an ordinary
-// user. A name with a slash is returned as it is.
+// Find searches for an executable in $PATH and then in the sbin directories, which are not in an
+// ordinary user's path. It returns a name that contains a slash unchanged.
 func Find(name string) (string, error) {
 	if strings.ContainsRune(name, '/') {
 		return name, nil

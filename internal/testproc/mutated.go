@@ -28,9 +28,9 @@ func MutationChild(t testing.TB) {
 	OnlyIf(t, os.Getenv(MutationEnv) != "", "child process of TestMutations")
 }
 
-// Mutated builds the tests of the package under test once more, so that rules can be
-// switched off in them. The function it gives runs the tests that match run, with the
-// rules off. Mutated assigns the test to the integration tier.
+// Mutated rebuilds the current package's test binary with the build tag mutations. It returns a
+// function that runs the tests that match run with the given rules disabled. Mutated assigns the
+// test to the integration tier.
 func Mutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error) {
 	t.Helper()
 	Tier(t, Integration)
@@ -48,12 +48,12 @@ func Mutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error
 // Mutation is a set of rules that are switched off together.
 type Mutation struct {
 	Rules string   // separated by commas
-	Env   []string // for the test that looks for a run which misses them
+	Env   []string // environment for the test that searches for a failing run
 }
 
-// Missed switches off one Mutation after the other: each must be missed. TestOneMutation
-// of the package under test looks for a run of the simulation that breaks, and prints
-// "MISSED", its seed and what broke.
+// Missed applies each Mutation in turn and fails the test unless the simulation detects it. The
+// package's TestOneMutation must search for a simulation run that fails, and print "MISSED", the
+// seed and the failure.
 func Missed(t *testing.T, ms []Mutation) {
 	t.Helper()
 	run := Mutated(t)

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// Own makes the test binary the owner of a process group that a child of its
-// left behind on purpose, as a daemon's workers: if the binary dies the group is
-// ended. The caller has made sure that pgid leads the group, and calls end when
-// it wants it gone: before that it must have ended whoever would start it again.
-// alive tells whether pgid still is the process that is meant, and not a later
-// one with its number.
+// Own makes the test binary responsible for a process group that one of its children deliberately
+// left running, such as a daemon's workers. The group is killed if the test binary dies.
+//
+// The caller must ensure that pgid is the group's leader. To kill the group, the caller first stops
+// any process that would restart it and then calls end. alive must report whether pgid is still the
+// original process and not a later one with the same ID.
 func Own(t testing.TB, pgid int, alive func() bool) (end func() error) {
 	t.Helper()
 	if err := reaperStart(); err != nil {

@@ -1,14 +1,14 @@
-// Package testproc runs real child processes under a test.
+// Package testproc runs real child processes for tests.
 //
-// A child belongs to the test that started it: it has its own session and process group, its output goes to a file in the
-// test's artefact folder, and it is gone when the test ends, whether the test passed, failed, panicked or its binary was
-// killed. A process is only ever addressed by the pid or process group that Start received, never by its name.
+// A child belongs to the test that started it. It has its own session and process group, and its
+// output goes to a file in the test's artifact directory. It is killed when the test ends, whether
+// the test passed, failed or panicked, or its binary was killed. A process is addressed only by the
+// PID or process group that Start received, never by its name.
 //
-// Two mechanisms end a child when the test binary dies without running its cleanups: the parent-death signal, and a reaper
-// (see reaper.go) that ends whole groups. The signal alone is not enough, because it reaches only the direct child and the
-// kernel clears it when a child changes credentials, as nsenter and unshare do.
-//
-// Only tests import it. It knows nothing of the product.
+// Two mechanisms kill a child if the test binary dies without running its cleanups: the
+// parent-death signal, and a reaper (see reaper.go) that kills whole groups. The signal alone is
+// not enough, because it reaches only the direct child, and because the kernel clears it when a
+// child changes credentials, as nsenter and unshare do.
 package testproc
 
 import (
@@ -32,33 +32,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Spec says what to start. Name and Args are required.
+// Spec describes the process to start. Name and Args are required.
 type Spec struct {
 	Name       string        // used for the log file and in messages; need not be unique
 	Args       []string      // program and arguments; a program without a slash is searched with Find
 	Env        []string      // added to the environment of the test
-	Dir        string        // working directory; empty is that of the test
-	Stdin      *os.File      // nil is /dev/null
+	Dir        string        // working directory; default: the test's
+	Stdin      *os.File      // default: /dev/null
 	ExtraFiles []*os.File    // become descriptors 3, 4, ... of the child; Start leaves them open
-	LogDir     string        // folder of the log file; empty is ArtefactDir
-	Grace      time.Duration // from SIGTERM to SIGKILL at the end; zero is 3 s
+	LogDir     string        // directory of the log file; default: ArtefactDir
+	Grace      time.Duration // time from SIGTERM to SIGKILL; default: 3 s
 }
 
-// Proc is a running or ended child. Its methods may be called from any goroutine.
+// Proc is a running or exited child process. Its methods may be called from any goroutine.
 type Proc struct {
-	name   string
-	log    string
-	grace  time.Duration
-	cmd    *exec.Cmd
-	pid    int
-	exited chan struct{} // closed when the leader is dead; it stays a zombie until Close, so that its group id is not reused
-	status exitStatus    // valid once exited is closed
+	name  string
+	log   string
+	grace time.Duration
+	cmd   *exec.Cmd
+	pid   int
+	// exited is closed when the group leader has exited. The leader stays a zombie until Close, so
+	// that its group ID is not reused.
+	exited chan struct{}
+	status exitStatus // valid once exited is closed
 	frozen atomic.Bool
 	once   sync.Once
-	endErr error // result of the one Close
+	endErr error // result of the first Close
 
-	endMu  sync.Mutex // one end at a time
-	reaped bool       // guarded by endMu: the group id may belong to a stranger now
+	endMu  sync.Mutex // serializes calls to end
+	reaped bool       // guarded by endMu; if set, the group ID may have been reused
 }
 
 type exitStatus struct {
@@ -79,10 +81,10 @@ func (s exitStatus) error() error {
 	return nil
 }
 
-var serial atomic.Uint64 // keeps log file names of one test binary apart
+var serial atomic.Uint64 // makes log file names unique within one test binary
 
-// Start starts the child and registers its end with t. It fails the test when the program is missing or cannot start.
-// On failure of the test the tail of the output is logged.
+// Start starts the child and registers a cleanup that stops it. It fails the test if the executable
+// is missing or cannot start. If the test fails, the tail of the child's output is logged.
 func Start(t testing.TB, s Spec) *Proc {
 	t.Helper()
 	p, err := start(t, s)
@@ -132,14 +134,16 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 	if s.Stdin != nil {
 		cmd.Stdin = s.Stdin
 	}
-	// Files, not pipes: no copying goroutine, and a grandchild that keeps the descriptor does not block the end.
+	// Use files instead of pipes. They need no copying goroutine, and a grandchild that keeps the
+	// descriptor open cannot block Wait.
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = s.ExtraFiles
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	p := &Proc{name: s.Name, log: logName, grace: s.Grace, cmd: cmd, exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
-		// Pdeathsig fires at the end of the thread that forked, so that thread lives as long as the child.
+		// Pdeathsig fires when the forking thread exits, so keep that thread alive as long as the
+		// child.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
@@ -169,7 +173,7 @@ func fileRune(r rune) rune {
 	return '_'
 }
 
-// waitNoReap waits until pid is dead and leaves it a zombie, which keeps the number from being given to a stranger.
+// waitNoReap waits until pid has exited and leaves it a zombie, so that the PID cannot be reused.
 func waitNoReap(pid int) exitStatus {
 	for {
 		var si unix.Siginfo
@@ -180,7 +184,7 @@ func waitNoReap(pid int) exitStatus {
 		if err != nil {
 			return exitStatus{err: fmt.Errorf("wait for pid %d: %w", pid, err)}
 		}
-		// si_status lies behind si_pid and si_uid; x/sys does not name it.
+		// si_status follows si_pid and si_uid. x/sys has no field for it.
 		value := *(*int32)(unsafe.Add(unsafe.Pointer(&si), 24))
 		return exitStatus{signalled: si.Code != cldExited, value: int(value)}
 	}
@@ -194,7 +198,7 @@ func (p *Proc) PID() int { return p.pid }
 // LogPath returns the file that holds stdout and stderr.
 func (p *Proc) LogPath() string { return p.log }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process has exited.
 func (p *Proc) Done() <-chan struct{} { return p.exited }
 
 // Output returns everything that the process wrote so far.
@@ -242,7 +246,7 @@ func (p *Proc) WaitFor(re string, timeout time.Duration) ([]string, error) {
 	}
 }
 
-// MustWaitFor is WaitFor that fails the test.
+// MustWaitFor is like WaitFor, but fails the test on error.
 func (p *Proc) MustWaitFor(t testing.TB, re string, timeout time.Duration) []string {
 	t.Helper()
 	m, err := p.WaitFor(re, timeout)
@@ -252,8 +256,8 @@ func (p *Proc) MustWaitFor(t testing.TB, re string, timeout time.Duration) []str
 	return m
 }
 
-// Wait waits for the end of the process. It returns nil after exit code 0, else an error that says how it ended, or that
-// it did not end in time.
+// Wait waits for the process to exit. It returns nil for exit code 0. Otherwise the error describes
+// how the process exited, or that it did not exit in time.
 func (p *Proc) Wait(timeout time.Duration) error {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -288,7 +292,8 @@ func (p *Proc) ended() bool {
 	}
 }
 
-// Signal sends sig to the process alone, not to its children. An ended process gives os.ErrProcessDone.
+// Signal sends sig to the process but not to its children. It returns os.ErrProcessDone if the
+// process has exited.
 func (p *Proc) Signal(sig syscall.Signal) error {
 	if p.ended() {
 		return fmt.Errorf("signal %s: %w", p.name, os.ErrProcessDone)
@@ -314,22 +319,24 @@ func (p *Proc) Freeze() error {
 	return fmt.Errorf("freeze %s (pid %d): not stopped after a minute", p.name, p.pid)
 }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen process.
 func (p *Proc) Thaw() error {
 	p.frozen.Store(false)
 	return p.Signal(syscall.SIGCONT)
 }
 
-// Frozen says whether Freeze was called after the last Thaw.
+// Frozen reports whether Freeze was called after the last Thaw.
 func (p *Proc) Frozen() bool { return p.frozen.Load() }
 
-// Kill ends the whole process group with SIGKILL and waits for it. It is no error if it has ended already.
+// Kill sends SIGKILL to the whole process group and waits for it to exit. It is not an error if the
+// group has already exited.
 func (p *Proc) Kill() error { return p.end(0) }
 
-// Stop asks the process group to end with SIGTERM, and after the grace of the Spec ends it with SIGKILL.
+// Stop sends SIGTERM to the process group, and SIGKILL after Spec.Grace.
 func (p *Proc) Stop() error { return p.end(p.grace) }
 
-// Close is what the cleanup of Start does: Stop, then the zombie is reaped. Later calls return the same result.
+// Close stops the process like Stop and reaps the zombie. The cleanup that Start registers calls
+// it. Later calls return the same result.
 func (p *Proc) Close() error {
 	p.once.Do(func() {
 		p.endErr = p.end(p.grace)
@@ -337,7 +344,7 @@ func (p *Proc) Close() error {
 		p.endMu.Lock()
 		defer p.endMu.Unlock()
 		if p.ended() {
-			_ = p.cmd.Wait() // only reaps; how it ended is in p.status
+			_ = p.cmd.Wait() // only reaps; the exit status is in p.status
 			p.reaped = true
 		}
 	})
@@ -381,7 +388,8 @@ func readStat(pid int) (procStat, bool) {
 	if err != nil {
 		return procStat{}, false
 	}
-	// The command name is in parentheses and may hold spaces: go on behind the last one.
+	// The command name is in parentheses and may contain spaces, so parse from the last
+	// parenthesis.
 	i := bytes.LastIndexByte(b, ')')
 	if i < 0 {
 		return procStat{}, false

@@ -23,7 +23,8 @@ func Count(t testing.TB, few int) int {
 	return n
 }
 
-// Number is a whole number out of the environment, such as the first seed of a simulation.
+// Number returns the non-negative integer in the environment variable env, such as the first seed
+// of a simulation. It returns unset if the variable is empty.
 func Number(t testing.TB, env string, unset int) int {
 	t.Helper()
 	s := os.Getenv(env)

@@ -8,9 +8,12 @@ import (
 	"syscall"
 )
 
-// The reaper is one shell a test binary, in its own session, that reads "+ GROUP" and "- GROUP" lines. Its input ends when
-// the test binary is gone, however it went; then it ends the groups that are still on its list. It is not waited for: it
-// outlives the binary by design, holds no descriptor of it, and has nothing to do when all children were closed.
+// reaperScript is the reaper, a shell that runs in its own session, once per test binary. It reads
+// "+ GROUP" and "- GROUP" lines. Its input ends when the test binary exits for any reason, and it
+// then kills the process groups that are still on its list.
+//
+// The test binary does not wait for the reaper. The reaper outlives the binary by design, holds
+// none of its descriptors, and has nothing to do if all children were closed.
 const reaperScript = `trap '' INT TERM HUP QUIT
 set --
 while read -r op group; do
@@ -67,6 +70,6 @@ func reaperAdd(pgid int) error {
 func reaperDel(pgid int) {
 	reaper.mu.Lock()
 	defer reaper.mu.Unlock()
-	// A reaper that is gone has nothing to forget.
+	// Ignore the error, because a reaper that has exited has no list to update.
 	_, _ = fmt.Fprintf(reaper.pipe, "- %d\n", pgid)
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// SmallFS puts a file system of size (as "64m") at dir for the time of the test. It assigns the
-// test to the system tier.
+// SmallFS mounts a tmpfs of the given size, such as "64m", at dir until the test ends. It assigns
+// the test to the system tier.
 func SmallFS(t testing.TB, dir, size string) {
 	t.Helper()
 	NeedRoot(t, "to mount a tmpfs")
@@ -19,7 +19,8 @@ func SmallFS(t testing.TB, dir, size string) {
 		t.Fatalf("a file system of its own for %s cannot be mounted: %v", dir, err)
 	}
 	t.Cleanup(func() {
-		// Processes that end later than this still hold it.
+		// Unmount lazily, because processes that are stopped after this cleanup still use the
+		// filesystem.
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
 			t.Errorf("unmount %s: %v", dir, err)
 		}
