@@ -1,7 +1,5 @@
-// Package testout ends a command that runs until it is interrupted when it has said what a
-// test waits for. A deadline would end it too early on a busy machine.
-//
-// Only tests import it.
+// Package testout stops a long-running command as soon as it has printed the text that a test is
+// waiting for. A fixed deadline would stop the command too early on a busy machine.
 package testout
 
 import (
@@ -12,7 +10,7 @@ import (
 	"time"
 )
 
-// patience is how long a command has to say it.
+// patience is how long Until waits for the text.
 const patience = time.Minute
 
 // Output collects what is written. It is safe for concurrent use.
@@ -24,8 +22,8 @@ type Output struct {
 	said strings.Builder
 }
 
-// Until gives the output for a command, and a context that ends when the output has text in it.
-// If that never happens, it ends after a minute.
+// Until returns a writer for a command's output, and a context that is canceled when the output
+// contains text. If the text never appears, the context expires after a minute.
 func Until(t testing.TB, text string) (context.Context, *Output) {
 	ctx, end := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(end)
@@ -43,7 +41,7 @@ func (o *Output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String is all that was written.
+// String returns everything that was written.
 func (o *Output) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
