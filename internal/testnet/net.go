@@ -1,15 +1,18 @@
-// Package testnet builds small networks of the test's own out of Linux network namespaces: a hub with bridges, nodes with
-// addresses on them, taps for guests, and faults between any two ends.
+// Package testnet builds small private networks for tests from Linux network namespaces. A network
+// has a hub with bridges, nodes with addresses on those bridges, and tap devices for guests. Faults
+// can be injected between any two endpoints.
 //
-// Every namespace is anonymous and lives exactly as long as the process that holds it, and the holder lives as long as the
-// test: nothing has to be deleted, nothing is left behind when a test binary is killed, and no name can collide. As root the
-// namespaces are made directly; an ordinary user gets them inside a user namespace (unshare -Urn). All work on them is done
-// by iproute2, nft and nsenter on the holder's pid, which is the same in both cases.
+// Every namespace is anonymous and is kept alive by a holder process, which exits with the test.
+// Nothing has to be deleted, nothing is left behind if the test binary is killed, and names cannot
+// collide. Root creates the namespaces directly, and an ordinary user creates them inside a user
+// namespace (unshare -Urn). In both cases they are configured with iproute2, nft and nsenter on the
+// holder's PID.
 //
-// Faults are nftables rules of the netdev family on the hub's end of each link, so they act below ARP and IP, hit guests
-// and nodes alike, and each direction has its own rule. Latency is made by Proxy, because no netem is to be counted on.
+// Faults are nftables rules of the netdev family on the hub's end of each link. They therefore act
+// below ARP and IP and affect guests and nodes alike. Each direction has its own rule. Latency is
+// added by Proxy, because netem may not be available.
 //
-// Only tests import it. A test that uses it needs no call of its own in TestMain.
+// A test that uses the package needs no setup in TestMain.
 package testnet
 
 import (
@@ -27,14 +30,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Option changes how New makes the namespaces.
+// Option changes how New creates the namespaces.
 type Option int
 
-// UserNamespace takes the ordinary user's way also as root.
+// UserNamespace uses a user namespace even when the test runs as root.
 const UserNamespace Option = 1
 
-// Net is one hub namespace and the nodes around it. Methods fail the test on error. They may be called from several
-// goroutines, but those that fail the test only from the test's own.
+// Net is one hub namespace and its nodes. Methods fail the test on error. They are safe for
+// concurrent use, but methods that can fail the test must be called from the test's goroutine.
 type Net struct {
 	t    testing.TB
 	user bool // inside a user namespace
@@ -47,8 +50,8 @@ type Net struct {
 	}
 }
 
-// New makes the hub namespace with its loopback up. It assigns the test to the system tier, and fails it if the
-// machine allows neither kind of namespace.
+// New creates the hub namespace with its loopback up. It assigns the test to the system tier, and
+// fails it if the machine allows neither kind of namespace.
 func New(t testing.TB, opts ...Option) *Net {
 	t.Helper()
 	testproc.Need(t, "ip", "nft", "nsenter", "unshare")
@@ -78,14 +81,15 @@ func probe(flags string) error {
 	return nil
 }
 
-// User says whether the namespaces belong to a user namespace, where uid 0 is the test's own user and files of others seem
-// to belong to nobody.
+// User reports whether the namespaces are inside a user namespace. There, UID 0 is the user who
+// runs the test, and the files of other users appear to belong to the user "nobody".
 func (n *Net) User() bool { return n.user }
 
-// Hub is the namespace that holds the bridges and taps. Processes started in it reach every bridge.
+// Hub returns the namespace that holds the bridges and taps. Processes started in it can reach
+// every bridge.
 func (n *Net) Hub() *Node { return n.hub }
 
-// Node makes a namespace with nothing but a loopback; Bridge.Attach gives it links.
+// Node creates a namespace that has only a loopback interface. Bridge.Attach adds links to it.
 func (n *Net) Node(name string) *Node {
 	n.t.Helper()
 	return n.newNode(name)
@@ -101,7 +105,7 @@ type Bridge struct {
 	hub  *Port
 }
 
-// Bridge makes a segment; cidr is the hub's address on it, such as 10.99.0.1/24.
+// Bridge creates a segment. cidr is the hub's address on it, such as 10.99.0.1/24.
 func (n *Net) Bridge(cidr string) *Bridge {
 	n.t.Helper()
 	addr, err := netip.ParsePrefix(cidr)
@@ -122,13 +126,13 @@ func (n *Net) Bridge(cidr string) *Bridge {
 	return b
 }
 
-// IP returns the hub's address on the segment, without the length.
+// IP returns the hub's address on the segment, without the prefix length.
 func (b *Bridge) IP() string { return b.addr.Addr().String() }
 
-// Hub is the hub's own end of the segment, for faults to and from processes in the hub.
+// Hub returns the hub's own port on the segment, for faults that affect processes in the hub.
 func (b *Bridge) Hub() *Port { return b.hub }
 
-// mac gives locally administered addresses that are unique in one Net.
+// mac returns a locally administered MAC address that is unique within one Net.
 func mac(bridge, port int) string {
 	return fmt.Sprintf("02:bb:00:%02x:%02x:%02x", bridge, port>>8, port&255)
 }
@@ -144,10 +148,10 @@ type Port struct {
 	node   *Node
 }
 
-// Node is the namespace at the far end; nil for a tap and for the hub's own end.
+// Node returns the namespace at the far end, or nil for a tap and for the hub's own port.
 func (p *Port) Node() *Node { return p.node }
 
-// IP returns the far end's address without the length.
+// IP returns the far end's address without the prefix length.
 func (p *Port) IP() string { return p.Addr.Addr().String() }
 
 func (b *Bridge) newPort(addr netip.Prefix, node *Node) *Port {
@@ -160,7 +164,8 @@ func (b *Bridge) newPort(addr netip.Prefix, node *Node) *Port {
 	return p
 }
 
-// Attach gives the node an interface on the segment with the address cidr, up.
+// Attach connects the node to the segment through a new interface with the address cidr, and brings
+// the interface up.
 func (b *Bridge) Attach(node *Node, cidr string) *Port {
 	t := b.net.t
 	t.Helper()
@@ -183,7 +188,7 @@ func (b *Bridge) Attach(node *Node, cidr string) *Port {
 	return p
 }
 
-// Tap makes a tap device on the segment for a guest, which shall use the MAC of the port.
+// Tap creates a tap device on the segment for a guest. The guest must use the port's MAC address.
 func (b *Bridge) Tap() *Port {
 	t := b.net.t
 	t.Helper()
@@ -201,19 +206,19 @@ func (b *Bridge) Tap() *Port {
 	return p
 }
 
-// Down cuts the link: both ends lose their carrier.
+// Down takes the link down, so that both ends lose their carrier.
 func (p *Port) Down() { p.bridge.net.t.Helper(); p.bridge.net.hub.ip("link set " + p.Dev + " down") }
 
 // Up restores the link.
 func (p *Port) Up() { p.bridge.net.t.Helper(); p.bridge.net.hub.ip("link set " + p.Dev + " up") }
 
-// DelAddr removes the node's address and leaves the link up: what an administrator's `ip addr del` does.
+// DelAddr removes the node's address and leaves the link up, like `ip addr del`.
 func (p *Port) DelAddr() {
 	p.bridge.net.t.Helper()
 	p.ownAddr().ip(fmt.Sprintf("addr del %s dev %s", p.Addr, p.If))
 }
 
-// AddAddr gives the address back.
+// AddAddr restores the node's address.
 func (p *Port) AddAddr() {
 	p.bridge.net.t.Helper()
 	p.ownAddr().ip(fmt.Sprintf("addr add %s dev %s", p.Addr, p.If))
@@ -242,14 +247,15 @@ func (p *Port) chains() {
 	)
 }
 
-// Drop discards every frame that from sends to to, in this direction only; broadcasts of from still pass. A nil from means
-// everyone, a nil to means everything that from sends, broadcasts too. Ports of one call lie on one segment.
+// Drop discards every frame from the port from to the port to, in this direction only. Broadcasts
+// still pass. A nil from matches every sender. A nil to matches everything that from sends,
+// including broadcasts. Both ports must be on the same segment.
 func (n *Net) Drop(from, to *Port) *Fault {
 	n.t.Helper()
 	return n.Loss(from, to, 100)
 }
 
-// Loss discards each frame of Drop's choice with the given probability in percent, independently at random.
+// Loss is like Drop, but discards each frame independently with the given probability in percent.
 func (n *Net) Loss(from, to *Port, percent float64) *Fault {
 	n.t.Helper()
 	if percent <= 0 || percent > 100 || from == nil && to == nil {
@@ -272,7 +278,8 @@ func (n *Net) Loss(from, to *Port, percent float64) *Fault {
 	case from == nil:
 		chains = []string{"out_" + to.Dev}
 	default:
-		// Not the ingress of from: a frame between two nodes and one to the hub then follow one rule.
+		// Use the egress of to instead of the ingress of from, so that one kind of rule covers both
+		// frames between two nodes and frames that involve the hub.
 		match = "ether saddr " + from.MAC + " ether daddr " + to.MAC + " "
 		chains = []string{"out_" + to.Dev}
 	}
@@ -305,7 +312,7 @@ func (b *Bridge) chainsOf(prefix string) []string {
 	return c
 }
 
-// Heal ends the fault. A second call does nothing.
+// Heal removes the fault. A second call does nothing.
 func (f *Fault) Heal() {
 	f.net.t.Helper()
 	for _, r := range f.rules {
@@ -314,7 +321,8 @@ func (f *Fault) Heal() {
 	f.rules = nil
 }
 
-// Dropped counts the frames that the fault has discarded so far, so that a test can prove that its fault acted.
+// Dropped returns the number of frames that the fault has discarded, so that a test can verify that
+// the fault took effect.
 func (f *Fault) Dropped() int {
 	f.net.t.Helper()
 	total := 0

@@ -18,13 +18,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Node is one network namespace. Its holder is this test binary started once more (see init), which also opens sockets in
-// the namespace for the test: a Go process with threads cannot enter another user namespace itself.
+// Node is one network namespace. Its holder process is another instance of the test binary (see
+// init). The holder also opens sockets in the namespace for the test, because a multithreaded Go
+// process cannot enter another user namespace.
 type Node struct {
 	net   *Net
 	name  string
 	proc  *testproc.Proc
-	sock  *os.File // requests to the holder; its end of file ends the holder
+	sock  *os.File // requests to the holder, which exits on EOF
 	links int
 }
 
@@ -34,7 +35,7 @@ func init() {
 	if os.Getenv(holderEnv) == "" {
 		return
 	}
-	// This process is a holder: no test runs in it.
+	// This process is a holder and runs no tests.
 	if err := hold(3); err != nil {
 		fmt.Fprintln(os.Stderr, "namespace holder:", err)
 		os.Exit(1)
@@ -61,7 +62,8 @@ func (n *Net) newNode(name string) *Node {
 		unshare = n.hub.Command(unshare...)
 	}
 	nd := &Node{net: n, name: name, sock: ours}
-	// Registered before the holder's own end, so that it runs after: the socket closes when the holder is gone.
+	// Cleanups run in reverse order. Register this one first, so that the socket closes after the
+	// holder has exited.
 	n.t.Cleanup(func() { ours.Close() })
 	nd.proc = testproc.Start(n.t, testproc.Spec{
 		Name: "netns-" + name, Args: unshare, Env: []string{holderEnv + "=1"}, ExtraFiles: []*os.File{theirs},
@@ -79,14 +81,14 @@ func socketpair() (*os.File, *os.File, error) {
 	return os.NewFile(uintptr(fd[0]), "holder"), os.NewFile(uintptr(fd[1]), "holder"), nil
 }
 
-// Name is the name given to Net.Node.
+// Name returns the name given to Net.Node.
 func (nd *Node) Name() string { return nd.name }
 
-// PID is the process that holds the namespace, for nsenter by hand.
+// PID returns the ID of the holder process, for running nsenter manually.
 func (nd *Node) PID() int { return nd.proc.PID() }
 
-// Command puts nsenter before a command so that it runs in the node. nsenter replaces itself by the command: the pid and
-// the signals are the command's.
+// Command prefixes a command with nsenter so that it runs in the node. nsenter execs the command,
+// so the PID is the command's and signals reach it directly.
 func (nd *Node) Command(args ...string) []string {
 	c := []string{"nsenter", "--target", strconv.Itoa(nd.proc.PID())}
 	if nd.net.user {
@@ -95,7 +97,7 @@ func (nd *Node) Command(args ...string) []string {
 	return append(append(c, "--net", "--"), args...)
 }
 
-// Start is testproc.Start in the node.
+// Start is like testproc.Start, but runs the process in the node.
 func (nd *Node) Start(s testproc.Spec) *testproc.Proc {
 	nd.net.t.Helper()
 	if len(s.Args) > 0 {
@@ -165,7 +167,7 @@ func (nd *Node) Listen(network, addr string) (net.Listener, error) {
 	return net.FileListener(f)
 }
 
-// Dial connects from the node. The holder gives up after 10 s at the latest.
+// Dial connects from the node. The holder times out after at most 10 s.
 func (nd *Node) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	f, err := nd.request(ctx, request{Op: "dial", Network: network, Addr: addr})
 	if err != nil {
@@ -177,8 +179,8 @@ func (nd *Node) Dial(ctx context.Context, network, addr string) (net.Conn, error
 
 type request struct{ Op, Network, Addr string }
 
-// request sends a request and, along with it, the socket on which the holder shall answer, so that requests do not wait for
-// each other.
+// request sends a request to the holder. Each request carries its own reply socket, so that
+// requests do not block each other.
 func (nd *Node) request(ctx context.Context, rq request) (*os.File, error) {
 	fail := func(err error) (*os.File, error) {
 		return nil, fmt.Errorf("node %s: %s %s: %w", nd.name, rq.Op, rq.Addr, err)
@@ -254,7 +256,7 @@ func hold(fd int) error {
 		if reply == nil {
 			return errors.New("request without a reply socket")
 		}
-		go answer(msg, reply) // the process ends with the namespace; nobody waits for a dial in it
+		go answer(msg, reply) // pending dials are abandoned when the holder exits
 	}
 }
 
@@ -268,7 +270,7 @@ func answer(msg []byte, reply *os.File) {
 		defer f.Close()
 		rights = unix.UnixRights(int(f.Fd()))
 	}
-	_ = unix.Sendmsg(int(reply.Fd()), text, rights, nil, unix.MSG_NOSIGNAL) // the asker may have given up
+	_ = unix.Sendmsg(int(reply.Fd()), text, rights, nil, unix.MSG_NOSIGNAL) // the requester may have timed out
 }
 
 func open(msg []byte) (*os.File, error) {

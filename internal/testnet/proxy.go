@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// Proxy forwards TCP connections and makes them slow. The delay is one way and is added in both directions; bytes under way
-// do not wait for each other, so it is latency and not a limit of bandwidth (that is SetRate), up to 8 MiB under way in each
-// direction.
+// Proxy forwards TCP connections and slows them down. The one-way delay is added in both
+// directions. Up to 8 MiB can be in flight in each direction, so the delay adds latency without
+// limiting bandwidth. Use SetRate to limit bandwidth.
 type Proxy struct {
 	ln     net.Listener
 	dial   func(context.Context) (net.Conn, error)
@@ -23,13 +23,14 @@ type Proxy struct {
 	mu struct {
 		sync.Mutex
 		delay time.Duration
-		rate  int           // bytes a second of each connection and direction, 0 = any
+		rate  int           // bytes per second per connection and direction; 0 means no limit
 		open  chan struct{} // closed while bytes may pass; SetStall replaces it
 		conns map[net.Conn]struct{}
 	}
 }
 
-// StartProxy serves ln, which it owns from now on, and connects each client to what dial returns. It ends with the test.
+// StartProxy takes ownership of ln and forwards each client to a connection that dial returns. The
+// proxy is closed when the test ends.
 func StartProxy(t testing.TB, ln net.Listener, dial func(context.Context) (net.Conn, error)) *Proxy {
 	p := &Proxy{ln: ln, dial: dial}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -42,7 +43,7 @@ func StartProxy(t testing.TB, ln net.Listener, dial func(context.Context) (net.C
 	return p
 }
 
-// Addr is where clients connect.
+// Addr returns the address that clients connect to.
 func (p *Proxy) Addr() string { return p.ln.Addr().String() }
 
 // SetDelay changes the one-way delay of bytes that arrive from now on.
@@ -52,15 +53,16 @@ func (p *Proxy) SetDelay(d time.Duration) {
 	p.mu.delay = d
 }
 
-// SetRate makes connections that begin from now on a link of so many bytes a second in each direction. Little is under way on
-// it, so that what a peer has not got is not acknowledged either.
+// SetRate limits new connections to rate bytes per second in each direction. These connections have
+// small buffers, so that little data is acknowledged before the peer has received it.
 func (p *Proxy) SetRate(rate int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.rate = rate
 }
 
-// SetStall holds back every byte, without loss, until it is called with false: a peer that is there and silent.
+// SetStall holds back all data, without losing any, until it is called with false. This simulates a
+// peer that is connected but unresponsive.
 func (p *Proxy) SetStall(stall bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,7 +98,8 @@ func (p *Proxy) Close() {
 	p.wg.Wait()
 }
 
-// track refuses connections once Close began, so that Close misses none.
+// track registers a connection. It refuses connections once Close has started, so that Close misses
+// none.
 func (p *Proxy) track(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,7 +124,7 @@ func (p *Proxy) accept() {
 		c, err := p.ln.Accept()
 		if err != nil {
 			if p.ctx.Err() == nil && !errors.Is(err, net.ErrClosed) {
-				time.Sleep(10 * time.Millisecond) // out of descriptors: try again rather than die unseen
+				time.Sleep(10 * time.Millisecond) // out of descriptors; retry instead of stopping silently
 				continue
 			}
 			return
@@ -172,7 +175,7 @@ func (p *Proxy) copy(dst, src net.Conn, rate int) {
 		p.deliver(dst, src, queue)
 	}()
 	buf := make([]byte, 32<<10)
-	free := time.Now() // when the link has carried what it was given
+	free := time.Now() // when the simulated link becomes idle
 	for {
 		k, err := src.Read(buf)
 		if k > 0 && rate > 0 {
@@ -195,7 +198,7 @@ func (p *Proxy) copy(dst, src net.Conn, rate int) {
 		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {
-				_ = dst.Close() // a broken connection is broken at once on both sides
+				_ = dst.Close() // propagate a broken connection to the other side immediately
 			}
 			break
 		}
@@ -227,7 +230,7 @@ func (p *Proxy) deliver(dst, src net.Conn, queue <-chan chunk) {
 			return
 		}
 	}
-	// The source ended: hand on the half close, in order with its bytes.
+	// The source reached EOF. Forward the half-close after its data.
 	if tc, ok := dst.(interface{ CloseWrite() error }); ok {
 		_ = tc.CloseWrite()
 	} else {
