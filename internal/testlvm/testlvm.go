@@ -1,5 +1,6 @@
-// Package testlvm runs the lvm2 of a distribution in tests: on loop devices of their own, without device-mapper,
-// and with locks from wherever the test says. No command sees any other device of the machine.
+// Package testlvm runs the distribution's lvm2 in tests. It uses dedicated loop devices, no
+// device-mapper, and the lock daemon that the test chooses. The commands cannot see any other
+// device of the machine.
 package testlvm
 
 import (
@@ -14,17 +15,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Host is a machine with lvm2, as far as that can tell.
+// Host is a simulated machine that lvm2 treats as a separate host.
 type Host struct {
 	t    testing.TB
 	name string
-	// Dir has its lvm.conf: LVM_SYSTEM_DIR.
+	// Dir is the host's LVM_SYSTEM_DIR, which contains its lvm.conf.
 	Dir string
-	// Socket is where it looks for lvmlockd.
+	// Socket is the path at which lvm2 connects to lvmlockd.
 	Socket string
 }
 
-// New makes a host that sees disks. Locks of its own are in a folder of its own; use_lvmlockd is not set.
+// New returns a host that sees only disks. The host keeps its local locks in its own directory, and
+// use_lvmlockd is not set.
 func New(t testing.TB, name, socket string, disks ...string) *Host {
 	t.Helper()
 	h := &Host{t: t, name: name, Dir: t.TempDir(), Socket: socket}
@@ -47,7 +49,7 @@ backup { backup=0 archive=0 }
 	return h
 }
 
-// Disk is a loop device over a new file, which ends with the test.
+// Disk returns a loop device backed by a new file. Both are removed when the test ends.
 func Disk(t testing.TB, size int64) string {
 	t.Helper()
 	testproc.Need(t, "lvm", "losetup", "unshare")
@@ -59,7 +61,7 @@ func Disk(t testing.TB, size int64) string {
 	return Loop(t, f)
 }
 
-// Loop makes a file a loop device, which ends with the test. The options are those of losetup.
+// Loop attaches file as a loop device until the test ends. The options are passed to losetup.
 func Loop(t testing.TB, file string, options ...string) string {
 	t.Helper()
 	out, err := exec.Command("losetup", append(options, "--find", "--show", file)...).CombinedOutput()
@@ -75,13 +77,15 @@ func Loop(t testing.TB, file string, options ...string) string {
 	return dev
 }
 
-// Env has lvm2, and whoever looks where lvm2 does, find what is the host's.
+// Env returns the environment variables that point lvm2, and tools that follow its conventions, at
+// the host's configuration and socket.
 func (h *Host) Env() []string {
 	return []string{"LVM_SUPPRESS_FD_WARNINGS=1", "LVM_SYSTEM_DIR=" + h.Dir, "LVM_LVMLOCKD_SOCKET=" + h.Socket}
 }
 
-// Try runs a command of lvm2, and returns what it says but for complaints that there is no device-mapper. It gets
-// a /run of its own: there it looks for the pid file of lvmlockd, whatever it is told.
+// Try runs an lvm2 command and returns its output without the warnings about the missing
+// device-mapper. The command gets a private /run, because lvm2 always looks there for the PID file
+// of lvmlockd.
 func (h *Host) Try(args ...string) (string, error) {
 	script := `mount -t tmpfs none /run && : >/run/lvmlockd.pid && exec lvm "$@"`
 	cmd := exec.Command("unshare", append([]string{"-m", "sh", "-c", script, "lvm"}, args...)...)
@@ -98,7 +102,7 @@ func (h *Host) Try(args ...string) (string, error) {
 	return said, err
 }
 
-// Run is Try for what must succeed.
+// Run is like Try, but fails the test if the command fails.
 func (h *Host) Run(args ...string) string {
 	h.t.Helper()
 	out, err := h.Try(args...)
@@ -108,7 +112,8 @@ func (h *Host) Run(args ...string) string {
 	return out
 }
 
-// Wants runs a command and looks for what it shall say. An empty text: nothing at all.
+// Wants runs a command and checks that it succeeds or fails as ok specifies and that its output
+// contains text. If text is empty, the output must be empty.
 func (h *Host) Wants(ok bool, text string, args ...string) {
 	h.t.Helper()
 	out, err := h.Try(args...)
@@ -117,12 +122,12 @@ func (h *Host) Wants(ok bool, text string, args ...string) {
 	}
 }
 
-// Create are the arguments that make a volume without device-mapper.
+// Create returns the arguments that create a logical volume without device-mapper.
 func Create(group, volume, size string) []string {
 	return []string{"lvcreate", "--driverloaded", "n", "-an", "-Zn", "-Wn", "-n", volume, "-L", size, group}
 }
 
-// Change are those of lvchange on a volume, such as -aey.
+// Change returns the arguments that run lvchange on a logical volume with an option such as -aey.
 func Change(volume, how string) []string {
 	return []string{"lvchange", "--driverloaded", "n", how, volume}
 }
