@@ -1,4 +1,4 @@
-// Package sgio sends single SCSI commands to disks that this machine's kernel has.
+// Package sgio sends individual SCSI commands to the local kernel's disks with the SG_IO ioctl.
 package sgio
 
 import (
@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// request is SG_IO of <scsi/sg.h>, header its struct sg_io_hdr.
+// request is SG_IO from <scsi/sg.h>. The type header is its struct sg_io_hdr.
 const request = 0x2285
 
 type header struct {
@@ -38,15 +38,15 @@ type header struct {
 	duration, info uint32
 }
 
-// Answer is what the disk says of a command.
+// Answer is the disk's response to a command.
 type Answer struct {
 	Status uint8 // SAM-5 5.3.1
 	Sense  []byte
 	N      int // bytes that were transferred
 }
 
-// Do sends a command with the data of out, or reads its data into in if that is not nil. When limit is over the
-// kernel aborts it. The error says that there is no answer.
+// Do sends a command. It reads data into in if in is not nil, and otherwise sends out as the data.
+// The kernel aborts the command after limit. An error means that there was no response.
 func Do(f *os.File, cdb, out, in []byte, limit time.Duration) (Answer, error) {
 	sense, data := make([]byte, 96), out
 	h := header{interfaceID: 'S', direction: -2, timeout: uint32(limit.Milliseconds())}
