@@ -1,18 +1,16 @@
-// Package seal encrypts small secrets for storage in replicated records:
-// AES-256-GCM (NIST SP 800-38D) under a key that the nodes of one cluster share.
+// Package seal encrypts small secrets for storage in replicated records. It uses AES-256-GCM (NIST
+// SP 800-38D) with a key that the nodes of one cluster share.
 //
 //	 0          12                     n-16        n
 //	+----------+----------------------+-----------+
 //	| nonce    | ciphertext           | tag       |
 //	+----------+----------------------+-----------+
 //
-// The layout is frozen. What a secret belongs to is authenticated with it, so
-// that a record cannot be given the secret of another. In the replicated log that
-// is the name of an account, fence-device/NAME for the secret options of a fence
-// device, node/NAME/INCARNATION for what a node's own initiator logs in with,
-// service/NAME for the secret parameters of a service, and quorum.arbiter.
-//
-// It imports nothing of ours.
+// The layout is frozen. The owner of a secret is authenticated as additional data, so that a secret
+// cannot be moved from one record to another. In the Raft log, the owner is the name of an account,
+// fence-device/NAME for the secret options of a fence device, node/NAME/INCARNATION for the login
+// secret of a node's own initiator, service/NAME for the secret parameters of a service, or
+// quorum.arbiter.
 package seal
 
 import (
@@ -28,7 +26,7 @@ import (
 // KeySize is the length of a key in bytes.
 const KeySize = 32
 
-// Key is shared by the nodes of a cluster. It prints as nothing.
+// Key is the sealing key that the nodes of a cluster share. It is hidden when it is printed.
 type Key []byte
 
 // String hides the key.
@@ -37,7 +35,7 @@ func (Key) String() string { return "(hidden)" }
 // GoString hides the key.
 func (Key) GoString() string { return "(hidden)" }
 
-// New makes a key of the random bytes of r.
+// New generates a key from the random source r.
 func New(r io.Reader) (Key, error) {
 	k := make(Key, KeySize)
 	if _, err := io.ReadFull(r, k); err != nil {
@@ -46,7 +44,8 @@ func New(r io.Reader) (Key, error) {
 	return k, nil
 }
 
-// ID names a key without telling it: 16 hex digits of a hash. Empty for no key.
+// ID returns an identifier that does not reveal the key: 16 hex digits of a hash. It returns "" for
+// an empty key.
 func (k Key) ID() string {
 	if len(k) == 0 {
 		return ""
@@ -55,7 +54,7 @@ func (k Key) ID() string {
 	return hex.EncodeToString(h[:8])
 }
 
-// ErrOpen tells that a sealed secret is not of this key and owner, or damaged.
+// ErrOpen means that a sealed secret has a different key or owner, or is damaged.
 var ErrOpen = errors.New("the sealed secret does not open with this key")
 
 func (k Key) aead() (cipher.AEAD, error) {
@@ -69,7 +68,7 @@ func (k Key) aead() (cipher.AEAD, error) {
 	return cipher.NewGCM(b)
 }
 
-// Seal encrypts secret for owner with a nonce of r.
+// Seal encrypts secret for owner, with a nonce read from r.
 func (k Key) Seal(owner string, secret []byte, r io.Reader) ([]byte, error) {
 	a, err := k.aead()
 	if err != nil {
@@ -82,7 +81,7 @@ func (k Key) Seal(owner string, secret []byte, r io.Reader) ([]byte, error) {
 	return a.Seal(nonce, nonce, secret, []byte(owner)), nil
 }
 
-// Open gives the secret of owner. Errors: ErrOpen.
+// Open decrypts a secret of owner. It returns ErrOpen if authentication fails.
 func (k Key) Open(owner string, sealed []byte) ([]byte, error) {
 	a, err := k.aead()
 	if err != nil {
