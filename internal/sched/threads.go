@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// eachThread calls fn for every thread of this process. Threads that the runtime
-// makes later inherit from these.
+// eachThread calls fn for every thread of this process. Threads that the runtime creates later
+// inherit their settings from these threads.
 func eachThread(fn func(tid int) error) error {
 	es, err := os.ReadDir("/proc/self/task")
 	if err != nil {
