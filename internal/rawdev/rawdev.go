@@ -1,7 +1,5 @@
-// Package rawdev opens disks that several machines write, past the page cache, so
-// that each sees what the others wrote.
-//
-// It imports nothing of ours; everyone may import it.
+// Package rawdev opens shared disks with direct I/O, bypassing the page cache, so that each machine
+// sees the writes of the others.
 package rawdev
 
 import (
@@ -12,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrKind is a path that is neither a block device nor a regular file.
+// ErrKind means that a path is neither a block device nor a regular file.
 var ErrKind = errors.New("it is neither a block device nor a file")
 
-// Open opens a block device, or, for tests and tools, a regular file. Writes are
-// durable when they return. sector is the device's logical block size, 0 for a file.
-// Reads and writes are of whole sectors in memory aligned to 4096.
+// Open opens a block device or, for tests and tools, a regular file. Writes are durable when they
+// return. sector is the device's logical block size, or 0 for a file. Reads and writes must cover
+// whole sectors and use buffers aligned to 4096 bytes.
 func Open(path string, write bool) (f *os.File, sector int, err error) {
 	st, err := os.Stat(path)
 	if err != nil {
@@ -43,8 +41,8 @@ func Open(path string, write bool) (f *os.File, sector int, err error) {
 	return f, sector, nil
 }
 
-// Lock keeps clusterd from serving a regular file until f is closed. While it does, the answer is EBUSY, as of
-// O_EXCL for a block device.
+// Lock prevents clusterd from serving a regular file until f is closed. If clusterd is already
+// serving the file, Lock returns EBUSY, as O_EXCL does for a block device.
 func Lock(f *os.File) error {
 	st, err := f.Stat()
 	if err != nil || !st.Mode().IsRegular() {
@@ -53,10 +51,10 @@ func Lock(f *os.File) error {
 	if err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		return &os.PathError{Op: "open", Path: f.Name(), Err: unix.EBUSY}
 	}
-	return nil // where there are no locks clusterd serves no files
+	return nil // clusterd serves no files from a filesystem without locks
 }
 
-// Unused answers EBUSY for a device or a file that is mounted, or that clusterd serves.
+// Unused returns EBUSY if the device or file is mounted or is being served by clusterd.
 func Unused(f *os.File) error {
 	if st, err := f.Stat(); err != nil || st.Mode().IsRegular() {
 		return errors.Join(err, Lock(f))
