@@ -1,5 +1,5 @@
-// Package printabletest gives tests the names that nobody should have, and judges what a
-// command does with them.
+// Package printabletest provides hostile names for tests and checks that a command prints them
+// safely.
 package printabletest
 
 import (
@@ -11,11 +11,12 @@ import (
 	"unicode"
 )
 
-// Foreign is what somebody may call himself: it clears the screen, colours it in two ways,
-// turns the direction of writing, and begins a line of its own.
+// Foreign is a hostile name. It clears the screen, sets a color, reverses the text direction and
+// starts a forged line.
 const Foreign = "\x1b[2J\u009b31m\u202e\nforged: line"
 
-// Spoil appends Foreign to every text of a document, but for times and for what is in keep.
+// Spoil returns a copy of doc with Foreign appended to every string, except for timestamps and the
+// strings in keep.
 func Spoil[T any](t testing.TB, doc T, keep ...string) (out T) {
 	t.Helper()
 	b, err := json.Marshal(doc)
@@ -54,8 +55,8 @@ func spoil(v any, keep []string) any {
 	return v
 }
 
-// Check fails the test if out does more on a terminal than show text. It tells whether
-// anything of Foreign is in it.
+// Check fails the test if out contains a control character or the forged line. It reports whether
+// out contains any text from Foreign.
 func Check(t testing.TB, what, out string) bool {
 	t.Helper()
 	for l := range strings.Lines(out) {
