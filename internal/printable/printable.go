@@ -1,9 +1,9 @@
-// Package printable keeps names and texts that somebody else has chosen from doing anything
-// to a terminal: initiators name themselves, targets have aliases, operators give reasons.
+// Package printable sanitizes untrusted text, such as initiator names, target aliases and
+// operators' reasons, so that it cannot control a terminal.
 //
-// What is not graphic (unicode.IsGraphic) never reaches the screen: control characters of
-// ASCII, those that UTF-8 hides (U+0080 to U+009F, of which U+009B begins a command as ESC [
-// does), line breaks of every kind, and what turns the direction of writing.
+// It replaces or escapes every character that is not graphic (unicode.IsGraphic). This includes the
+// ASCII control characters, the C1 control characters (U+0080 to U+009F, of which U+009B starts a
+// command like ESC [), all kinds of line breaks, and characters that change the text direction.
 package printable
 
 import (
@@ -15,10 +15,10 @@ import (
 	"unicode/utf8"
 )
 
-// Line is s as one line of text: every character that is not graphic becomes a question mark.
+// Line returns s as a single line, with every non-graphic character replaced by a question mark.
 func Line(s string) string { return keep(s, "") }
 
-// Text is Line for a text of several lines: line breaks and tabs stay.
+// Text is like Line, but keeps newlines and tabs.
 func Text(s string) string { return keep(s, "\n\t") }
 
 func keep(s, also string) string {
@@ -34,8 +34,8 @@ func keep(s, also string) string {
 	}, strings.ToValidUTF8(s, "?"))
 }
 
-// JSON is an encoded document with the same content in which what is not graphic is escaped.
-// Outside of strings, where no escape is possible, JSON has only blanks and line breaks.
+// JSON returns an equivalent JSON document in which non-graphic characters are escaped. Escapes are
+// not possible outside strings, but there JSON contains only spaces and line breaks.
 func JSON(doc []byte) []byte {
 	return escape(doc, func(r rune) string {
 		if high, low := utf16.EncodeRune(r); high != unicode.ReplacementChar {
@@ -45,7 +45,8 @@ func JSON(doc []byte) []byte {
 	})
 }
 
-// YAML is JSON for a document of YAML, whose texts with such characters are in double quotes.
+// YAML is like JSON for a YAML document. Strings that contain non-graphic characters must be
+// double-quoted.
 func YAML(doc []byte) []byte {
 	return escape(doc, func(r rune) string { return fmt.Sprintf(`\U%08X`, r) })
 }
