@@ -1,4 +1,5 @@
-// Package openiscsi reads what open-iscsi, the initiator of Debian's kernels, keeps in its files.
+// Package openiscsi reads and edits the files of open-iscsi, the kernel initiator's tools on
+// Debian.
 package openiscsi
 
 import (
@@ -10,15 +11,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// Dir is where open-iscsi has its files, and RecordDir its records of targets since 2.1.9 and on
-// Red Hat. Before, they were in Dir.
+// Dir is the configuration directory of open-iscsi. RecordDir holds its target records since
+// version 2.1.9 and on Red Hat. Earlier versions keep the records in Dir.
 const (
 	Dir       = "/etc/iscsi"
 	RecordDir = "/var/lib/iscsi"
 )
 
-// NameOf is the name in a value that may be a whole line of initiatorname.iscsi, with blanks as
-// open-iscsi takes them: «InitiatorName = iqn.…».
+// NameOf returns the initiator name in line, which is either a bare name or a line of
+// initiatorname.iscsi. Like open-iscsi, it allows spaces, as in "InitiatorName = iqn.…".
 func NameOf(line string) string {
 	if key, v, ok := strings.Cut(line, "="); ok && strings.TrimSpace(key) == "InitiatorName" {
 		return strings.TrimSpace(v)
@@ -26,7 +27,7 @@ func NameOf(line string) string {
 	return strings.TrimSpace(line)
 }
 
-// InitiatorName is what open-iscsi calls this host.
+// InitiatorName returns the initiator name that open-iscsi uses on this host.
 func InitiatorName(dir string) (string, error) {
 	path := filepath.Join(dir, "initiatorname.iscsi")
 	text, err := textfile.ReadText(path, textfile.MaxConfig)

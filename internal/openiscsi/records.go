@@ -14,10 +14,12 @@ import (
 	"time"
 )
 
-// RecordLock is how iscsiadm keeps others out of its records: a link of this name.
+// RecordLock is the file with which iscsiadm locks its records. The lock is held while a hard link
+// to it with the suffix ".write" exists.
 const RecordLock = "/run/lock/iscsi/lock"
 
-// Lock takes open-iscsi's lock. The error of ctx says that another program holds it.
+// Lock acquires open-iscsi's lock. It returns the error of ctx if another process still holds the
+// lock when ctx is done.
 func Lock(ctx context.Context, lock string) (unlock func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(lock), 0o755); err != nil {
 		return nil, err
@@ -32,7 +34,7 @@ func Lock(ctx context.Context, lock string) (unlock func(), err error) {
 	for {
 		err := os.Link(lock, lock+".write")
 		if err == nil {
-			return func() { _ = os.Remove(lock + ".write") }, nil // what is gone is unlocked
+			return func() { _ = os.Remove(lock + ".write") }, nil // a missing link is already unlocked
 		}
 		if !errors.Is(err, fs.ErrExist) {
 			return nil, err
@@ -45,7 +47,8 @@ func Lock(ctx context.Context, lock string) (unlock func(), err error) {
 	}
 }
 
-// Set gives settings of a record other values and leaves all others as they are. "" removes one.
+// Set returns record with the given settings changed and all others unchanged. An empty value
+// removes a setting.
 func Set(record []byte, set [][2]string) []byte {
 	var out bytes.Buffer
 	add := func() {
@@ -75,7 +78,7 @@ func Set(record []byte, set [][2]string) []byte {
 	return out.Bytes()
 }
 
-// Value is a setting of a record, "" if it does not have it.
+// Value returns the value of a setting in record, or "" if it is not set.
 func Value(record []byte, name string) string {
 	for l := range strings.Lines(string(record)) {
 		if k, v, ok := strings.Cut(l, "="); ok && strings.TrimSpace(k) == name {
@@ -85,8 +88,8 @@ func Value(record []byte, name string) string {
 	return ""
 }
 
-// Unlock removes a lock that a program left when it was killed: one that is older than any change of
-// a record takes, while no iscsiadm runs.
+// Unlock removes a stale lock left by a killed process. A lock is stale if it is older than any
+// record update takes and no iscsiadm is running.
 func Unlock(lock string) error {
 	const old = 10 * time.Second
 	fi, err := os.Stat(lock + ".write")
@@ -97,7 +100,7 @@ func Unlock(lock string) error {
 		return err
 	}
 	st, ok := fi.Sys().(*syscall.Stat_t)
-	if !ok || time.Since(time.Unix(st.Ctim.Unix())) < old { // the link is the inode's last change
+	if !ok || time.Since(time.Unix(st.Ctim.Unix())) < old { // creating the link was the inode's last change
 		return nil
 	}
 	names, err := filepath.Glob("/proc/[0-9]*/comm")
