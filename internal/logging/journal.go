@@ -9,15 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// toJournal tells whether standard error is the stream that systemd made to the journal
-// (systemd.exec(5), JOURNAL_STREAM). Whoever sent the output elsewhere wants it as ever.
+// toJournal reports whether standard error is systemd's stream to the journal (systemd.exec(5),
+// JOURNAL_STREAM). Output that was redirected elsewhere keeps the normal format.
 func toJournal() bool {
 	var st unix.Stat_t
 	return unix.Fstat(int(os.Stderr.Fd()), &st) == nil && os.Getenv("JOURNAL_STREAM") == fmt.Sprintf("%d:%d", st.Dev, st.Ino)
 }
 
-// journalEncoder begins each entry with its priority as sd-daemon(3) has it, so that
-// `journalctl -p warning` finds it.
+// journalEncoder prefixes each entry with its priority in the format of sd-daemon(3), so that
+// `journalctl -p warning` can filter on it.
 type journalEncoder struct{ zapcore.Encoder }
 
 func (e journalEncoder) Clone() zapcore.Encoder { return journalEncoder{e.Encoder.Clone()} }
@@ -36,7 +36,7 @@ func (e journalEncoder) EncodeEntry(entry zapcore.Entry, fields []zapcore.Field)
 
 var buffers = buffer.NewPool()
 
-// priority is the number that syslog(3) has for a level.
+// priority returns the syslog(3) priority of a level.
 func priority(l zapcore.Level) int {
 	switch {
 	case l >= zapcore.DPanicLevel:

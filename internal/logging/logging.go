@@ -1,6 +1,4 @@
-// Package logging makes the one logger of a process.
-//
-// It imports nothing of ours; everyone may import it.
+// Package logging creates the logger of a process.
 package logging
 
 import (
@@ -11,8 +9,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// New logs to standard error, which systemd hands to the journal. format is
-// console or json. A warning or an error that goes on is written once a minute.
+// New returns a logger that writes to standard error, which systemd passes to the journal. The
+// format is console or json. A recurring warning or error is logged once a minute.
 func New(level, format string) (*zap.Logger, error) {
 	var lv zapcore.Level
 	if err := lv.Set(level); err != nil {
@@ -23,7 +21,7 @@ func New(level, format string) (*zap.Logger, error) {
 	ec.EncodeDuration = zapcore.StringDurationEncoder
 	journal := toJournal()
 	if journal {
-		ec.TimeKey = "" // the journal has its own
+		ec.TimeKey = "" // the journal adds its own timestamp
 	}
 	var enc zapcore.Encoder
 	switch format {

@@ -12,15 +12,15 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// minute is how often a warning or an error that goes on is written.
+// minute is how often a recurring warning or error is logged.
 const minute = time.Minute
 
-// repeats writes each warning and each error at once, and while it comes again once a minute, with
-// how often it came. What goes on several times a second must not drive everything else out of
-// the journal.
+// repeats rate-limits warnings and errors. It logs the first occurrence immediately, and then logs
+// the message with a count once a minute while it recurs. Otherwise a message that recurs several
+// times a second would push everything else out of the journal.
 type repeats struct {
 	zapcore.Core
-	context string // of With
+	context string // text of the fields added by With
 	seen    *seen
 }
 
@@ -30,11 +30,11 @@ type seen struct {
 	every time.Duration
 }
 
-// line is one that was written less than a minute ago.
+// line is a message that was logged less than a minute ago.
 type line struct {
-	times int // that it came since
+	times int // occurrences since it was logged
 	core  zapcore.Core
-	entry zapcore.Entry // the last one
+	entry zapcore.Entry // the latest occurrence
 	with  []zapcore.Field
 }
 
@@ -64,7 +64,7 @@ func (r *repeats) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	return r.Core.Write(e, fields)
 }
 
-// again tells whether a line was written lately, and notes it.
+// again records an occurrence of a message and reports whether the message was logged recently.
 func (s *seen) again(key string, c zapcore.Core, e zapcore.Entry, fields []zapcore.Field) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +79,7 @@ func (s *seen) again(key string, c zapcore.Core, e zapcore.Entry, fields []zapco
 	return true
 }
 
-// sum writes how often a line came, and forgets one that did not.
+// sum logs how often a message recurred, or forgets the message if it did not recur.
 func (s *seen) sum(key string) {
 	s.mu.Lock()
 	l := *s.lines[key]
@@ -92,14 +92,15 @@ func (s *seen) sum(key string) {
 	s.mu.Unlock()
 
 	time.AfterFunc(s.every, func() { s.sum(key) })
-	_ = l.core.Write(l.entry, append(l.with, zap.Int("times", l.times))) // there is nobody to tell
+	_ = l.core.Write(l.entry, append(l.with, zap.Int("times", l.times))) // there is nowhere to report the error
 }
 
-// passing are numbers that differ each time: ports, process ids, sizes. Names of nodes have fewer
-// digits.
+// passing matches numbers that vary between occurrences, such as ports, process IDs and sizes. Node
+// names have fewer digits.
 var passing = regexp.MustCompile(`[0-9]{4,}`)
 
-// textOf is the text in fields, by which one line is another than the next. Numbers do not count.
+// textOf returns the text of the fields, which distinguishes one message from another. It ignores
+// numeric fields and masks long numbers.
 func textOf(fields []zapcore.Field) string {
 	var b strings.Builder
 	for _, f := range fields {
