@@ -1,5 +1,6 @@
-// Package leasefile keeps the lease of a node in a file that other processes see without asking, and
-// that the next worker process finds. Its layout is frozen: workers are replaced while it is in use.
+// Package leasefile stores a node's lease in a file, so that other processes can read it without
+// sending a request and the next worker process can find it. The layout is frozen, because workers
+// are replaced while the file is in use.
 package leasefile
 
 import (
@@ -13,13 +14,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Lease is the node's lease in a file mapped into memory: incarnation and end, 8
-// bytes each, in the order of the machine.
+// Lease is the node's lease in a memory-mapped file. The file holds the incarnation and the expiry,
+// each as 8 bytes in native byte order.
 type Lease struct{ page []byte }
 
 const leaseLen = 16
 
-// Open maps the file, and makes it if it is missing.
+// Open maps the file, creating it if necessary.
 func Open(path string) (*Lease, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -36,16 +37,18 @@ func Open(path string) (*Lease, error) {
 	return &Lease{b}, nil
 }
 
-// Set says until when the node is a member in an incarnation.
+// Set records that the node's lease for the given incarnation expires at end.
 func (l *Lease) Set(incarnation uint64, end env.Boot) {
 	if l.word(0).Load() != incarnation {
-		l.word(8).Store(0) // a lease never stands beside another incarnation
+		l.word(8).Store(0) // never pair an expiry with the wrong incarnation
 		l.word(0).Store(incarnation)
 	}
-	l.word(8).Store(uint64(end)) // a renewal is one step: who finds no lease acts on it
+	// A renewal must be a single store, because a reader that saw no lease in between would act on
+	// that.
+	l.word(8).Store(uint64(end))
 }
 
-// End is until when the node is a member in that incarnation; 0: it is none.
+// End returns the lease expiry for the given incarnation, or 0 if that incarnation has no lease.
 func (l *Lease) End(incarnation uint64) env.Boot {
 	end := env.Boot(l.word(8).Load())
 	if l.word(0).Load() != incarnation {
@@ -54,8 +57,8 @@ func (l *Lease) End(incarnation uint64) env.Boot {
 	return end
 }
 
-// word is one of the two numbers. Pages are aligned.
+// word returns the 64-bit value at offset at. It is aligned because the mapping is page-aligned.
 func (l *Lease) word(at int) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&l.page[at])) }
 
-// Close unmaps the file, which stays.
+// Close unmaps the file but does not remove it.
 func (l *Lease) Close() error { return unix.Munmap(l.page) }
