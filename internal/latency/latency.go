@@ -1,13 +1,10 @@
-// Package latency counts durations in buckets whose width grows with the
-// duration, so that quantiles of microseconds and of minutes come out of one
-// small array. Recording is two atomic additions: no lock, no allocation.
+// Package latency records durations in a histogram whose buckets widen with the duration, so that
+// one small array gives quantiles from microseconds to minutes. Recording takes two atomic
+// additions and needs no lock or allocation.
 //
-// With u = (ns-1)/1000, so that a bucket's upper bound belongs to it, buckets
-// are one microsecond wide below 4 µs and a quarter of the power of two below u
-// from there on: the error of a quantile is at most 25 %. The last bucket holds
-// everything above Max.
-//
-// It is a leaf: any package may import it.
+// The bucket is chosen from u = (ns-1)/1000, which makes upper bounds inclusive. Below 4 µs, a
+// bucket is one microsecond wide. From there on, its width is a quarter of the power of two below
+// u, so the error of a quantile is at most 25%. The last bucket holds everything above Max.
 package latency
 
 import (
@@ -16,13 +13,13 @@ import (
 	"time"
 )
 
-// Buckets is the number of buckets, the last one open at the top.
+// Buckets is the number of buckets. The last bucket has no upper bound.
 const Buckets = 101
 
-// Max is the upper bound of the last bucket but one: 2^26 µs, 67 s.
+// Max is the upper bound of the second-to-last bucket: 2^26 µs, or about 67 s.
 const Max = (1 << 26) * time.Microsecond
 
-// Index is the bucket of a duration in ns; what is below 1 is in bucket 0.
+// Index returns the bucket of a duration in ns. Durations below 1 ns are in bucket 0.
 func Index(ns int64) int {
 	if ns <= 0 {
 		return 0
@@ -35,7 +32,7 @@ func Index(ns int64) int {
 	return min((n-2)*4+int(u>>(n-3))&3, Buckets-1)
 }
 
-// Bound is the inclusive upper bound of bucket i, for the last one Max.
+// Bound returns the inclusive upper bound of bucket i, or Max for the last bucket.
 func Bound(i int) time.Duration {
 	if i < 4 {
 		return time.Duration(i+1) * time.Microsecond
@@ -47,8 +44,7 @@ func Bound(i int) time.Duration {
 	return time.Duration(4+q+1) << (n - 3) * time.Microsecond
 }
 
-// Recorder counts. The zero value is ready; Record may be called by many
-// goroutines.
+// Recorder counts durations. The zero value is ready to use, and Record is safe for concurrent use.
 type Recorder struct {
 	counts [Buckets]atomic.Uint64
 	sum    atomic.Uint64
@@ -60,35 +56,39 @@ func (r *Recorder) Record(ns int64) {
 	r.sum.Add(uint64(max(ns, 0)))
 }
 
-// Wait is the moving average of how long calls of a store wait. The zero value is ready.
+// Wait is a moving average of the time that calls to a backing store spend waiting. The zero value
+// is ready to use.
 type Wait struct{ ns atomic.Int64 }
 
-// The time of a call that is not waiting: bytes are copied at copyPerNS or faster. One
-// call counts for no more than observeMost above the average, so that a preemption, or one
-// page that was not cached, does not make a store look slow.
+// Observe subtracts the time spent copying data, assuming a rate of at least copyPerNS. It also
+// caps each sample at observeMost ns above the average, so that a preemption or a single uncached
+// page does not make a backing store look slow.
 const (
-	copyPerNS   = 4 // bytes
+	copyPerNS   = 4 // bytes per ns
 	observeMost = 100_000
 )
 
-// What an average says to who may make a call in place or hand it to another goroutine.
+// Thresholds of the average, for a caller that can either make a call inline or hand it to another
+// goroutine.
 const (
-	Quick = 20 * time.Microsecond  // up to here calls are made one after the other: to hand them on takes longer
-	Short = 200 * time.Microsecond // up to here one that comes alone is not handed on either
+	// Up to Quick, calls are made inline one after another, because handing them off takes longer.
+	Quick = 20 * time.Microsecond
+	// Up to Short, a call that arrives alone is also made inline.
+	Short = 200 * time.Microsecond
 )
 
-// Observe takes the time in ns of a call that moved n bytes.
+// Observe records a call that took ns nanoseconds and transferred n bytes.
 func (w *Wait) Observe(ns, n int64) {
 	old := w.ns.Load()
 	ns = min(max(ns-n/copyPerNS, 0), old+observeMost)
 	w.ns.Store(old + (ns-old)/8) // a lost update does no harm
 }
 
-// Load is the average.
+// Load returns the average.
 func (w *Wait) Load() time.Duration { return time.Duration(w.ns.Load()) }
 
-// AddTo adds what was counted to h. A Record that runs at the same time may be
-// in one of count and sum only.
+// AddTo adds the recorded counts to h. A concurrent Record may be included in the count but not in
+// the sum, or the reverse.
 func (r *Recorder) AddTo(h *Histogram) {
 	for i := range r.counts {
 		if n := r.counts[i].Load(); n > 0 {
@@ -99,8 +99,8 @@ func (r *Recorder) AddTo(h *Histogram) {
 	h.SumNS += r.sum.Load()
 }
 
-// Histogram is what was counted. Counts are per bucket, not cumulative; buckets
-// behind the last one that is not zero are left out.
+// Histogram is a snapshot of recorded durations. Counts are per bucket, not cumulative, and
+// trailing empty buckets are omitted.
 type Histogram struct {
 	Counts []uint64 `json:"counts,omitempty" yaml:"counts,omitempty"`
 	SumNS  uint64   `json:"sum_ns" yaml:"sum_ns"`
@@ -112,7 +112,7 @@ func (h *Histogram) grow(n int) {
 	}
 }
 
-// Count is the number of durations.
+// Count returns the number of recorded durations.
 func (h Histogram) Count() (n uint64) {
 	for _, c := range h.Counts {
 		n += c
@@ -120,7 +120,7 @@ func (h Histogram) Count() (n uint64) {
 	return n
 }
 
-// Add adds o.
+// Add adds the counts of o to h.
 func (h *Histogram) Add(o Histogram) {
 	h.grow(len(o.Counts))
 	for i, n := range o.Counts {
@@ -129,8 +129,8 @@ func (h *Histogram) Add(o Histogram) {
 	h.SumNS += o.SumNS
 }
 
-// Sub is what was counted since old. When old counted more, it was another
-// process's and h is all there is.
+// Sub returns the durations recorded since the snapshot old. If old has higher counts, it came from
+// another process, and Sub returns h.
 func (h Histogram) Sub(old Histogram) Histogram {
 	if len(old.Counts) > len(h.Counts) || old.SumNS > h.SumNS {
 		return h
@@ -145,8 +145,8 @@ func (h Histogram) Sub(old Histogram) Histogram {
 	return d
 }
 
-// Quantile is the duration below which a share q (0 to 1) of the counted ones
-// lies, interpolated within its bucket; 0 when nothing was counted.
+// Quantile returns the q-quantile (0 to 1), interpolated within its bucket. It returns 0 for an
+// empty histogram.
 func (h Histogram) Quantile(q float64) time.Duration {
 	n := h.Count()
 	if n == 0 {
@@ -168,7 +168,7 @@ func (h Histogram) Quantile(q float64) time.Duration {
 	return Max
 }
 
-// Mean is the average, 0 when nothing was counted.
+// Mean returns the average duration, or 0 for an empty histogram.
 func (h Histogram) Mean() time.Duration {
 	if n := h.Count(); n > 0 {
 		return time.Duration(h.SumNS / n)
@@ -176,8 +176,7 @@ func (h Histogram) Mean() time.Duration {
 	return 0
 }
 
-// Below is the number of durations up to and including bound, which must be a
-// bound of a bucket.
+// Below returns the number of durations up to and including bound, which must be a bucket bound.
 func (h Histogram) Below(bound time.Duration) (n uint64) {
 	for i, c := range h.Counts {
 		if i == Buckets-1 || Bound(i) > bound {
