@@ -1,13 +1,13 @@
-// Package kernelwait has who reads a TCP connection wait in the kernel.
+// Package kernelwait reads TCP connections with blocking system calls instead of the Go network
+// poller.
 //
-// The runtime's poller wakes one thread with what has arrived, which wakes others in case there is
-// more to do, and they find nothing. Where one peer sends a request, waits for the answer and sends
-// the next, that costs more than the request. A reader that waits in a system call is woken alone.
+// When data arrives, the poller wakes one thread, which wakes further threads in case there is more
+// work, and those find none. If a peer waits for each response before it sends the next request,
+// these wakeups cost more than the request itself. With a blocking system call, only the reader is
+// woken.
 //
-// It keeps a processor of the runtime meanwhile, until the runtime misses it, so only some
-// connections of a process do so at a time (Conn.Settle).
-//
-// It is a leaf: any package may import it.
+// A blocked reader occupies one of the runtime's processors (Ps) until the runtime reclaims it, so
+// only a limited number of connections in a process use blocking reads (see Conn.Settle).
 package kernelwait
 
 import (
@@ -24,25 +24,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a TCP connection. Until Settle it is the one that it was made of.
+// Conn is a TCP connection that can switch to blocking reads. Until Settle succeeds, it behaves
+// like the connection that it wraps.
 type Conn struct {
-	net.Conn // tcp: of a settled one only its addresses are of use
+	net.Conn // same as tcp; after Settle only its addresses are usable
 	tcp      *net.TCPConn
 	own      atomic.Pointer[socket] // set once, by Settle
 
-	mu     sync.Mutex // of Settle and Close
+	mu     sync.Mutex // serializes Settle and Close
 	closed bool
 }
 
-// New makes a connection of c, which is the new one's from now on.
+// New returns a Conn that wraps c and takes ownership of it.
 func New(c *net.TCPConn) *Conn { return &Conn{Conn: c, tcp: c} }
 
-// settled counts the connections of the process that wait in the kernel.
+// settled counts the connections of this process that use blocking reads.
 var settled atomic.Int32
 
-// Settle has the reader wait in the kernel from now on, if fewer connections do so than half of
-// the processors. Nobody else may read or write meanwhile, and no deadline be set. A settled
-// connection has none for reads.
+// Settle switches the connection to blocking reads and reports whether it did. At most GOMAXPROCS/2
+// connections can be settled at a time. No read or write may be in progress during the call, and no
+// deadline may be set. A settled connection does not support read deadlines.
 func (c *Conn) Settle() bool {
 	if int(settled.Add(1)) > runtime.GOMAXPROCS(0)/2 || !c.settle() {
 		settled.Add(-1)
@@ -69,7 +70,7 @@ func (c *Conn) settle() bool {
 	}
 
 	c.own.Store(s)
-	_ = c.tcp.Close() // so the poller forgets it; the connection itself stays open with the other descriptor
+	_ = c.tcp.Close() // unregisters from the poller; the duplicate descriptor keeps the connection open
 	return true
 }
 
@@ -81,8 +82,8 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return c.tcp.Read(p)
 }
 
-// Poll is Read that does not wait: n is 0 if nothing has arrived. The end of the connection is
-// left to Read.
+// Poll is a non-blocking Read. It returns 0 if no data has arrived. It does not report EOF, which
+// is left to Read.
 func (c *Conn) Poll(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -109,7 +110,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// WriteBuffers writes b with as few system calls as it takes, and takes out of it what was written.
+// WriteBuffers writes b with as few system calls as possible, and removes the written bytes from b.
 func (c *Conn) WriteBuffers(b *net.Buffers) (int64, error) {
 	if s := c.own.Load(); s != nil {
 		return s.write(b)
@@ -126,7 +127,7 @@ func (c *Conn) SetWriteDeadline(t time.Time) error {
 	return c.tcp.SetWriteDeadline(t)
 }
 
-// Control calls f with the connection's descriptor, which stays open as long.
+// Control calls f with the connection's descriptor, which stays open until f returns.
 func (c *Conn) Control(f func(fd uintptr)) error {
 	if s := c.own.Load(); s != nil {
 		if !s.enter() {
@@ -143,7 +144,7 @@ func (c *Conn) Control(f func(fd uintptr)) error {
 	return raw.Control(f)
 }
 
-// Close implements net.Conn. Who reads or writes is told at once.
+// Close implements net.Conn. Blocked reads and writes return immediately.
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,16 +155,16 @@ func (c *Conn) Close() error {
 	return c.tcp.Close()
 }
 
-// socket is a descriptor in blocking mode that the runtime's poller does not know.
+// socket is a descriptor in blocking mode that is not registered with the Go poller.
 type socket struct {
 	fd    int
 	began time.Time
-	rest  time.Duration // since began, when the reader let others go first; its own
+	rest  time.Duration // time of the last yield, since began; used only by the reader
 
 	deadline atomic.Int64 // of writes, in ns since began; 0 = none
 
 	mu     sync.Mutex
-	users  int // calls under way; the last one closes the descriptor
+	users  int // calls in progress; after close, the last one closes the descriptor
 	closed bool
 }
 
@@ -184,7 +185,7 @@ func (s *socket) leave() {
 	s.end()
 }
 
-// end closes the descriptor when nobody needs it; mu is held.
+// end closes the descriptor if the socket is closed and no call is using it. The caller holds mu.
 func (s *socket) end() {
 	if s.closed && s.users == 0 {
 		_ = unix.Close(s.fd)
@@ -199,12 +200,13 @@ func (s *socket) close() error {
 		return net.ErrClosed
 	}
 	s.closed = true
-	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // wakes who waits; the peer may have closed it
+	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // wakes blocked calls; may fail if the peer has closed
 	s.end()
 	return nil
 }
 
-// gone is err, or that the connection was closed, which is why.
+// gone returns net.ErrClosed if the socket was closed, because that is then the cause of err.
+// Otherwise it returns err.
 func (s *socket) gone(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,7 +216,7 @@ func (s *socket) gone(err error) error {
 	return err
 }
 
-// turn is how long a reader goes on without letting others go first. The runtime would make it
+// turn is how long a reader runs before it yields to other goroutines. The runtime would preempt it
 // after 10 ms, which costs more.
 const turn = 5 * time.Millisecond
 
@@ -241,7 +243,7 @@ func (s *socket) read(p []byte) (int, error) {
 	}
 }
 
-// most is how many pieces the kernel takes at a time (IOV_MAX).
+// most is the maximum number of buffers in one system call (IOV_MAX).
 const most = 1024
 
 func (s *socket) write(b *net.Buffers) (done int64, err error) {
@@ -268,7 +270,7 @@ func (s *socket) write(b *net.Buffers) (done int64, err error) {
 	return done, nil
 }
 
-// consume takes the first n bytes out of b, and the empty pieces behind them.
+// consume removes the first n bytes from b, and any empty buffers that follow them.
 func consume(b *net.Buffers, n int) {
 	for len(*b) > 0 && n >= len((*b)[0]) {
 		n -= len((*b)[0])
@@ -280,17 +282,17 @@ func consume(b *net.Buffers, n int) {
 	}
 }
 
-// look is how often who waits for the peer sees whether there is more time now.
+// look is how often a blocked writer checks whether its deadline has changed.
 const look = 500 * time.Millisecond
 
-// room waits until the kernel takes more, for a while.
+// room waits until the socket is writable, but no longer than look or the deadline.
 func (s *socket) room() {
 	wait := min(s.left(), look)
 	fds := []unix.PollFd{{Fd: int32(s.fd), Events: unix.POLLOUT}}
-	_, _ = unix.Poll(fds, int(wait/time.Millisecond)+1) // the next write tells what is wrong
+	_, _ = unix.Poll(fds, int(wait/time.Millisecond)+1) // the next write reports any error
 }
 
-// left is the time until the deadline of writes.
+// left returns the time until the write deadline, or look if there is no deadline.
 func (s *socket) left() time.Duration {
 	d := s.deadline.Load()
 	if d == 0 {
