@@ -1,8 +1,8 @@
-// Package floating moves IP addresses between machines: it finds out whether anybody
-// has one, puts it on the interface that its network is on, tells the neighbours, and
-// takes it off. It needs CAP_NET_ADMIN and CAP_NET_RAW.
+// Package floating manages floating IP addresses. It checks whether another machine has an address,
+// adds the address to the interface on its network, announces it to the neighbors, and removes it.
+// It needs CAP_NET_ADMIN and CAP_NET_RAW.
 //
-// It imports nothing of ours; who has an address is decided elsewhere.
+// The caller decides which machine should have an address.
 package floating
 
 import (
@@ -18,10 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrTaken tells that another machine answers for the address.
+// ErrTaken means that another machine responds for the address.
 var ErrTaken = errors.New("another machine has it")
 
-// Has tells whether this machine has the address.
+// Has reports whether this machine has the address.
 func Has(a netip.Addr) (bool, error) {
 	as, err := netlink.AddrList(nil, family(a))
 	if err != nil {
@@ -51,17 +51,17 @@ func (on Link) Carrier(a netip.Addr) error {
 	return err
 }
 
-// The probes of Take: how many, and how long an answer to each may take. On one network
-// segment it takes microseconds; a machine that is so busy or so far that it answers
-// later keeps its address by its own next announcement.
+// The number of probes that Take sends, and how long it waits for a reply to each. On one network
+// segment a reply takes microseconds. A machine that is too busy or too distant to reply in time
+// keeps its address through its own next announcement.
 const (
 	probes    = 3
 	probeWait = 40 * time.Millisecond
 )
 
-// Take puts the address on this machine, unless another one answers for it (ErrTaken),
-// and tells the neighbours. What listens there should do so before. Taking it again
-// tells the neighbours again.
+// Take adds the address to this machine and announces it to the neighbors. It returns ErrTaken if
+// another machine responds for the address. Servers should listen on the address before Take is
+// called. If this machine already has the address, Take announces it again.
 func (on Link) Take(ctx context.Context, a netip.Addr) error {
 	l, err := on.find(a)
 	if err != nil {
@@ -75,7 +75,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 		if err := on.Taken(ctx, a); err != nil {
 			return err
 		}
-		// A host's prefix: no route comes or goes with it.
+		// Use a host prefix, so that adding or removing the address changes no route.
 		x := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
 		if a.Is6() {
 			// Taken has just done the duplicate address detection. The preferred lifetime is zero,
@@ -92,8 +92,8 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 	return tell(l, a)
 }
 
-// Announce tells the neighbours once more, if this machine still has the address: the first
-// announcement may be lost, and nobody asks while his table has an answer (RFC 5227 2.3).
+// Announce repeats the announcement if this machine still has the address. The first announcement
+// may be lost, and a neighbor sends no ARP request while it has a cache entry (RFC 5227 2.3).
 func (on Link) Announce(a netip.Addr) error {
 	l, err := on.find(a)
 	if err != nil {
@@ -117,14 +117,14 @@ func tell(l netlink.Link, a netip.Addr) error {
 		return err
 	}
 	defer s.close()
-	// Some neighbours learn from requests only, others from answers only (RFC 5227 3).
+	// Some neighbors learn only from ARP requests, and others only from replies (RFC 5227 3).
 	return errors.Join(s.send(arpRequest, a, a), s.send(arpReply, a, a))
 }
 
-// Drop takes the address off this machine, if it is there as Take put it.
+// Drop removes the address from this machine if it has the host prefix that Take uses.
 func Drop(a netip.Addr) error { return drop(a, true) }
 
-// Remove takes the address off this machine, whoever put it there.
+// Remove removes the address from this machine, regardless of how it was added.
 func Remove(a netip.Addr) error { return drop(a, false) }
 
 func drop(a netip.Addr, ours bool) error {
@@ -152,8 +152,8 @@ func drop(a netip.Addr, ours bool) error {
 	return nil
 }
 
-// Taken asks the network whether another machine has the address: nil, ErrTaken, or why
-// that cannot be said.
+// Taken probes the network for the address. It returns ErrTaken if another machine has the address,
+// nil if none responds, and another error if the probe fails.
 func (on Link) Taken(ctx context.Context, a netip.Addr) error {
 	l, err := on.find(a)
 	if err != nil {
@@ -168,7 +168,7 @@ func (on Link) Taken(ctx context.Context, a netip.Addr) error {
 	}
 	defer s.close()
 	for range probes {
-		// Without a sender's address nobody's table is changed by the question.
+		// A probe without a sender address does not change any ARP cache.
 		if err := s.send(arpRequest, netip.IPv4Unspecified(), a); err != nil {
 			return err
 		}
@@ -234,7 +234,8 @@ func packet(op uint16, own net.HardwareAddr, sender, target netip.Addr) []byte {
 	return b
 }
 
-// speaker is the machine that says in an ARP packet that it has a, nil if none does.
+// speaker returns the sender's MAC address if the ARP packet b comes from another machine that uses
+// the address a, and nil otherwise.
 func speaker(b []byte, a netip.Addr, own net.HardwareAddr) net.HardwareAddr {
 	if len(b) < arpLen || binary.BigEndian.Uint16(b[2:]) != unix.ETH_P_IP || string(b[14:18]) != string(a.AsSlice()) || string(b[8:14]) == string(own) {
 		return nil
