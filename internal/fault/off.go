@@ -2,8 +2,8 @@
 
 package fault
 
-// Off tells whether a rule is switched off: never in this build.
+// Off reports whether a rule is disabled. It always returns false in this build.
 func Off(Rule) bool { return false }
 
-// Crash ends the process at a point: never in this build.
+// Crash does nothing in this build.
 func Crash(Point) {}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// off is read once: the simulator asks millions of times.
+// off parses the environment only once, because the simulator calls Off millions of times.
 var off = sync.OnceValue(func() map[Rule]bool {
 	m := map[Rule]bool{}
 	for r := range strings.SplitSeq(os.Getenv("BLOCKHOUSE_MUTATION"), ",") {
@@ -18,13 +18,13 @@ var off = sync.OnceValue(func() map[Rule]bool {
 	return m
 })
 
-// Off tells whether BLOCKHOUSE_MUTATION lists the rule.
+// Off reports whether BLOCKHOUSE_MUTATION lists the rule.
 func Off(r Rule) bool { return off()[r] }
 
-// Crash ends the process with SIGKILL if BLOCKHOUSE_CRASH names the point.
+// Crash kills the process with SIGKILL if BLOCKHOUSE_CRASH names the point.
 func Crash(p Point) {
 	if os.Getenv("BLOCKHOUSE_CRASH") == string(p) {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
-		select {} // not a step further
+		select {} // block until the signal takes effect
 	}
 }
