@@ -1,9 +1,7 @@
-// Package env is the seam between decisions and the machine: clocks, and later
-// the network and the disk of the simulators. Code that decides about leases
-// takes a Clock and never asks the time package, so that a simulator can be the
-// world (SAFETY §7).
-//
-// It imports nothing of ours; everyone may import it.
+// Package env abstracts the machine for code that makes decisions. It currently provides clocks,
+// and is meant to provide the simulators' network and disk later. Code that decides about leases
+// takes a Clock and never reads the time from package time, so that a simulator can control it
+// (SAFETY §7).
 package env
 
 import (
@@ -15,25 +13,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot is a point on CLOCK_BOOTTIME, in nanoseconds since the kernel booted. It
-// goes on while the machine sleeps, which Go's monotonic clock does not, and it
-// is the same for every process of one kernel: a lease's end may be handed from
-// one process to another.
+// Boot is a point in time on CLOCK_BOOTTIME, in nanoseconds since the kernel booted. Unlike Go's
+// monotonic clock, this clock keeps running while the machine is suspended. It is also the same for
+// all processes on one kernel, so a lease expiry can be passed from one process to another.
 type Boot int64
 
-// Add moves a point in time.
+// Add returns the time b+d.
 func (b Boot) Add(d time.Duration) Boot { return b + Boot(d) }
 
-// Sub is the time from o to b.
+// Sub returns the duration b-o.
 func (b Boot) Sub(o Boot) time.Duration { return time.Duration(b - o) }
 
-// Clock gives the time and waits.
+// Clock provides the current time and sleeping.
 type Clock interface {
 	// Now reads CLOCK_BOOTTIME.
 	Now() Boot
-	// Wall is for people: history, certificates. Nothing is decided by it.
+	// Wall returns the wall-clock time, for human-facing uses such as the history and certificates.
+	// Safety decisions must not depend on it.
 	Wall() time.Time
-	// Sleep returns after d, or ctx's error before.
+	// Sleep returns nil after d, or the error of ctx if ctx is done first.
 	Sleep(ctx context.Context, d time.Duration) error
 }
 
@@ -43,8 +41,8 @@ type Real struct{}
 // Now reads CLOCK_BOOTTIME.
 func (Real) Now() Boot {
 	var ts unix.Timespec
-	// Raw, because it never waits and a target's gate asks twice a command: the
-	// scheduler need not know.
+	// RawSyscall bypasses the Go scheduler. That is safe because the call never blocks, and it
+	// matters because a target's gate reads the clock twice per command.
 	if _, _, e := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); e != 0 {
 		panic("clock_gettime(CLOCK_BOOTTIME): " + e.Error()) // in every kernel since 2.6.39
 	}
@@ -54,10 +52,10 @@ func (Real) Now() Boot {
 // Wall reads the wall clock, in UTC.
 func (Real) Wall() time.Time { return time.Now().Add(skew()).UTC() }
 
-// Rest leaves the processor to others after a turn of a loop that looks at everything
-// when anything has changed: four times as long as the turn took, and 50 ms at most.
-// With hundreds of volumes many changes come during one turn, and the next sees them
-// all. A short turn is followed by the next at once.
+// Rest yields the CPU after one iteration of a loop that rescans everything on any change. It
+// sleeps four times as long as the iteration took, but at most 50 ms, and not at all after a short
+// iteration. With hundreds of volumes, many changes arrive during one iteration, and the next
+// iteration handles them together.
 func Rest(ctx context.Context, c Clock, began Boot) {
 	if took := c.Now().Sub(began); took > 2*time.Millisecond {
 		_ = c.Sleep(ctx, min(4*took, 50*time.Millisecond))
@@ -79,16 +77,16 @@ func (Real) Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Manual is a clock that a test moves.
+// Manual is a clock that a test advances manually.
 type Manual struct {
 	mu struct {
 		sync.Mutex
 		now  Boot
-		wake chan struct{} // closed and renewed at every step
+		wake chan struct{} // closed and replaced by every Step
 	}
 }
 
-// NewManual gives a clock that stands at now.
+// NewManual returns a clock that is set to now.
 func NewManual(now Boot) *Manual {
 	m := &Manual{}
 	m.mu.now = now
@@ -96,13 +94,13 @@ func NewManual(now Boot) *Manual {
 	return m
 }
 
-// Now is where the test put the clock.
+// Now returns the time that the test has set.
 func (m *Manual) Now() Boot { m.mu.Lock(); defer m.mu.Unlock(); return m.mu.now }
 
-// Wall counts from the epoch of time.Time.
+// Wall returns Now as an offset from the Unix epoch.
 func (m *Manual) Wall() time.Time { return time.Unix(0, int64(m.Now())).UTC() }
 
-// Step moves the clock and wakes the sleepers.
+// Step advances the clock by d and wakes sleeping goroutines.
 func (m *Manual) Step(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,8 +129,8 @@ func (m *Manual) Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// BootID is the kernel's random id of this boot, which tells a machine that went
-// down from a daemon that was restarted (SAFETY §3).
+// BootID returns the kernel's random ID of the current boot. It distinguishes a rebooted machine
+// from a restarted daemon (SAFETY §3).
 func BootID() (string, error) {
 	if id := played(); id != "" {
 		return id, nil

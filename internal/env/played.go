@@ -2,5 +2,5 @@
 
 package env
 
-// played is the boot id that a test gives this process: none in this build.
+// played returns the boot ID override for tests, which is always empty in this build.
 func played() string { return "" }

@@ -4,6 +4,6 @@ package env
 
 import "os"
 
-// played is the boot id that a test gives this process: it plays several machines on one
-// kernel, or boots one anew.
+// played returns the boot ID that a test has set for this process. Tests use it to simulate several
+// machines on one kernel, or a reboot.
 func played() string { return os.Getenv("BLOCKHOUSE_BOOT_ID") }

@@ -4,5 +4,5 @@ package env
 
 import "time"
 
-// skew of the wall clock: none but in tests.
+// skew returns the wall-clock offset for tests, which is always zero in this build.
 func skew() time.Duration { return 0 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// skew lets a test move the wall clock of one node, as no namespace can: it is in the file
-// that BLOCKHOUSE_WALL names, as a Go duration.
+// skew returns the offset by which a test shifts the wall clock of one node, which Linux namespaces
+// cannot do. The offset is a Go duration in the file that BLOCKHOUSE_WALL names.
 func skew() time.Duration {
 	name := os.Getenv("BLOCKHOUSE_WALL")
 	if name == "" {

@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// Virtual tells whether this machine may be held by a hypervisor, so that its clock
-// stands still with it: CPUs of x86 say so, of others it is assumed.
+// Virtual reports whether this machine may be a virtual machine, which a hypervisor can pause
+// together with its clock. On x86 it checks the CPU's hypervisor flag. On other architectures it
+// returns true.
 func Virtual() bool { return virtual("/proc/cpuinfo") }
 
 func virtual(path string) bool {
