@@ -1,7 +1,5 @@
-// Package durable writes small files so that after a power cut there is either
-// the old content or the new, never a mixture and never nothing.
-//
-// It imports nothing of ours; everyone may import it.
+// Package durable writes small files atomically. After a power failure, a file has either its
+// complete old content or its complete new content.
 package durable
 
 import (
@@ -11,8 +9,8 @@ import (
 	"path/filepath"
 )
 
-// WriteFile replaces path by b: temporary file, fsync, rename, fsync of the
-// folder. On error the old file stands.
+// WriteFile replaces the content of path with b. It writes and syncs a temporary file, renames it,
+// and syncs the directory. If it fails before the rename, the old file is unchanged.
 func WriteFile(path string, b []byte, perm os.FileMode) (err error) {
 	defer func() {
 		if err != nil {
@@ -47,7 +45,7 @@ func WriteFile(path string, b []byte, perm os.FileMode) (err error) {
 	return SyncDir(dir)
 }
 
-// SyncDir makes the names in dir durable.
+// SyncDir makes the directory entries of dir durable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
