@@ -5,8 +5,8 @@ package crowd
 
 import "net/netip"
 
-// Source is what counts as one host: an IPv4 address, or the /64 that an IPv6 host has for
-// itself.
+// Source returns the key under which a host's connections are counted: its IPv4 address, or its /64
+// prefix, since one IPv6 host can own a whole /64.
 func Source(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is4() {
@@ -19,8 +19,8 @@ func Source(a netip.Addr) netip.Addr {
 	return p.Addr()
 }
 
-// Crowd is connections of one kind, in order of arrival. The zero value is empty. Its user
-// guards it.
+// Crowd is a set of connections in order of arrival. The zero value is empty. It is not safe for
+// concurrent use.
 type Crowd[T comparable] struct {
 	list []member[T]
 	of   map[netip.Addr]int
@@ -31,13 +31,13 @@ type member[T comparable] struct {
 	from netip.Addr
 }
 
-// Len is how many there are.
+// Len returns the number of connections.
 func (w *Crowd[T]) Len() int { return len(w.list) }
 
-// Of is how many come from a source.
+// Of returns the number of connections from a source.
 func (w *Crowd[T]) Of(from netip.Addr) int { return w.of[from] }
 
-// Add takes a connection of a source in.
+// Add adds a connection from a source.
 func (w *Crowd[T]) Add(c T, from netip.Addr) {
 	if w.of == nil {
 		w.of = map[netip.Addr]int{}
@@ -46,7 +46,7 @@ func (w *Crowd[T]) Add(c T, from netip.Addr) {
 	w.of[from]++
 }
 
-// Remove takes a connection out, if it is in.
+// Remove removes a connection if it is present.
 func (w *Crowd[T]) Remove(c T) {
 	for i, x := range w.list {
 		if x.conn != c {
@@ -60,7 +60,8 @@ func (w *Crowd[T]) Remove(c T) {
 	}
 }
 
-// Largest is the source with the most connections; of several the one that came first.
+// Largest returns the source with the most connections, and their number. On a tie it returns the
+// source with the oldest connection.
 func (w *Crowd[T]) Largest() (from netip.Addr, n int) {
 	for _, x := range w.list {
 		if w.of[x.from] > n {
@@ -70,7 +71,7 @@ func (w *Crowd[T]) Largest() (from netip.Addr, n int) {
 	return from, n
 }
 
-// Oldest is the first connection of a source; the zero value if it has none.
+// Oldest returns the oldest connection of a source, or the zero value if there is none.
 func (w *Crowd[T]) Oldest(from netip.Addr) (c T) {
 	for _, x := range w.list {
 		if x.from == from {
