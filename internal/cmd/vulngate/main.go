@@ -1,16 +1,15 @@
-// Command vulngate runs govulncheck and judges what it found:
+// Command vulngate runs govulncheck and decides whether its findings fail the build:
 //
 //	vulngate [-release FILE] -- govulncheck -format json -db file:///… ./…
 //
-// A known vulnerability in a module that this project requires fails, whether
-// the vulnerable function is called or not: requiring another version is in our
-// hands. One in the Go standard library is printed and does not fail: which Go
-// builds the project is decided by the machine. FILE has the version of Go from which on
-// packages may be released (packaging/build-deb): it fails when that one has a finding that
-// our code reaches.
+// A known vulnerability in a required module is a failure even if the vulnerable function is not
+// called, because the project can require another version. A vulnerability in the Go standard
+// library is printed but is not a failure, because the build machine determines the Go version.
+// FILE contains the oldest Go version with which packages may be released (packaging/build-deb).
+// The command fails if that version has a vulnerability that our code reaches.
 //
-// Exit status: 0 when no module has a finding, 1 when one has or govulncheck
-// itself failed, 2 for bad usage. It is a tool of the Makefile; nothing imports it.
+// The exit status is 0 if no module has a finding, 1 if a module has one or govulncheck failed, and
+// 2 for a usage error. The Makefile runs this command.
 package main
 
 import (
@@ -30,7 +29,7 @@ func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// run is main without the process: it returns the exit status.
+// run implements main and returns the exit status.
 func run(args []string, stdout, stderr io.Writer) int {
 	release := ""
 	if len(args) > 1 && args[0] == "-release" {
@@ -66,7 +65,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return max(report(found, stdout), checkRelease(found, release, stdout))
 }
 
-// checkRelease judges the version of Go for releases, if one is given.
+// checkRelease returns 1 if our code reaches a vulnerability in the Go version release, and 0 if it
+// does not or release is empty.
 func checkRelease(all []*finding, release string, w io.Writer) int {
 	if release == "" {
 		return 0
@@ -98,13 +98,13 @@ type message struct {
 	}
 }
 
-// level is how near a vulnerability comes to our code.
+// level is how closely a vulnerability affects our code.
 type level int
 
 const (
-	required level = iota // a module in the build list has it
-	imported              // a package that we build in has it
-	called                // a path of calls leads from our code to it
+	required level = iota // in a module of the build list
+	imported              // in a package that we compile in
+	called                // in a function that our code can call
 )
 
 func (l level) String() string { return [...]string{"required", "imported", "called"}[l] }
@@ -115,11 +115,11 @@ type finding struct {
 	level                                      level
 }
 
-// standard tells whether the finding is in Go itself.
+// standard reports whether the finding is in Go itself.
 func (f *finding) standard() bool { return f.module == "stdlib" || f.module == "toolchain" }
 
-// parse reads a stream of messages. A stream without a list of modules is an
-// error: then nothing was scanned, and "no finding" would mean nothing.
+// parse reads a stream of messages. A stream without a list of modules is an error, because nothing
+// was scanned and the absence of findings would be meaningless.
 func parse(r io.Reader) ([]*finding, error) {
 	summaries := make(map[string]string)
 	byKey := make(map[string]*finding)
@@ -139,7 +139,7 @@ func parse(r io.Reader) ([]*finding, error) {
 		case m.OSV != nil:
 			summaries[m.OSV.ID] = m.OSV.Summary
 		case m.Finding != nil && len(m.Finding.Trace) > 0:
-			// Trace[0] is the vulnerable end, the last entry is our code.
+			// Trace[0] is the vulnerable symbol, and the last entry is our code.
 			at := m.Finding.Trace[0]
 			f := &finding{id: m.Finding.OSV, module: at.Module, version: at.Version, fixed: m.Finding.FixedVersion}
 			switch {
