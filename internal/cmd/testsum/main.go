@@ -1,24 +1,23 @@
-// Command testsum runs test commands that write the events of `go test -json`
-// and says what came of them, in a form that people and tools can read:
+// Command testsum runs commands that emit `go test -json` events and prints a summary that both
+// people and tools can read:
 //
 //	testsum [-slowest N] [-events FILE] -- go test -json ./... [-- go test -json ./test/...]
 //
-// A command after "--" starts when the previous ones have ended. A command after
-// "--and" runs at the same time as the previous one.
+// A command after "--" starts when the previous ones have finished. A command after "--and" runs at
+// the same time as the previous one.
 //
-// It prints one line a package as it ends, the whole output of every test that
-// failed, each reason for skipping once, the N slowest tests, the failed ones with
-// their last words, and as its last line
+// It prints one line for each package as it finishes, the full output of every failed test, each
+// skip reason once, the N slowest tests, and the failed tests with their last lines of output. Its
+// last line is
 //
 //	N passed, N failed, N skipped
 //
-// Tests and subtests count alike. A package that does not build, or that fails
-// outside every test (TestMain, a leaked goroutine, os.Exit), counts as one
-// failure. A skipped test also counts as a failure, unless package testproc
-// skipped it because its tier is not selected.
+// Tests and subtests count alike. A package that does not build, or that fails outside every test
+// (TestMain, a leaked goroutine, os.Exit), counts as one failure. A skipped test also counts as a
+// failure, unless package testproc skipped it because its tier is not selected.
 //
-// Exit status: 0 when nothing failed and at least one test ran, 1 otherwise,
-// 2 for bad usage. It is a tool of the Makefile; nothing imports it.
+// The exit status is 0 if nothing failed and at least one test ran, 2 for a usage error, and 1
+// otherwise. The Makefile runs this command.
 package main
 
 import (
@@ -39,7 +38,7 @@ func main() {
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// run is main without the process: it returns the exit status.
+// run implements main and returns the exit status.
 func run(args []string, stdout, stderr io.Writer) int {
 	fs := flag.NewFlagSet("testsum", flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -65,8 +64,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 		raw = f
 	}
 
-	// An interrupt goes to the whole group, so the tests get it from the
-	// terminal themselves; testsum stays to say what had failed until then.
+	// The terminal sends an interrupt to the whole process group, so the tests receive it directly.
+	// testsum keeps running to report the failures up to that point.
 	sig := make(chan os.Signal, 1)
 	signal.Notify(sig, syscall.SIGINT)
 	defer signal.Stop(sig)
@@ -78,7 +77,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	return s.finish(*slowest)
 }
 
-// split cuts the arguments at each separator; empty parts are left out.
+// split splits the arguments at each separator and omits empty parts.
 func split(args []string, separator string) [][]string {
 	var cmds [][]string
 	var cur []string

@@ -32,7 +32,7 @@ type line struct{ test, text string }
 // pkg is a package that has started and not yet ended.
 type pkg struct {
 	out     []line
-	running map[string]bool // tests without a verdict
+	running map[string]bool // tests without a result
 	failed  map[string]bool
 	passed  int
 	noTests bool
@@ -44,7 +44,7 @@ type timing struct {
 	took time.Duration
 }
 
-// skip is one reason, and the tests that gave it, in order.
+// skip is a skip reason and the tests that were skipped for it, in order.
 type skip struct {
 	reason string
 	tests  []string
@@ -62,9 +62,9 @@ type summary struct {
 	failures                []string // names, for the list before the closing line
 	skips                   []*skip
 	timings                 []timing
-	npkgs                   int // packages that ended, but those without tests
+	npkgs                   int // finished packages that have tests
 	start                   time.Time
-	cmdFailures             int // failures that this command has shown as events
+	cmdFailures             int // failures that the current commands reported as events
 }
 
 func newSummary(w io.Writer) *summary {
@@ -77,12 +77,12 @@ func newSummary(w io.Writer) *summary {
 	}
 }
 
-// printf writes to the report. A report that cannot be written (a closed
-// terminal) must not end the tests, so its error is not looked at.
+// printf writes to the report. It ignores errors, because a report that cannot be written, for
+// example to a closed terminal, must not stop the tests.
 func (s *summary) printf(format string, args ...any) { _, _ = fmt.Fprintf(s.w, format, args...) }
 
-// read takes events until the end of r. Lines that are no events are printed
-// as they are: go writes some of its complaints that way.
+// read processes events until the end of r. It prints lines that are not events unchanged, because
+// go reports some errors that way.
 func (s *summary) read(r io.Reader) error {
 	s.cmdFailures = 0
 	br := bufio.NewReaderSize(r, 1<<16)
@@ -103,21 +103,21 @@ func (s *summary) read(r io.Reader) error {
 			return fmt.Errorf("read test events: %w", err)
 		}
 	}
-	// A package without an end was cut off with its process.
+	// A package without a final event was interrupted when its process exited.
 	for _, name := range sortedKeys(s.pkgs) {
 		s.endPackage(event{Action: "fail", Package: name})
 	}
 	return nil
 }
 
-// add takes one event.
+// add processes one event.
 func (s *summary) add(ev event) {
 	switch ev.Action {
 	case "build-output":
 		s.builds[ev.ImportPath] = append(s.builds[ev.ImportPath], ev.Output)
 		return
 	case "build-fail":
-		return // the packages that need it say so with FailedBuild
+		return // dependent packages report it with FailedBuild
 	}
 	if ev.Package == "" {
 		return
@@ -145,7 +145,7 @@ func (s *summary) add(ev event) {
 		p.running[ev.Test] = true
 	case "output":
 		p.out = append(p.out, line{ev.Test, ev.Output})
-		// A figure that a test wants to be read, also when it passes.
+		// A PROOF line holds a result that is printed even if the test passes.
 		if _, text, ok := strings.Cut(ev.Output, ": PROOF "); ok {
 			s.printf("proof %s: %s\n", ev.Test, strings.TrimSpace(text))
 		}
@@ -179,9 +179,9 @@ func (s *summary) fail(name string) {
 	s.failures = append(s.failures, name)
 }
 
-// lastWords are the last lines that a test wrote, for the list of failures: a log may
-// be cut in its middle. Lines that do not say where they come from, as the end of a
-// process's log does not, are taken only where there is nothing else.
+// lastWords returns the last lines that a test wrote. They are repeated in the list of failures
+// because the middle of a long log may be truncated. Lines without a source location, such as the
+// tail of a process's log, are used only if there are no other lines.
 func lastWords(out []line, test string) string {
 	var told, rest []string
 	for _, l := range out {
@@ -202,15 +202,15 @@ func lastWords(out []line, test string) string {
 	return strings.Join(told[max(0, len(told)-8):], "")
 }
 
-// time remembers the duration of a top-level test. Subtests are left out: their
-// time is in their parent's.
+// time records the duration of a top-level test. Subtests are omitted because their time is
+// included in their parent's.
 func (s *summary) time(ev event) {
 	if !strings.Contains(ev.Test, "/") {
 		s.timings = append(s.timings, timing{ev.Package + "." + ev.Test, time.Duration(ev.Elapsed * float64(time.Second))})
 	}
 }
 
-// endPackage gives the verdict on a package and prints what must be seen of it.
+// endPackage records the result of a package and prints it, with the output of any failures.
 func (s *summary) endPackage(ev event) {
 	p := s.pkgs[ev.Package]
 	delete(s.pkgs, ev.Package)
@@ -248,8 +248,8 @@ func (s *summary) endPackage(ev event) {
 	}
 }
 
-// printOutput prints, in the order of writing, what the failed tests and the
-// package itself wrote, and what parents of failed tests wrote.
+// printOutput prints the output of the failed tests, of their parents and of the package itself, in
+// its original order.
 func (s *summary) printOutput(p *pkg) {
 	last := ""
 	for _, l := range p.out {
@@ -264,8 +264,8 @@ func (s *summary) printOutput(p *pkg) {
 	}
 }
 
-// commandFailed is called when a test command ended with an error. It counts
-// only if the events had not shown why already.
+// commandFailed handles a test command that ended with an error. The error counts as a failure only
+// if no event has already explained it.
 func (s *summary) commandFailed(argv []string, err error) {
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && s.cmdFailures > 0 {
