@@ -2,15 +2,14 @@
 //
 //	fuzzall [-fuzztime 10s] [-jobs N] [-tags LIST] [-run REGEXP] [PACKAGE…]
 //
-// The packages default to ./... ; -run picks targets by name. N targets run at a
-// time (all processors), one worker each; what a target prints comes when it is
-// through, with -jobs 1 at once. A target that
-// finds a failing input is named at the end with the command that repeats it;
-// go test has then written the input to the package's testdata/fuzz, from where
-// it is a test of every later run (commit it with the repair).
+// The packages default to ./..., and -run selects targets by name. N targets run at a time, each
+// with one worker, and N defaults to the number of CPUs. A target's output is printed when it
+// finishes, or immediately with -jobs 1. Each target that finds a failing input is listed at the
+// end with a command that reproduces the failure. go test writes that input to the package's
+// testdata/fuzz directory, where it becomes a regression test, so commit it with the fix.
 //
-// Exit status: 0 when every target was clean, 1 when one failed or there was
-// none, 2 for bad usage. It is a tool of the Makefile; nothing imports it.
+// The exit status is 0 if all targets passed, 1 if a target failed or none was found, and 2 for a
+// usage error. The Makefile runs this command.
 package main
 
 import (
@@ -35,7 +34,8 @@ func main() {
 // target is one fuzz function.
 type target struct{ pkg, name string }
 
-// run is main without the process; dir is where go runs ("" = here).
+// run implements main and returns the exit status. It runs go in dir, or in the current directory
+// if dir is empty.
 func run(args []string, dir string, stdout, stderr io.Writer) int {
 	fs := flag.NewFlagSet("fuzzall", flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -114,7 +114,7 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 	return 0
 }
 
-// fuzz runs go test and returns what it printed, which also goes to live.
+// fuzz runs go test and returns its output, which it also copies to live.
 func fuzz(dir string, live io.Writer, args []string) ([]byte, error) {
 	var said bytes.Buffer
 	c := exec.Command("go", args...)
@@ -125,9 +125,9 @@ func fuzz(dir string, live io.Writer, args []string) ([]byte, error) {
 	return said.Bytes(), err
 }
 
-// outOfTime tells that go test failed because -fuzztime ended while an input ran,
-// which it reports as a failure without one. A found input is
-// always named.
+// outOfTime reports whether go test failed only because -fuzztime expired while an input was
+// running. go test reports this as a failure without a failing input, whereas a real failure always
+// names its input.
 func outOfTime(said []byte) bool {
 	return bytes.Contains(said, []byte("context deadline exceeded")) && !bytes.Contains(said, []byte("Failing input written to"))
 }
