@@ -1,10 +1,9 @@
-// Package aio has the kernel read and write many pieces at once, without a thread that waits for
-// each: Linux AIO, io_submit(2). It keeps its promise not to wait only for files that are open for
-// direct I/O.
+// Package aio submits many reads and writes at once through Linux AIO, io_submit(2), without a
+// waiting thread for each request. The I/O is asynchronous only for files that are open for direct
+// I/O.
 //
-// io_uring is no faster there, and forbidden in most containers.
-//
-// Storage row: it imports internal/env only.
+// The package does not use io_uring, which is no faster for this purpose and is forbidden in most
+// containers.
 package aio
 
 import (
@@ -21,22 +20,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Ender hears how a request ended. Its methods do not block.
+// Ender receives the completion of a request. Its methods must not block.
 type Ender interface {
-	// Done is called once, with what pread or pwrite would have returned, and the time, which
-	// those that end together share.
+	// Done is called once, with the result that pread or pwrite would have returned. All requests
+	// that complete in one batch get the same timestamp now.
 	Done(n int, err error, now env.Boot)
-	// Told is called behind the Done of all that ended together.
+	// Told is called after Done has been called for every request in the batch.
 	Told()
 }
 
-// Request is a read or a write. It is the engine's from Submit until it was Told, and P until Done.
+// Request is a read or a write. The engine owns the Request from Submit until it calls Told, and
+// owns the buffer P until it calls Done.
 type Request struct {
 	FD    int
-	P     []byte // aligned as the file asks for
+	P     []byte // aligned as the file requires
 	Off   int64
 	Write bool
-	Sync  bool // a write that is durable when it ends
+	Sync  bool // the write is durable when it completes
 	End   Ender
 
 	cb iocb
@@ -67,24 +67,24 @@ type event struct {
 const (
 	opRead, opWrite = 0, 1
 	flagResFD       = 1
-	batch           = 64 // events that are taken at once
+	batch           = 64 // completions fetched per system call
 )
 
-// Engine is one context of the kernel with its completions.
+// Engine manages one kernel AIO context and its completions.
 type Engine struct {
 	ctx    uintptr
-	signal *os.File // an eventfd, in the poller of the runtime
+	signal *os.File // an eventfd, registered with the Go poller
 	fd     uint32
-	reaps  atomic.Int32 // goroutines that take completions
+	reaps  atomic.Int32 // goroutines that are fetching completions
 	over   sync.WaitGroup
 
 	mu    sync.Mutex
-	slots []*Request // under way; keeps them, and their buffers, reachable
+	slots []*Request // in-flight requests; keeps them and their buffers reachable
 	free  []uint32
 }
 
-// New makes an engine for n requests at a time. It fails where the kernel has no such calls, or
-// a container forbids them.
+// New returns an engine for up to n concurrent requests. It fails if the kernel does not support
+// AIO or a container forbids it.
 func New(n int) (*Engine, error) {
 	e := &Engine{slots: make([]*Request, n), free: make([]uint32, n)}
 	for i := range e.free {
@@ -103,9 +103,9 @@ func New(n int) (*Engine, error) {
 	return e, nil
 }
 
-// Submit begins requests and returns how many: the first n of rs. The others are the caller's
-// again, who does them another way: there is no room, or the kernel does not take them. It may
-// wait for the store while that gives a write its blocks.
+// Submit starts the first n requests of rs and returns n. It stops early if no slot is free or the
+// kernel rejects a request, and the caller must then perform the remaining requests another way.
+// Submit may block while the backing store allocates blocks for a write.
 func (e *Engine) Submit(rs []*Request) (n int) {
 	var room [batch]*iocb
 	for n < len(rs) {
@@ -130,7 +130,7 @@ func (e *Engine) Submit(rs []*Request) (n int) {
 	return n
 }
 
-// take gives requests their places, as many as there are.
+// take assigns free slots to as many requests as possible and appends their control blocks to cbs.
 func (e *Engine) take(rs []*Request, cbs []*iocb) []*iocb {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -153,7 +153,7 @@ func (e *Engine) take(rs []*Request, cbs []*iocb) []*iocb {
 	return cbs
 }
 
-// give takes back the places of requests that were not begun.
+// give frees the slots of requests that were not submitted.
 func (e *Engine) give(cbs []*iocb) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -175,8 +175,8 @@ func (e *Engine) run() {
 	}
 }
 
-// reap tells of what has ended. While there is more than one batch of it another goroutine takes
-// the next: answers are encoded and sent on the way.
+// reap delivers completions. When it gets a full batch, it starts another goroutine for the next
+// batch, because the callbacks encode and send responses.
 func (e *Engine) reap() {
 	defer e.reaps.Add(-1)
 	var evs [batch]event
@@ -218,7 +218,7 @@ func (e *Engine) reap() {
 	}
 }
 
-// events takes what has ended, without waiting.
+// events fetches completions without blocking.
 func (e *Engine) events(evs []event) (int, error) {
 	var none unix.Timespec
 	for {
@@ -234,7 +234,7 @@ func (e *Engine) events(evs []event) (int, error) {
 	}
 }
 
-// Close ends an engine that has nothing under way.
+// Close destroys the engine. No request may be in flight.
 func (e *Engine) Close() error {
 	err := e.signal.Close()
 	e.over.Wait()
