@@ -18,10 +18,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// array is the address of the page's foreign array; the test serves its disk elsewhere.
+// array is the address of the external storage array in the page. The test serves its disk at
+// another address.
 const array = "192.0.2.7"
 
-// Every command of docs/manual/fencing.md runs and writes what the page says.
+// Every command of docs/manual/fencing.md must run and print what the page shows.
 func TestFencingPage(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fence_dummy", "fence_ipmilan")
@@ -61,7 +62,7 @@ func TestFencingPage(t *testing.T) {
 	}
 }
 
-// serveArray offers a disk of a product under a target that lets everybody in.
+// serveArray serves a disk with the given product name on a target that is open to all initiators.
 func serveArray(t *testing.T, iqn, product string) (portal string) {
 	t.Helper()
 	dev, err := mem.New(1<<20, 512)

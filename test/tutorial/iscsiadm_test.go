@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// The page's lines for iscsiadm do the same without an initiator in the kernel. test/lab runs them with
-// open-iscsi's.
+// The page's iscsiadm commands must also work without a kernel initiator. test/lab runs them with
+// open-iscsi.
 func TestInitiatorWithoutKernel(t *testing.T) {
 	t.Parallel()
 	blocks, err := docrun.Read(page)
@@ -20,7 +20,7 @@ func TestInitiatorWithoutKernel(t *testing.T) {
 	portal := serveArray(t, "iqn.2010-8.com.example.ts:disk1", "disk")
 	comma := strings.Replace(portal, ":", ",", 1)
 
-	// Not t.TempDir: its path may be longer than a socket's name may be.
+	// The path of t.TempDir may exceed the length limit of a socket path.
 	dir, err := os.MkdirTemp("", "bh-")
 	must(t, err)
 	for _, name := range []string{"iscsiadm", "iscsi-iname"} {
@@ -30,7 +30,7 @@ func TestInitiatorWithoutKernel(t *testing.T) {
 	must(t, os.Mkdir(records, 0o700))
 	env := append(os.Environ(), "PATH="+dir+":"+cluster.Bin(t)+":"+os.Getenv("PATH"), "BLOCKHOUSE_ISCSI_DIR="+records, "LC_ALL=C")
 	t.Cleanup(func() {
-		last := exec.Command("bash", "-c", "iscsiadm -m node -U all") // whatever the page has left
+		last := exec.Command("bash", "-c", "iscsiadm -m node -U all") // log out of any remaining sessions
 		last.Env = env
 		if out, err := last.CombinedOutput(); err == nil {
 			t.Errorf("the page leaves a session:\n%s", out)

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// The examples of docs/manual/locks.md do what the page says, on three nodes.
+// The examples of docs/manual/locks.md must behave as documented on three nodes.
 func TestLocksPage(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "sqlite3")
@@ -52,7 +52,7 @@ func TestLocksPage(t *testing.T) {
 	}
 }
 
-// cronJob runs the job on every node at once. All but one say nothing, and leave it to that one.
+// cronJob runs the job on every node at once. One node does the work, and the others exit silently.
 func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluster.Node) []string) {
 	t.Helper()
 	writeScript(t, filepath.Join(dir, "report"), "#!/bin/sh\necho report >>"+dir+"/reports\n")
@@ -88,7 +88,7 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 	})
 	for _, cmd := range all {
 		if cmd != first && cmd != second {
-			must(t, cmd.Process.Signal(syscall.SIGTERM)) // it waits for late clocks
+			must(t, cmd.Process.Signal(syscall.SIGTERM)) // it keeps waiting, to allow for late clocks
 		}
 	}
 	<-ended
@@ -97,7 +97,8 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 	}
 }
 
-// leaders builds the page's program, and has a second one lead when the first is killed.
+// leaders builds the page's example program and checks that a second instance becomes the leader
+// when the first is killed.
 func leaders(t *testing.T, c *cluster.Cluster, dir, program string) {
 	t.Helper()
 	src, bin := filepath.Join(dir, "main.go"), filepath.Join(dir, "leader")

@@ -40,19 +40,19 @@ const page = "../../docs/manual/coming-from-tgt-and-cman.md"
 // served is the address of the page's target.
 const served = "192.168.0.11"
 
-// insideEnv is set in the process that has a mount namespace of its own. There
-// /dev, /etc/tgt and /etc/lvm are ours, so that the page's paths need no other spelling.
+// insideEnv is set in the process that has its own mount namespace. There, /dev, /etc/tgt and
+// /etc/lvm are private, so the page's paths work unchanged.
 const insideEnv = "BLOCKHOUSE_TUTORIAL_INSIDE"
 
-// Every command of the page runs and writes what the page says; what the page
-// calls not built yet is not built.
+// Every command of the page must run and print what the page shows. Commands that the page marks as
+// not implemented must really be missing.
 func TestPage(t *testing.T) {
 	if os.Getenv(insideEnv) != "" {
 		inside(t)
 		return
 	}
 	testproc.Tier(t, testproc.System)
-	for _, d := range []string{"/etc/tgt", "/etc/lvm"} { // an ordinary user cannot make it
+	for _, d := range []string{"/etc/tgt", "/etc/lvm"} { // an ordinary user cannot create them
 		if _, err := os.Stat(d); err != nil {
 			t.Fatalf("%v (make deps)", err)
 		}
@@ -98,7 +98,7 @@ func inside(t *testing.T) {
 	c.Up()
 	bin := cluster.Bin(t)
 	home := t.TempDir()
-	links := filepath.Join(home, "compat") // the page makes them
+	links := filepath.Join(home, "compat") // the page's commands create the links
 	env := append(os.Environ(), "HOME="+home, "PATH="+links+":"+bin+":"+os.Getenv("PATH"), "BLOCKHOUSE_SOCKET="+filepath.Join(c.Nodes[0].Run, "clusterd.sock"), "LC_ALL=C",
 		"BLOCKHOUSE_ISCSI_DIR="+filepath.Join(home, "iscsi"), lvmSocket+filepath.Join(c.Nodes[0].Run, "lvmlockd.sock"))
 	ran := 0
@@ -135,7 +135,7 @@ func inside(t *testing.T) {
 	t.Logf("%d commands of the page ran", ran)
 }
 
-// run gives what a command wrote, and its exit status. Questions are answered y.
+// run returns the output and the exit status of a command. It replies y to all prompts.
 func run(t *testing.T, env []string, text string) (string, int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
@@ -161,10 +161,11 @@ func ours(links, bin, program string) bool {
 	})
 }
 
-// mountType: mount(8) is the host's, its helper for a type would be ours.
+// mountType matches the filesystem type of a mount command. mount(8) belongs to the host, but its
+// helper for that type would be ours.
 var mountType = regexp.MustCompile(`^mount .*-t (\S+)`)
 
-// crash is the one command of the host's that the page needs to have happened.
+// crash is the only host command whose effect the page depends on.
 const crash = "echo c > /proc/sysrq-trigger"
 
 func host(t *testing.T, c *cluster.Cluster, cmd docrun.Command) {
@@ -200,8 +201,8 @@ func writeScript(t *testing.T, name, text string) {
 	must(t, os.WriteFile(name, []byte(text), 0o755))
 }
 
-// devices makes a /dev of this process alone, with what is in the host's and disks
-// that are files.
+// devices creates a private /dev for this process. It contains the host's devices and file-backed
+// disks.
 func devices(t *testing.T, disks map[string]int64) {
 	t.Helper()
 	must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
@@ -235,6 +236,6 @@ func devices(t *testing.T, disks map[string]int64) {
 		must(t, os.MkdirAll(filepath.Dir(to), 0o755))
 		must(t, os.WriteFile(to, nil, 0o600))
 		must(t, unix.Mount(f, to, "", unix.MS_BIND, ""))
-		t.Cleanup(func() { _ = unix.Unmount(to, unix.MNT_DETACH) }) // before the store is removed
+		t.Cleanup(func() { _ = unix.Unmount(to, unix.MNT_DETACH) }) // before the backing store is removed
 	}
 }
