@@ -20,7 +20,7 @@ import (
 const (
 	volumeName = "data"
 	volumeSize = 8 << 20
-	// patience limits every wait. It ends a test that hangs and does not judge speed.
+	// patience limits every wait. It only stops a hanging test and is not a performance check.
 	patience = 90 * time.Second
 )
 
