@@ -11,13 +11,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// What happens when a second server takes the disk over and the first one is not fenced: that goes on
-// acknowledging rows, and the second never has them. The account notices, and misses nothing else.
+// A second server takes over the disk while the first is not fenced. The first keeps acknowledging
+// rows that the second never has. Verify must report those rows as lost, and no others.
 func TestASecondOwnerLosesRows(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mariadbd", "mariadb", "mariadb-install-db")
 	testproc.NeedRoot(t, "because the server switches to its own user")
-	dir, err := os.MkdirTemp("", "rows") // not t.TempDir: the server's user has to come here
+	dir, err := os.MkdirTemp("", "rows") // not t.TempDir, because the server's user needs access
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 			"--user=mysql", "--skip-networking", "--datadir="+filepath.Join(dir, data), "--socket="+filepath.Join(dir, data, "s"),
 			"--pid-file="+filepath.Join(dir, data, "pid"))})
 	}
-	// Clients go where the service is.
+	// Clients reach the current server through this link.
 	at := filepath.Join(dir, "service")
 	goTo := func(data string) { must("ln", "-sfn", filepath.Join(dir, data), at) }
 
@@ -60,7 +60,7 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 	}
 	written(50)
 
-	// The disk as the second one finds it.
+	// Copy the disk as the second server finds it.
 	if err := syscall.Kill(first.PID(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
