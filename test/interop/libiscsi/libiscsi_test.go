@@ -32,22 +32,22 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const iqn = "iqn.2026-01.net.blockhouse:conformance"
 
-// unit is how the logical unit and its target are set up.
+// unit describes the setup of the logical unit and its target.
 type unit struct {
 	log       *zap.Logger // receives the log of the target; may be nil
 	blockSize int
 	size      int64
-	paths     int // portals, 0 = 1
+	paths     int // number of portals; 0 means 1
 	encrypted bool
 	cache     file.Cache
 	wrap      func(block.Device) block.Device
 	lun       func(*target.LUN)
 	target    func(*target.Target)
-	login     string // what stands before the host in the URL
-	options   string // what stands behind the LUN
+	login     string // URL part before the host
+	options   string // URL part after the LUN
 }
 
-// store makes a file with a journal of atomic writes and, if asked, a key.
+// store creates a backing file with an atomic-write journal and, if requested, encryption.
 func (u *unit) store(t *testing.T, log *zap.Logger) block.Device {
 	t.Helper()
 	dir := t.TempDir()
@@ -93,7 +93,7 @@ func serve(t *testing.T, u unit) *Runner {
 	if u.wrap != nil {
 		dev = u.wrap(dev)
 	}
-	// No pings: the program answers none while it sleeps, up to a minute.
+	// Disable pings, because the suite does not reply while it sleeps, which can take a minute.
 	srv, err := target.New(target.Options{Logger: log, NopInterval: -1})
 	if err != nil {
 		t.Fatal(err)
@@ -130,19 +130,19 @@ func serve(t *testing.T, u unit) *Runner {
 	return &Runner{URL: urls[0], URL2: strings.Join(urls[1:], ""), Limit: 3 * time.Minute}
 }
 
-// variant is a logical unit and the tests that it adds something to. Each test of
-// the list runs on at least one.
+// variant is a logical unit configuration and the tests for which it matters. Every test runs on at
+// least one variant.
 type variant struct {
 	name     string
 	unit     unit
-	families []string // nil = all that no variant before it took whole
-	only     []string // further tests by name
-	not      []string // tests by name that prove nothing here
-	runners  int      // targets among which the tests are divided, 0 = 1
+	families []string // nil means all families that no earlier variant ran in full
+	only     []string // additional tests, by name
+	not      []string // tests that prove nothing on this variant
+	runners  int      // number of targets that share the tests; 0 means 1
 }
 
-// elsewhere are the families that need a logical unit of their own; the plain one
-// would only skip them.
+// elsewhere lists the families that need a special logical unit. The plain unit would only skip
+// them.
 var elsewhere = []string{"PreventAllow", "StartStopUnit", "NoMedia", "ReadOnly", "MultipathIO", "Sanitize"}
 
 var variants = []variant{
@@ -154,14 +154,14 @@ var variants = []variant{
 	{name: "4096-byte blocks", unit: unit{blockSize: 4096}, families: []string{"GetLBAStatus", "Read16", "Write16", "Unmap", "WriteSame16"}},
 	{name: "header digest", unit: unit{options: "?header_digest=crc32c", target: func(t *target.Target) {
 		t.Want = target.DefaultWant()
-		t.Want.HeaderDigests = []string{"CRC32C"} // without it no login
+		t.Want.HeaderDigests = []string{"CRC32C"} // logins without a digest fail
 	}}, families: []string{"iSCSIResiduals", "iSCSIcmdsn", "iSCSIdatasn"},
 		only: []string{"SCSI.Read10.Simple", "SCSI.Write10.Simple"}},
 	{name: "CHAP", unit: unit{login: "ed%sixteenlettersXY@", target: func(t *target.Target) {
 		t.Auth.Accounts = []target.Account{{Name: "ed", Secret: []byte("sixteenlettersXY")}}
 	}}, families: []string{"Mandatory", "TestUnitReady"}, only: []string{"SCSI.Read10.Simple", "SCSI.Write10.Simple", "SCSI.Reserve6.2Initiators"}},
-	// Through the page cache, so that a busy disk does not set the pace; the others
-	// use direct I/O.
+	// Use the page cache, so that a busy disk does not slow the tests down. The other variants use
+	// direct I/O.
 	{name: "plain", unit: unit{cache: file.Buffered}, runners: 3,
 		not: []string{UnmapSingle}},
 }
@@ -177,7 +177,7 @@ func (v *variant) tests(all []string) (out []string) {
 	return out
 }
 
-// processes is how many tests run at the same time; most of their time they wait.
+// processes is the number of tests that run concurrently. They spend most of their time waiting.
 const processes = 4
 
 // runAll runs the tests of vs, each in a process of its own, and returns the
@@ -213,8 +213,8 @@ func runAll(t *testing.T, all []string, vs []variant, serve func(unit) *Runner) 
 	return out
 }
 
-// TestList runs the whole list over the variants: all pass but the one that
-// cannot, and what one variant skips another passes.
+// TestList runs all tests over the variants. Every test except KnownBad must pass, and a test that
+// one variant skips must pass on another.
 func TestList(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, Program)
@@ -271,9 +271,9 @@ func TestList(t *testing.T) {
 	checkTable(t, all, best)
 }
 
-// sanitizeReset runs Sanitize.Reset. It needs a SANITIZE that lasts through
-// resets and a reconnect and then, so as not to sleep for a minute, is over when it
-// is asked for again: the store holds the writes and a slow link the questions.
+// sanitizeReset runs Sanitize.Reset. That test needs a SANITIZE that lasts through resets and a
+// reconnect. The SANITIZE must then be complete at the next poll, or the test sleeps for a minute.
+// To arrange this, the backing store holds back the writes and a link holds back the polls.
 func sanitizeReset(t *testing.T) Result {
 	t.Helper()
 	hold := make(chan struct{})
@@ -286,7 +286,7 @@ func sanitizeReset(t *testing.T) Result {
 	return r.Run(t.Context(), "SCSI.Sanitize.Reset")
 }
 
-// flushes tells when the first flush, which ends the pass of an overwrite, is over.
+// flushes signals the completion of the first flush, which ends an overwrite pass.
 type flushes struct {
 	block.Device
 	once sync.Once
@@ -299,8 +299,8 @@ func (f *flushes) Flush(ctx context.Context) error {
 	return err
 }
 
-// TestHarnessFails: against a target that lies, the harness must say FAIL. A
-// suite that cannot fail proves nothing.
+// TestHarnessFails checks that the harness reports FAIL for a faulty target. A suite that cannot
+// fail proves nothing.
 func TestHarnessFails(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, Program)
@@ -312,14 +312,15 @@ func TestHarnessFails(t *testing.T) {
 	if res.Verdict != Fail {
 		t.Errorf("wrong data were judged %s (%s)\n%s", res.Verdict, res.Why, res.Log)
 	}
-	// A store that refuses every read.
+	// The backing store fails every read.
 	r = serve(t, unit{wrap: func(d block.Device) block.Device {
 		return fault.New(d, fault.Rule{Ops: fault.Read, Err: block.ErrMedium})
 	}})
 	if res := r.Run(t.Context(), "SCSI.Read10.Simple"); res.Verdict != Fail {
 		t.Errorf("medium errors were judged %s (%s)\n%s", res.Verdict, res.Why, res.Log)
 	}
-	// What the unit does not have is a skip, not a pass: no journal, no key.
+	// A feature that the unit is missing must give a skip, not a pass. This unit has no journal and
+	// no key.
 	for _, test := range []string{"SCSI.WriteAtomic16.Simple", "SCSI.Sanitize.CryptoErase"} {
 		if res := r.Run(t.Context(), test); res.Verdict != Skip {
 			t.Errorf("%s without it was judged %s (%s)", test, res.Verdict, res.Why)
@@ -332,7 +333,7 @@ func TestHarnessFails(t *testing.T) {
 	}
 }
 
-// TestBest: a skip does not hide a failure, and a pass does not either.
+// TestBest checks that neither a skip nor a pass hides a failure.
 func TestBest(t *testing.T) {
 	t.Parallel()
 	r := func(n string, v Verdict) Result { return Result{Test: "S." + n + ".x", Verdict: v} }

@@ -13,11 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// link carries iSCSI between the program and a target and knows how often, since
-// the last reset of the target, TEST UNIT READY was answered "sanitize in
-// progress". After the test has seen that twice (its library asks once while it
-// connects) the store is let go, and the link holds further questions until the
-// SANITIZE has ended.
+// link is an iSCSI proxy between the suite and a target. It counts how often TEST UNIT READY has
+// returned "sanitize in progress" since the last target reset. After two such responses (the
+// library sends one while it connects), link releases the backing store and holds back further
+// polls until the SANITIZE has completed.
 type link struct {
 	url     string
 	to      string
@@ -33,7 +32,7 @@ type link struct {
 	freed bool
 }
 
-// seenByTest is how often "in progress" is told before the last question.
+// seenByTest is the number of "in progress" responses before the final poll.
 const seenByTest = 2
 
 func newLink(t *testing.T, r *Runner, hold, flushed chan struct{}) *link {
@@ -79,7 +78,7 @@ func newLink(t *testing.T, r *Runner, hold, flushed chan struct{}) *link {
 	return l
 }
 
-// carry copies PDUs, each shown to see before it goes on.
+// carry copies PDUs from src to dst, and passes each to see before forwarding it.
 func (l *link) carry(dst, src net.Conn, see func(b *iscsi.BHS, data []byte)) {
 	defer l.wg.Done()
 	defer dst.Close()
@@ -134,11 +133,11 @@ func (l *link) response(b *iscsi.BHS, data []byte) {
 	if l.seen++; l.seen == seenByTest {
 		l.free()
 		<-l.flushed
-		time.Sleep(time.Second) // from the last flush to the end, on a busy machine too
+		time.Sleep(time.Second) // time from the last flush to completion, even on a busy machine
 	}
 }
 
-// free lets the store go; mu is held.
+// free releases the backing store. The caller holds mu.
 func (l *link) free() {
 	if !l.freed {
 		l.freed = true

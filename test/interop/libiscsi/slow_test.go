@@ -26,8 +26,8 @@ func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsi-perf")
 	const (
-		// The link also stands still while a busy machine does not run the proxy, so the timeout is as
-		// long as possible. iscsi-perf shows that it is alive by a ping of its own every 5 s.
+		// The link also stalls while a busy machine does not run the proxy, so the timeout is as
+		// long as possible. iscsi-perf shows that it is alive by sending its own ping every 5 s.
 		timeout = 3 * time.Second
 		rate    = 700e3   // bytes per second
 		size    = 4 << 20 // one read takes two timeouts
@@ -47,7 +47,7 @@ func TestSlowLink(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "iscsi-perf", "-b", strconv.Itoa(size/512), "-m", "1", "iscsi://"+p.Addr()+"/"+path)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // it reads until then
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // it reads until it is interrupted
 	cmd.WaitDelay = 5 * time.Second
 	out := &reads{begin: func() { time.AfterFunc(2*timeout, cancel) }}
 	cmd.Stdout, cmd.Stderr = out, out
@@ -55,8 +55,8 @@ func TestSlowLink(t *testing.T) {
 	if !out.begun {
 		t.Fatalf("iscsi-perf did not begin to read:\n%s", out.text)
 	}
-	// The number of connections proves nothing. iscsi-perf reconnects by itself when its own pings
-	// wait for 20 s, and a read can take that long on a busy machine.
+	// The number of connections proves nothing. iscsi-perf reconnects automatically when its own
+	// pings wait for 20 s, and a read can take that long on a busy machine.
 	for _, e := range logs.All() {
 		if fields := fmt.Sprint(e.ContextMap()); strings.Contains(fields, "NOP-In") {
 			t.Errorf("%s: %s", e.Message, fields)
@@ -64,14 +64,14 @@ func TestSlowLink(t *testing.T) {
 	}
 }
 
-// reads is the output of iscsi-perf, which calls begin when it begins to read.
+// reads collects the output of iscsi-perf and calls begin when iscsi-perf starts reading.
 type reads struct {
 	begin func()
 	begun bool
 	text  []byte
 }
 
-// Write is io.Writer.
+// Write implements io.Writer.
 func (r *reads) Write(p []byte) (int, error) {
 	r.text = append(r.text, p...)
 	if !r.begun && bytes.Contains(r.text, []byte("performing SEQUENTIAL READ")) {

@@ -21,7 +21,8 @@ const (
 	theirs     = "testdata/tgtd.txt"
 )
 
-// table is the table by family: ours over all variants, tgtd's from its file.
+// table returns the results by family. Ours are merged over all variants, and tgtd's are read from
+// a file.
 func table(t *testing.T, best []Result) string {
 	t.Helper()
 	b, err := os.ReadFile(theirs)
@@ -55,7 +56,7 @@ func table(t *testing.T, best []Result) string {
 	return s.String()
 }
 
-// checkTable holds README.md to what was just seen.
+// checkTable checks that README.md matches the results of this run.
 func checkTable(t *testing.T, all []string, best []Result) {
 	t.Helper()
 	at := map[string]Result{}
@@ -89,9 +90,8 @@ func checkTable(t *testing.T, all []string, best []Result) {
 	}
 }
 
-// TestTgtd runs the whole list against the installed tgtd, as the sheet of facts
-// did: one LUN of 1 GiB, thin, no variants. `make prove PKG=./test/interop/libiscsi`
-// runs it.
+// TestTgtd runs all tests against the installed tgtd, with one thin LUN of 1 GiB and no variants.
+// `make prove PKG=./test/interop/libiscsi` runs it.
 func TestTgtd(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, Program, "tgtd", "tgtadm")
