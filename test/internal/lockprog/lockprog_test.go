@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A seed gives one program, and few programs come to all that locks can do.
+// A seed always produces the same program, and a few programs cover all lock behaviors.
 func TestPrograms(t *testing.T) {
 	var all strings.Builder
 	for seed := range uint64(20) {
