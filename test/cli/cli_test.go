@@ -36,8 +36,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// place gives each daemon a loopback address of its own, so that scripts run
-// beside each other.
+// place gives each daemon its own loopback address, so that scripts can run concurrently.
 var place atomic.Int32
 
 // TestScripts runs the scripts that need nothing but Blockhouse.
@@ -59,7 +58,7 @@ func runScripts(t *testing.T, dir string) {
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup: func(e *testscript.Env) error {
-			// A socket's name may have 107 bytes; testscript's own folder is longer.
+			// A socket path is limited to 107 bytes, and testscript's own directory is longer.
 			short, err := os.MkdirTemp("", "bh")
 			if err != nil {
 				return err
@@ -98,8 +97,8 @@ type daemons struct {
 
 func of(ts *testscript.TestScript) *daemons { return ts.Value(daemonsKey{}).(*daemons) }
 
-// clusterd NAME [FLAG…] starts a node that is a member of nothing. It sets $NAME_SOCKET
-// and $NAME_ADDR (host:port of the API), and $BLOCKHOUSE_SOCKET for the first.
+// clusterd NAME [FLAG…] starts a node that does not belong to a cluster yet. It sets $NAME_SOCKET
+// and $NAME_ADDR (host:port of the API). For the first node it also sets $BLOCKHOUSE_SOCKET.
 func clusterd(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) == 0 {
 		ts.Fatalf("usage: clusterd NAME [FLAG…]")
@@ -181,12 +180,11 @@ func (d *daemons) stopAll() {
 	killMarked(marker+"="+d.dir, "")
 }
 
-// marker is an environment variable by which a script's processes, and those
-// that they start, are known.
+// marker is an environment variable that identifies a script's processes and their descendants.
 const marker = "BLOCKHOUSE_TEST_SCRIPT"
 
-// killMarked kills the processes that carry the mark and, unless within is
-// empty, work below that folder (their arguments or open socket say so).
+// killMarked kills the processes that have the mark. If within is not empty, it kills only those
+// whose arguments or open socket are under that directory.
 func killMarked(mark, within string) {
 	for range 200 {
 		found := false
@@ -216,7 +214,7 @@ func killMarked(mark, within string) {
 
 // freePlace finds an address and four ports.
 func freePlace(ts *testscript.TestScript) (ip string, ports [4]int) {
-	// 127.64/10 is used by nobody else; the pid keeps two runs apart.
+	// Nothing else uses 127.64/10. The PID separates concurrent runs.
 	n := place.Add(1)
 	ip = fmt.Sprintf("127.%d.%d.%d", 64+os.Getpid()%64, (os.Getpid()/64)%256, n)
 	for i := range ports {
@@ -237,8 +235,8 @@ func capture(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], strings.TrimRight(ts.ReadFile("stdout"), "\n"))
 }
 
-// jsonhas FILE PATH [VALUE] looks into a JSON document: PATH is a.b.0.c. With
-// VALUE the value, printed, must be it.
+// jsonhas FILE PATH [VALUE] checks that a JSON document contains PATH, written as a.b.0.c. If VALUE
+// is given, the printed value must equal it.
 func jsonhas(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) < 2 || len(args) > 3 {
 		ts.Fatalf("usage: jsonhas stdout|stderr|FILE PATH [VALUE]")
@@ -271,8 +269,8 @@ func jsonhas(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// exits CODE PROGRAM ARG... runs a program and wants exactly this exit status.
-// What it wrote is in the files stdout.txt and stderr.txt.
+// exits CODE PROGRAM ARG... runs a command and requires exactly this exit status. Its output is
+// saved in stdout.txt and stderr.txt.
 func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE PROGRAM [ARG...]")
@@ -294,8 +292,8 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs("stderr.txt"), []byte(ts.ReadFile("stderr")), 0o600))
 }
 
-// lvmEnv says which disks have volume groups. Without it a command looks at those of the
-// machine, and no test may.
+// lvmEnv returns the environment variables that select the disks to scan for volume groups. Without
+// them a command would scan the machine's real disks, which no test may do.
 func lvmEnv(ts *testscript.TestScript) (env []string) {
 	for _, k := range []string{"LVM_SYSTEM_DIR", "BLOCKHOUSE_LVM_DEVICES"} {
 		if v := ts.Getenv(k); v != "" {
@@ -305,8 +303,8 @@ func lvmEnv(ts *testscript.TestScript) (env []string) {
 	return env
 }
 
-// until REGEXP PROGRAM ARG... repeats a command of ours until it succeeds and
-// its output matches, for 90 s.
+// until REGEXP PROGRAM ARG... repeats one of our commands for up to 90 s, until it succeeds and its
+// output matches.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until REGEXP PROGRAM [ARG...]")
@@ -326,8 +324,8 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("%s: never matched %s (%v); last:\n%s", strings.Join(args[1:], " "), args[0], err, out)
 }
 
-// pty TYPED PROGRAM ARG... runs a program on a terminal on which TYPED and a
-// newline are typed. What was seen there becomes the file screen.
+// pty TYPED PROGRAM ARG... runs a command on a terminal and types TYPED and a newline. The
+// terminal's output is saved in the file "screen".
 func pty(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) < 2 {
 		ts.Fatalf("usage: pty TYPED PROGRAM [ARG...]")
