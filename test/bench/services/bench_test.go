@@ -32,7 +32,7 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	cluster.Tags = "mutations" // nodes have to take themselves for rebooted; no rule is off
+	cluster.Tags = "mutations" // needed to simulate reboots; no rule is disabled
 	code := m.Run()
 	cluster.Clean()
 	os.Exit(code)
@@ -43,13 +43,14 @@ const patience = 3 * time.Minute
 // stack is a cluster of three machines with one database on them.
 type stack interface {
 	address() string
-	// owner is the machine that has an address.
+	// owner returns the machine that has the address.
 	owner(address string) int
-	cut(machine int)  // its power
-	back(machine int) // until the cluster is whole again
+	cut(machine int)  // cuts its power
+	back(machine int) // restarts it and waits for the cluster to recover
 }
 
-// lab is what both stand on: a network, and folders that every machine sees, as on a shared disk.
+// lab is the environment of both stacks: a network, and directories that every machine sees, as on
+// a shared disk.
 type lab struct {
 	t   *testing.T
 	net *testnet.Net
@@ -59,7 +60,7 @@ type lab struct {
 
 func newLab(t *testing.T) *lab {
 	testproc.Need(t, "pacemakerd", "corosync", "crm_mon", "mariadbd", "mariadb", "ping", "unshare", "fence_dummy")
-	dir, err := os.MkdirTemp("", "bench") // not t.TempDir: the server's user has to come here
+	dir, err := os.MkdirTemp("", "bench") // not t.TempDir, because the server's user needs access
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +91,7 @@ func (l *lab) write(name, text string) string {
 	return name
 }
 
-// until waits for something.
+// until waits until ok returns true.
 func (l *lab) until(what string, ok func() bool) {
 	l.t.Helper()
 	for end := time.Now().Add(patience); !ok(); time.Sleep(50 * time.Millisecond) {
@@ -100,13 +101,13 @@ func (l *lab) until(what string, ok func() bool) {
 	}
 }
 
-// has tells whether a machine has an address.
+// has reports whether a machine has an address.
 func has(nd *testnet.Node, address string) bool {
 	out, err := nd.Run("ip", "-o", "-4", "addr", "show", "to", address)
 	return err == nil && strings.TrimSpace(out) != ""
 }
 
-// killAll ends every process of a machine but the one that keeps its network.
+// killAll kills every process of a machine except the holder of its network namespace.
 func killAll(nd *testnet.Node) {
 	of := func(pid string) string { at, _ := os.Readlink("/proc/" + pid + "/ns/net"); return at }
 	keeper := strconv.Itoa(nd.PID())
@@ -124,7 +125,7 @@ func killAll(nd *testnet.Node) {
 	}
 }
 
-// watch notes when an address answers, 20 times a second.
+// watch records the times at which an address responds to periodic probes.
 type watch struct {
 	mu   sync.Mutex
 	seen []time.Time
@@ -154,7 +155,7 @@ func (l *lab) watch(ctx context.Context, address string, every string) *watch {
 	return w
 }
 
-// after is when it answered first, some time after its machine was gone.
+// after returns the time of the first response more than 100 ms after the machine was lost.
 func (w *watch) after(gone time.Time) (time.Time, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -173,10 +174,11 @@ func (l *lab) commit(ctx context.Context, address string) bool {
 	return exec.CommandContext(ctx, args[0], args[1:]...).Run() == nil
 }
 
-// away is how long something was away.
+// away holds the downtime of the address and of database commits.
 type away struct{ address, commit time.Duration }
 
-// lose takes the power of the machine that has the database, and waits until that is back; again: the machine, too.
+// lose cuts the power of the machine that runs the database, and waits until the database is
+// available again. If again is set, it also brings the machine back.
 func (l *lab) lose(s stack, again bool) (a away) {
 	l.t.Helper()
 	l.until("rows are written", func() bool { return l.commit(l.t.Context(), s.address()) })
@@ -189,7 +191,7 @@ func (l *lab) lose(s stack, again bool) (a away) {
 	gone := time.Now()
 	s.cut(victim)
 	written := make(chan time.Time, 1)
-	go func() { // a new client five times a second, whatever becomes of the others
+	go func() { // start five clients a second, without waiting for earlier ones
 		for ctx.Err() == nil {
 			go func() {
 				if l.commit(ctx, s.address()) {
@@ -224,7 +226,7 @@ func median(ds []time.Duration) time.Duration {
 	return s[len(s)/2]
 }
 
-// table is a row with its goal.
+// table collects result rows with their goals.
 type table struct{ strings.Builder }
 
 func (b *table) line(what string, ours time.Duration, beside string, theirs time.Duration, goal float64) {
@@ -250,7 +252,7 @@ func (b *table) print(t *testing.T) {
 	}
 }
 
-// TestBenchPacemaker has both lose the machine that runs the database, by turns.
+// TestBenchPacemaker makes the two stacks alternately lose the machine that runs the database.
 func TestBenchPacemaker(t *testing.T) {
 	l := newLab(t)
 	theirs := newPacemaker(l)
@@ -269,7 +271,7 @@ func TestBenchPacemaker(t *testing.T) {
 	b.print(t)
 }
 
-// TestBenchMany has a machine with one service, and one with many, lost by turns.
+// TestBenchMany alternately fails a machine with one service and a machine with many.
 func TestBenchMany(t *testing.T) {
 	l := newLab(t)
 	ours := newOurs(l)

@@ -98,8 +98,8 @@ func (o *ours) back(i int) {
 	})
 }
 
-// crowd puts n addresses, a service each, on a machine that leads nothing and has no database, and says when the
-// last of them answers without it.
+// crowd puts n addresses, one service each, on a machine that is not the leader and does not run
+// the database. It returns how long after the loss of that machine the last address responds again.
 func (o *ours) crowd(n int) (last time.Duration) {
 	o.t.Helper()
 	lead, db := o.c.Leader().Name, o.owner(o.address())
@@ -133,7 +133,7 @@ func (o *ours) crowd(n int) (last time.Duration) {
 	return last
 }
 
-// remove forgets the services of a crowd.
+// remove deletes the services that crowd created.
 func (o *ours) remove(n int) {
 	o.t.Helper()
 	ctx, cancel := context.WithTimeout(o.t.Context(), patience)

@@ -20,7 +20,8 @@ type pacemaker struct {
 	procs []*testproc.Proc
 }
 
-// node runs corosync and Pacemaker as on a machine of its own. NAME is it, DIR what all machines see.
+// node is a script that runs corosync and Pacemaker as if on a separate machine. NAME is replaced
+// by the machine's name, and DIR by the shared directory.
 const node = `
 hostname NAME
 for d in /run /var/lib/corosync /var/lib/pacemaker /var/log; do mount -t tmpfs -o mode=755 none $d; done
@@ -80,7 +81,7 @@ func (p *pacemaker) start(i int) {
 		"sh", "-c", strings.NewReplacer("NAME", name, "DIR", p.dir).Replace(node)}})
 }
 
-// whole waits until a machine that runs sees all three, and the resources.
+// whole waits until a running machine sees all three machines and the resources.
 func (p *pacemaker) whole() {
 	p.t.Helper()
 	out := []byte{}
