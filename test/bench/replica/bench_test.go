@@ -1,9 +1,10 @@
 //go:build bench
 
-// Package replica measures what a second copy costs, and beside it, in the same run,
-// what it costs others: each peer against itself without the copy. It also measures
-// how a failover grows with the number of LUNs, what a resync sends, and what it leaves to
-// the foreground. `make bench-replica` runs it; it is a measurement and no test.
+// Package replica measures the cost of a second replica, and in the same run its cost in other
+// systems. Each system is compared with itself without the replica. The package also measures how
+// failover time grows with the number of LUNs, how much data a resync sends, and how much
+// foreground I/O is possible during a resync. It is a benchmark, not a test, and `make
+// bench-replica` runs it.
 package replica
 
 import (
@@ -33,13 +34,13 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// figure is one run of 4 KiB writes at random places.
+// figure is the result of one run of random 4 KiB writes.
 type figure struct {
 	IOPS    float64 `json:"iops"`
 	Latency float64 `json:"p50_us"`
 }
 
-// row compares a peer without and with the second copy.
+// row compares one system without and with the second replica.
 type row struct {
 	What  string   `json:"what"`
 	Depth int      `json:"depth"`
@@ -49,12 +50,12 @@ type row struct {
 
 type report struct {
 	reps   int
-	medium string // of the files: disk, or memory with a store for each copy
+	medium string // disk, or memory with a separate backing store per replica
 	Rows   []row  `json:"rows"`
 	Lines  []line `json:"lines"`
 }
 
-// line is a figure with a goal.
+// line is a result with a goal.
 type line struct {
 	What  string  `json:"what"`
 	Value float64 `json:"value"`
@@ -67,7 +68,7 @@ const (
 	memory = "memory, a store for each copy"
 )
 
-// dir is where the files of a copy lie.
+// dir returns the directory for the files of a replica.
 func (r *report) dir(t *testing.T, copy string) string {
 	base := os.TempDir()
 	if r.medium == memory {
@@ -104,7 +105,7 @@ func (w *row) cells() []string {
 		fmt.Sprintf("%.0f", x), fmt.Sprintf("%.0f", y), fmt.Sprintf("%.2f", y/x)}
 }
 
-// markdown is the report for people.
+// markdown returns the human-readable report.
 func (r *report) markdown() string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
@@ -150,7 +151,7 @@ func TestBench(t *testing.T) {
 	}
 }
 
-// publish puts the tables between the marks of a page.
+// publish puts the tables between the markers of a page.
 func publish(path, text string) error {
 	const begin, end = "<!-- bench -->\n", "<!-- /bench -->"
 	if !filepath.IsAbs(path) {

@@ -12,9 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/lab"
 )
 
-// drbd measures DRBD 8.4 in a guest: two minors of one kernel, protocol C over
-// loopback, on RAM disks, and a plain RAM disk beside them. Its ratio alone means
-// something: the guest's kernel runs as a process with one CPU.
+// drbd measures DRBD 8.4 in a guest. It runs two minors on RAM disks in one kernel, with protocol C
+// over loopback, and compares them with a plain RAM disk. Only the ratio is meaningful, because the
+// guest's kernel runs as a process with one CPU.
 func drbd(t *testing.T, r *report) {
 	testproc.Need(t, "/lib/drbd/drbdsetup-84", "drbdmeta", "fio")
 	g := lab.New(t).Boot(lab.Config{Name: "drbd", MemMB: 768})[0]
@@ -54,7 +54,7 @@ func guestFio(t *testing.T, g *lab.Guest, dev string, depth int) figure {
 	return parseFio(t, out)
 }
 
-// fioLoad is the same load for every peer.
+// fioLoad returns the fio options for the load that every system gets.
 func fioLoad(depth int) string {
 	return fmt.Sprintf("--rw=randwrite --bs=4k --size=48m --iodepth=%d --time_based --runtime=2 --ramp_time=0.3 --randseed=7 --lat_percentiles=1 --clat_percentiles=0", depth)
 }
@@ -67,7 +67,7 @@ func parseFio(t *testing.T, out string) figure {
 				IOPS float64 `json:"iops"`
 				Lat  struct {
 					Percentile map[string]float64 `json:"percentile"`
-				} `json:"lat_ns"` // submission included: a RAM disk does its work there
+				} `json:"lat_ns"` // includes submission, during which a RAM disk does its work
 			} `json:"write"`
 		} `json:"jobs"`
 	}

@@ -47,7 +47,7 @@ func post[T any](t *testing.T, a *api.Client, path string, body any) T {
 	return v
 }
 
-// lun makes a volume with its primary on n1 and waits until its copies are in sync.
+// lun creates a volume with its primary on n1 and waits until its replicas are in sync.
 func (g *rig) lun(name string, lun, copies int, size int64) {
 	g.t.Helper()
 	post[api.LUN](g.t, g.Leader().API(), api.PathLUNs, api.LUNCreate{Target: g.iqn, Volume: name, Size: size, Replicas: copies, LUN: lun, Node: "n1"})
@@ -70,7 +70,7 @@ func (g *rig) volume(name string) (api.Volume, error) {
 	return api.Volume{}, fmt.Errorf("nobody knows %s", name)
 }
 
-// synced waits until a volume has all its copies in sync.
+// synced waits until all replicas of a volume are in sync.
 func (g *rig) synced(name string, copies int, limit time.Duration) (v api.Volume) {
 	g.t.Helper()
 	g.Wait(name+" is in sync", limit, func() (bool, string) {
@@ -104,7 +104,7 @@ func (g *rig) write(c *load.Client, depth int, d time.Duration) figure {
 
 const size = 48 << 20
 
-// ours measures a volume with two copies beside one with one copy, at the target's portal.
+// ours compares a volume with two replicas and a volume with one, measured at the target's portal.
 func ours(t *testing.T, r *report) {
 	g := newRig(t, r)
 	g.lun("one", 1, 1, size)
@@ -125,8 +125,8 @@ func ours(t *testing.T, r *report) {
 	}
 }
 
-// resync measures what a member that was away gets, and what is left to the foreground
-// meanwhile.
+// resync measures how much data a returning replica receives, and the foreground performance during
+// the resync.
 func resync(t *testing.T, r *report) {
 	r.medium = disk
 	g := newRig(t, r)
@@ -148,7 +148,7 @@ func resync(t *testing.T, r *report) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Random places of N blocks, n writes: N(1-(1-1/N)^n) blocks changed.
+	// On average, n random writes to N blocks change N(1-(1-1/N)^n) blocks.
 	const blocks = large / 4096
 	miss := 1.0
 	for range res.IOs {
@@ -186,8 +186,8 @@ func resync(t *testing.T, r *report) {
 	}
 }
 
-// many measures how long an initiator waits for the last of its LUNs after what served them
-// was lost: with one of them and with 256, the storage worker killed and the whole node.
+// many measures how long an initiator waits for its last LUN after a failure. It runs with 1 LUN
+// and with 256, killing either the storage worker or the whole node.
 func many(t *testing.T, r *report) {
 	r.medium = memory
 	gaps := func(n int) (worker, node time.Duration) {
@@ -221,8 +221,9 @@ func many(t *testing.T, r *report) {
 	}
 }
 
-// lose has n1 serve all volumes, takes it away, and returns how long it took until the last
-// LUN could be read again: through another node, or through n1 if its new worker was faster.
+// lose moves all volumes to n1, calls away to make n1 fail, and returns the time until the last LUN
+// was readable again. A LUN may return through another node, or through n1 if its new worker was
+// faster.
 func (g *rig) lose(n int, away func()) time.Duration {
 	g.t.Helper()
 	heirs := make([]string, n)
@@ -279,7 +280,7 @@ func (g *rig) lose(n int, away func()) time.Duration {
 			g.t.Fatalf("%s serves LUN %d already", heirs[i], i)
 		}
 	}
-	time.Sleep(3 * time.Second) // until the wishes of the handovers are forgotten: they would bring a volume back
+	time.Sleep(3 * time.Second) // wait until the handover requests expire, or they would move a volume back
 	var wg sync.WaitGroup
 	began := time.Now()
 	away()

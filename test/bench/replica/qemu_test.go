@@ -14,13 +14,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// quorum measures qemu-storage-daemon: one NBD export on a file, and one that writes
-// to two such exports and waits for both (driver quorum). It has no fencing, no
-// resync and no leases; it is what a synchronous copy costs in user space.
+// quorum measures qemu-storage-daemon. It compares an NBD export on a file with an export that
+// writes to two such exports and waits for both (the quorum driver). This setup has no fencing,
+// resync or leases, so it shows the bare cost of synchronous replication in user space.
 func quorum(t *testing.T, r *report) {
 	testproc.Need(t, "qemu-storage-daemon", "fio")
 	dir := t.TempDir()
-	// One server with a file each, and one on top of the two.
+	// Two servers each export a file, and a third server runs on top of them.
 	child := func(name string) string {
 		img, sock := filepath.Join(r.dir(t, name), name+".img"), filepath.Join(dir, name+".sock")
 		if err := os.WriteFile(img, make([]byte, 64<<20), 0o600); err != nil {
