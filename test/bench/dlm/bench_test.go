@@ -35,10 +35,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// run is what clients do for a while. etcd.go reads the same.
+// run describes one benchmark run. etcd.go decodes the same document.
 type run struct {
 	Clients int           `json:"clients"`
-	Hot     bool          `json:"hot"` // all lock the same; else each its own
+	Hot     bool          `json:"hot"` // one shared lock instead of one per client
 	For     time.Duration `json:"for"`
 }
 
@@ -46,7 +46,7 @@ type run struct {
 type row struct {
 	What string          `json:"what"`
 	Run  run             `json:"run"`
-	Goal float64         `json:"goal"` // ours to etcd's
+	Goal float64         `json:"goal"` // ratio of ours to etcd's
 	Ours []rounds.Result `json:"ours"`
 	Etcd []rounds.Result `json:"etcd"`
 }
@@ -62,7 +62,7 @@ func median(all []rounds.Result, of func(rounds.Result) float64) float64 {
 
 func p50(r rounds.Result) float64 { return float64(r.P50.Microseconds()) }
 
-// guarantees stand below the figures: they compare different things.
+// guarantees is printed below the results, because the two systems give different guarantees.
 const guarantees = `
 | | etcd | Blockhouse |
 |---|---|---|
@@ -72,7 +72,7 @@ const guarantees = `
 | between nodes | plain TCP | TLS, each end proves who it is |
 `
 
-// markdown is the report for people.
+// markdown returns the human-readable report.
 func markdown(rows []row, perLock float64) string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
@@ -126,7 +126,7 @@ func TestBench(t *testing.T) {
 	write(*outJSON, b)
 }
 
-// rooted is a path as the caller of make means it.
+// rooted resolves a path relative to the directory in which make was run.
 func rooted(path string) string {
 	if filepath.IsAbs(path) {
 		return path

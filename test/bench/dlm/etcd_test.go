@@ -17,7 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/bench/dlm/rounds"
 )
 
-// newEtcd starts three members of etcd with its own defaults, and a program that takes locks there.
+// newEtcd starts three etcd members with default settings, and a client process that takes locks on
+// them.
 func newEtcd(t *testing.T) func(run) rounds.Result {
 	t.Helper()
 	bin := rooted(*etcdBin)
@@ -63,7 +64,7 @@ func newEtcd(t *testing.T) func(run) rounds.Result {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = in.Close() // that ends it
+		_ = in.Close() // makes the client exit
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("the load on etcd: %v", err)
 		}
@@ -80,7 +81,7 @@ func newEtcd(t *testing.T) func(run) rounds.Result {
 	}
 }
 
-// awaitPort waits until somebody listens: a member does when there is a leader.
+// awaitPort waits until addr accepts connections, which a member does once there is a leader.
 func awaitPort(t *testing.T, addr string) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {

@@ -15,8 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// newOurs starts three nodes as they are run everywhere, and opens a lockspace on each. Node 1 decides about
-// the locks that clients of node 2 take; those of the hot lock are on all nodes.
+// newOurs starts three nodes with default settings and opens a lockspace on each. Node 1 is the
+// master of the locks that the clients on node 2 take. The clients of the hot lock run on all
+// nodes.
 func newOurs(t *testing.T) func(run) rounds.Result {
 	t.Helper()
 	c := cluster.New(t, 3).Up()
@@ -60,7 +61,8 @@ func newOurs(t *testing.T) func(run) rounds.Result {
 	}
 }
 
-// memory is what a lock takes while there are n, in bytes: one a resource, with names as gfs2 has them.
+// memory returns the bytes used per lock when there are n locks, one per resource, with names like
+// those of gfs2.
 func memory(t *testing.T, n int) float64 {
 	t.Helper()
 	heap := func() uint64 {
