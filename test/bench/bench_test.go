@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// In a child that the harness starts, the test binary is the program.
+// In a child process that the harness starts, the test binary acts as the benchmark binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		if err := serve(os.Args[2:]); err != nil {
@@ -26,8 +26,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// The harness does not rot: every server, with and without digests, once, short. No
-// figure is judged, only that each row has one.
+// TestSmoke keeps the harness working. It runs every server once, briefly, with and without
+// digests. It checks only that each row has a result.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgtd", "tgtadm")
@@ -54,7 +54,7 @@ func TestSmoke(t *testing.T) {
 			t.Errorf("%s on %s: %+v", s.Row, s.Server, m)
 		}
 		rows[s.Server]++
-		cpu += s.mid().CPU // a short run may be below the clock's tick, all of them are not
+		cpu += s.mid().CPU // one short run may take less than a clock tick, but the sum does not
 	}
 	if rows[srvDefault] != 4 || rows[srvTuned] != 4 || rows[srvOurs] != 4 || rows[srvIntegrity] != 2 || cpu <= 0 {
 		t.Errorf("rows %v, cpu %v", rows, cpu)
@@ -77,7 +77,7 @@ func TestBadArguments(t *testing.T) {
 	}
 }
 
-// The page keeps what stands around the table; the goals are judged on medians.
+// The text around the table is preserved, and goals are evaluated on medians.
 func TestReport(t *testing.T) {
 	t.Parallel()
 	page, err := splice("", "one\n")
@@ -108,7 +108,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// Volumes of a real cluster are measured, once, short.
+// TestVolumes runs the volume benchmark once, briefly, on a real cluster.
 func TestVolumes(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgtd", "tgtadm", "fio")
