@@ -13,7 +13,7 @@ func TestForms(t *testing.T) {
 	t.Parallel()
 	textfiletest.Check(t, "# a sample\nkey value\nother  word of \"three\"\n", "#", "", func(file []byte) (string, error) {
 		text, err := textfile.Decode(file)
-		// As parsers do: blanks of any kind part words, and comments say nothing.
+		// Like a parser, split words at any whitespace and ignore comments.
 		words := ""
 		for l := range strings.Lines(text) {
 			if !strings.HasPrefix(l, "#") && strings.TrimSpace(l) != "" {
@@ -56,8 +56,8 @@ func TestCause(t *testing.T) {
 	}
 }
 
-// A secret's file holds its bytes and perhaps a line end; what Windows puts before them is none of
-// it.
+// A secret's file holds the secret and an optional line ending. A byte-order mark added by Windows
+// is not part of the secret.
 func TestLine(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
