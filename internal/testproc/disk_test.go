@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// What the disk holds is there before and after, and every call fails that must reach it.
+// While the disk is dead, every call that must reach it fails. Its data is intact afterwards.
 func TestFailingFS(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	d := FailingFS(t, dir, t.TempDir())
@@ -42,7 +42,8 @@ func TestFailingFS(t *testing.T) {
 	}
 }
 
-// Programs of a test do not keep its disk alive: else the machine has one that hangs when the test was killed.
+// Child processes must not inherit the FUSE descriptor. Otherwise a killed test would leave a
+// hanging mount.
 func TestNobodyInheritsTheDisk(t *testing.T) {
 	t.Parallel()
 	FailingFS(t, filepath.Join(t.TempDir(), "disk"), t.TempDir())
@@ -52,7 +53,7 @@ func TestNobodyInheritsTheDisk(t *testing.T) {
 	}
 }
 
-// A store reads and writes neighbouring sectors of its checksum file at the same time.
+// A backing store reads and writes adjacent sectors of its checksum file concurrently.
 func TestFailingFSIsCoherent(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "disk")
 	FailingFS(t, dir, t.TempDir()).Slow(time.Microsecond)

@@ -111,7 +111,7 @@ func TestFreezeAndThaw(t *testing.T) {
 			t.Fatal("thawed process writes nothing")
 		}
 	}
-	if err := p.Freeze(); err != nil { // the end must cope with a frozen process
+	if err := p.Freeze(); err != nil { // the cleanup must handle a frozen process
 		t.Fatal(err)
 	}
 }
@@ -134,7 +134,7 @@ func TestKillEndsTheWholeGroup(t *testing.T) {
 	}
 }
 
-// A leader that ended leaves its children to the test; they end with it.
+// The children of a group leader that has exited are killed when the test ends.
 func TestCleanupEndsOrphansOfTheGroup(t *testing.T) {
 	t.Parallel()
 	var child int
@@ -163,7 +163,7 @@ func TestStopIsGentle(t *testing.T) {
 	}
 }
 
-// TestVictim is no test: it is run in a binary of its own, which its parent kills.
+// TestVictim is not a real test. It runs in a separate process, which its parent kills.
 func TestVictim(t *testing.T) {
 	how := os.Getenv("TESTPROC_VICTIM")
 	OnlyIf(t, how != "", "child process of TestChildrenDieWithTheTestBinary")
@@ -213,7 +213,7 @@ func TestChildrenDieWithTheTestBinary(t *testing.T) {
 	}
 }
 
-// recorder is a test whose failure can be looked at.
+// recorder is a fake testing.TB that records failures.
 type recorder struct {
 	testing.TB
 	failed   bool
@@ -265,8 +265,9 @@ func TestFindAndFreePort(t *testing.T) {
 	}
 }
 
-// TestFreePortBesideForks: a child holds a copy of every open socket between its fork and its exec, so a port that
-// FreePort closed while others start programs was still taken.
+// TestFreePortBesideForks checks that a port from FreePort is usable while other goroutines start
+// processes. Between fork and exec, a child holds a copy of every open socket, which can keep a
+// closed port in use.
 func TestFreePortBesideForks(t *testing.T) {
 	t.Parallel()
 	done := make(chan struct{})
