@@ -30,7 +30,7 @@ func ways(t *testing.T, f func(t *testing.T, opts ...Option)) {
 // ping connects count times and returns how many were answered.
 func ping(t *testing.T, from *Node, to string, count int) int {
 	t.Helper()
-	// TCP connects instead of ICMP: no program is needed.
+	// Use TCP connections instead of ICMP, so that no external tool is needed.
 	answered := 0
 	for range count {
 		ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
@@ -144,7 +144,8 @@ func TestLossIsPartial(t *testing.T) {
 	defer l.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	// The connection comes before the loss: a client whose last ACK is lost holds a connection that Accept never sees.
+	// Connect before injecting the loss. A client whose final handshake ACK is lost has a
+	// connection that Accept never returns.
 	c, err := a.Dial(ctx, "tcp4", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +161,8 @@ func TestLossIsPartial(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := n.Loss(pa, br.Hub(), 20)
-	// One byte at a time, so that each is a frame: TCP repairs what is lost, and the counter must show that something was.
+	// Send one byte at a time, so that each is its own frame. TCP retransmits lost frames, and the
+	// counter must show that some were lost.
 	for i := 0; f.Dropped() == 0; i++ {
 		if _, err := c.Write([]byte{byte(i)}); err != nil {
 			t.Fatalf("after %d bytes, none of them dropped: %v", i, err)
