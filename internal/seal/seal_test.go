@@ -70,7 +70,7 @@ func TestKeyDoesNotPrint(t *testing.T) {
 	if s := fmt.Sprintf("%v %+v %#v %s", k, k, k, k); strings.Contains(s, "KK") || strings.Contains(s, "75") {
 		t.Fatal(s)
 	}
-	// JSON must carry it: node.json and the answer to a join do.
+	// The key must survive JSON encoding, because node.json and the join response contain it.
 	b, err := json.Marshal(struct{ K Key }{k})
 	if err != nil {
 		t.Fatal(err)
