@@ -19,7 +19,7 @@ func TestRaiseAndUndo(t *testing.T) {
 	if err := Nice(-5); err != nil {
 		t.Fatal(err)
 	}
-	// getpriority(2) as a system call gives 20 - nice.
+	// The getpriority system call returns 20 - nice.
 	if p, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err != nil || p != 25 {
 		t.Fatalf("nice -5 reads as %d, %v", p, err)
 	}
@@ -32,7 +32,7 @@ func TestRaiseAndUndo(t *testing.T) {
 }
 
 func TestStartedProcessHasSlack(t *testing.T) {
-	runtime.LockOSThread() // the slack is a thread's own
+	runtime.LockOSThread() // the slack is per thread
 	defer runtime.UnlockOSThread()
 	before, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {
@@ -55,7 +55,7 @@ func TestStartedProcessHasSlack(t *testing.T) {
 	}
 }
 
-// A process that leads a session raises that, too; one that does not leaves it alone.
+// Nice also raises the priority of the session, but only if the process is the session leader.
 func TestTheOwnSessionIsRaised(t *testing.T) {
 	const childEnv = "BLOCKHOUSE_TEST_NICE"
 	if os.Getenv(childEnv) != "" {
