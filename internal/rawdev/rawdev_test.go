@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A file that a store has locked is nobody else's, and no store takes one that a tool writes to.
+// A tool cannot use a file that is locked as a backing store, and a file that a tool is writing
+// cannot become a backing store.
 func TestServedFile(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "disk")
