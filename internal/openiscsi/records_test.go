@@ -16,7 +16,7 @@ func TestSet(t *testing.T) {
 	}
 }
 
-// A lock is taken by one at a time; a new one is nobody's leftover.
+// The lock has one holder at a time, and a recent lock does not count as stale.
 func TestLock(t *testing.T) {
 	t.Parallel()
 	lock := filepath.Join(t.TempDir(), "iscsi", "lock")
