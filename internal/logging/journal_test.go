@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestJournal: to systemd's journal, and nowhere else, go priorities in the place of times.
+// TestJournal checks that entries have a priority instead of a timestamp only when they go to
+// systemd's journal.
 func TestJournal(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {

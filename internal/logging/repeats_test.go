@@ -12,13 +12,14 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 )
 
-// TestRepeats: a warning that comes ten times a second is written at once, and then once a minute with
-// how often it came. Others are not held up, and what is no trouble is always written.
+// TestRepeats checks that a warning that occurs ten times a second is logged immediately, and then
+// once a minute with a count. Other warnings are not delayed, and messages below warning level are
+// always logged.
 func TestRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.DebugLevel)
 		l := zap.New(withoutRepeats(core, minute))
-		for i := range 1500 { // two minutes and a half
+		for i := range 1500 { // two and a half minutes
 			by := l.With(zap.String("node", "n1"))
 			by.Warn("no answer", zap.Error(fmt.Errorf("read 127.0.0.1:%d: reset", 40000+i)), zap.Int("try", i))
 			if i == 700 {
