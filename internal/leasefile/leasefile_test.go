@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Who looks while a lease is renewed finds one: a holder that finds none kills its service.
+// A reader must always see a lease during a renewal, because a service supervisor that sees none
+// kills its service.
 func TestARenewalLeavesNoGap(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lease")
 	open := func() *Lease {
