@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Every duration lies in the bucket between whose bounds it is, bounds
-// included at the top.
+// Every duration falls into the bucket whose bounds contain it. The upper bound is inclusive.
 func TestBounds(t *testing.T) {
 	for i := 1; i < Buckets-1; i++ {
 		lo, hi := Bound(i-1), Bound(i)
