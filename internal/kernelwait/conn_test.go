@@ -15,11 +15,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0))) // room for two that wait in the kernel
+	runtime.GOMAXPROCS(max(4, runtime.GOMAXPROCS(0))) // allows two settled connections
 	goleak.VerifyTestMain(m)
 }
 
-// pair is a settled connection and its peer.
+// pair returns a connection that is not settled yet, and its peer.
 func pair(t *testing.T) (c *Conn, peer *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,7 +49,7 @@ func settledPair(t *testing.T) (*Conn, *net.TCPConn) {
 	return c, peer
 }
 
-// Poll takes what has arrived and never waits, also at the end, which Read tells.
+// Poll returns the data that has arrived and never blocks, even at EOF, which Read reports.
 func TestPoll(t *testing.T) {
 	c, peer := pair(t)
 	p := make([]byte, 8)
@@ -90,8 +90,8 @@ func TestPoll(t *testing.T) {
 	}
 }
 
-// What is written arrives, in order and whole, whatever its pieces are, before and after Settle and
-// while the peer is slow to read; and so does what the peer writes.
+// Data arrives complete and in order in both directions, however it is split into buffers. This
+// holds before and after Settle, and while the peer reads slowly.
 func TestBothWays(t *testing.T) {
 	c, peer := pair(t)
 	r := rand.New(rand.NewPCG(1, 1))
@@ -113,7 +113,7 @@ func TestBothWays(t *testing.T) {
 		got := make(chan []byte)
 		go func() {
 			p := make([]byte, len(want))
-			time.Sleep(20 * time.Millisecond) // until the kernel takes no more
+			time.Sleep(20 * time.Millisecond) // let the socket buffers fill up
 			_, err := io.ReadFull(peer, p)
 			if err == nil {
 				_, err = peer.Write(p)
@@ -139,7 +139,7 @@ func TestBothWays(t *testing.T) {
 	}
 }
 
-// Whoever waits is told when the connection is closed, and a later call, too.
+// Close makes blocked calls and later calls return an error.
 func TestCloseWakes(t *testing.T) {
 	c, _ := settledPair(t)
 	read, wrote := make(chan error), make(chan error)
@@ -179,7 +179,8 @@ func TestCloseWakes(t *testing.T) {
 	}
 }
 
-// A peer that takes nothing holds a write until the deadline, which may be moved meanwhile.
+// If the peer does not read, a write blocks until the deadline, which may be changed in the
+// meantime.
 func TestDeadline(t *testing.T) {
 	for _, x := range []struct{ first, then time.Duration }{
 		{1500 * time.Millisecond, 2 * time.Second},
@@ -224,7 +225,7 @@ func moveDeadline(t *testing.T, first, then time.Duration) bool {
 	return inTime
 }
 
-// Half of the processors are left to others, and a connection that is closed makes room.
+// At most GOMAXPROCS/2 connections can be settled, and closing one frees its place.
 func TestRoom(t *testing.T) {
 	n := runtime.GOMAXPROCS(0) / 2
 	var all []*Conn
