@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// hear tells as an error whether somebody says that he has the address.
+// hear listens for an announcement of the address and reports the outcome as an error.
 func hear(a netip.Addr) error {
 	l, err := Link{}.find(a)
 	if err != nil {
@@ -61,8 +61,8 @@ func hear(a netip.Addr) error {
 	return errors.Join(err, errors.New("heard"))
 }
 
-// An address moves from one machine to another, and a third one that knew where it was
-// finds it at once. Nobody takes what another machine has.
+// An address moves from one machine to another, and a third machine with a cached ARP entry reaches
+// it immediately. No machine takes an address that another machine has.
 func TestMove(t *testing.T) {
 	n := testnet.New(t)
 	seg := n.Bridge("10.82.0.254/24")
@@ -105,7 +105,7 @@ func TestMove(t *testing.T) {
 	}
 	for _, moving := range []string{moving, moving, moving, "fd82::50"} {
 		do(a, "take", moving, "")
-		do(a, "take", moving, "") // again changes nothing
+		do(a, "take", moving, "") // a second take changes nothing
 		reach(a, moving)
 		do(b, "take", moving, ErrTaken.Error())
 		do(a, "drop", moving, "")
@@ -114,7 +114,8 @@ func TestMove(t *testing.T) {
 		reach(b, moving)
 		do(b, "drop", moving, "")
 	}
-	// A named interface takes addresses of a network in which the node has none. Each outlives the other.
+	// A named interface can take addresses in a network in which the node has no address. Dropping
+	// one of them leaves the other working.
 	for _, x := range []struct{ client, first, second, bits string }{
 		{"10.84.0.3", "10.84.0.50", "10.84.0.51", "/24"},
 		{"fd84::3", "fd84::50", "fd84::51", "/64"},
@@ -142,7 +143,7 @@ func TestMove(t *testing.T) {
 	do(a, "take", moving+"/25@"+a.If, "")
 	noRoutes("a route diverts the traffic of the node's own network")
 	do(a, "drop", moving, "")
-	// Who has it tells the neighbours as often as asked, and nobody else does.
+	// The machine that has the address announces it on every request, and no other machine does.
 	do(b, "take", moving, "")
 	hears := func(p *testnet.Port) (got string) {
 		heard := make(chan string, 1)
@@ -160,7 +161,7 @@ func TestMove(t *testing.T) {
 		}
 	}
 	got := ""
-	for range 20 { // a busy machine may listen for its second before anybody speaks
+	for range 20 { // on a busy machine, the listener's second may pass before the announcement
 		if got = hears(b); strings.HasPrefix(got, "heard") {
 			break
 		}
@@ -168,12 +169,12 @@ func TestMove(t *testing.T) {
 	if !strings.HasPrefix(got, "heard") {
 		t.Errorf("when %s announces, a neighbour hears %q", b.IP(), got)
 	}
-	do(b, "drop", moving, "") // or its kernel may answer a neighbour that checks its ARP entry
+	do(b, "drop", moving, "") // otherwise its kernel may reply to a neighbor's ARP check
 	if got = hears(a); !strings.HasPrefix(got, "silence") {
 		t.Errorf("when %s announces, which has not got the address, a neighbour hears %q", a.IP(), got)
 	}
 
-	// The address of a lost machine, which a third one talked to, resets connections.
+	// After a takeover of a lost machine's address, connections from a third machine are reset.
 	if l, err := a.Node().Listen("tcp", a.IP()+":3260"); err != nil {
 		t.Fatal(err)
 	} else if c, err := client.Node().Dial(t.Context(), "tcp", a.IP()+":3260"); err != nil {
@@ -194,7 +195,7 @@ func TestMove(t *testing.T) {
 	do(b, "drop", a.IP(), "")
 	a.Up()
 	do(a, "take", "10.83.0.1", ErrNoNetwork.Error())
-	// What the machine has by itself is not ours to take off.
+	// Drop must not remove the machine's own address.
 	do(a, "drop", a.IP(), "")
 	do(client, "taken", a.IP(), ErrTaken.Error())
 }
