@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Every rule stands in docs/design/safety.md, with the disaster that it prevents.
+// Every rule must be listed in docs/design/safety.md, with the failure that it prevents.
 func TestRulesAreDocumented(t *testing.T) {
 	src, err := os.ReadFile("fault.go")
 	if err != nil {
@@ -28,13 +28,14 @@ func TestRulesAreDocumented(t *testing.T) {
 	}
 }
 
-// elsewhere are the rules that no simulation switches off: the test that does, and why.
+// elsewhere maps each rule that no simulation disables to the test that does. The comments give the
+// reasons.
 var elsewhere = map[string]string{
-	// A pure core, which its own test plays with two voters and an arbiter.
+	// This is a pure core, whose own test simulates two voters and an arbiter.
 	"RaceWaitsForLeases": "../../fence/race/race_test.go",
-	// A pure choice among what copies remember.
+	// This is a pure function of the replicas' metadata.
 	"RestoredHearsCopies": "../../node/backup/copies_test.go",
-	// The simulated targets have no reservations; here a real worker answers.
+	// The simulated targets have no reservations. These tests use a real worker.
 	"ReserveAppliedFirst": "../../node/storage/reservations_test.go",
 	"ReserveLeased":       "../../node/storage/reservations_test.go",
 	// The simulation has no certificates, saved clusters or keys. Real processes have them.
@@ -50,11 +51,11 @@ var elsewhere = map[string]string{
 	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
 	"HistoriesNeedTrust":     "../../node/halves/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/quorum/rollback_test.go",
-	// What a leader answers, on a clock that the test moves.
+	// This test checks the leader's response with a manual clock.
 	"LockWaitsForLease": "../../node/leader/lingers_test.go",
 }
 
-// Every rule is switched off once in a simulation, which has to miss it.
+// Every rule must be disabled in some simulation, which must then fail.
 func TestRulesAreSwitchedOff(t *testing.T) {
 	read := func(path string) string {
 		b, err := os.ReadFile(path)
