@@ -32,7 +32,7 @@ func TestRest(t *testing.T) {
 			t.Errorf("a rest of %v after a turn of %v", d, x.took)
 		}
 	}
-	m := NewManual(5) // would wait for good
+	m := NewManual(5) // a sleep on this clock would never return
 	Rest(t.Context(), m, m.Now().Add(-time.Millisecond))
 }
 
@@ -70,7 +70,7 @@ func TestVirtual(t *testing.T) {
 	for text, want := range map[string]bool{
 		"processor\t: 0\nflags\t\t: fpu vme hypervisor lahf_lm\n": true,
 		"processor\t: 0\nflags\t\t: fpu vme lahf_lm\n":            false,
-		"processor\t: 0\nFeatures\t: fp asimd\n":                  true, // says nothing of it
+		"processor\t: 0\nFeatures\t: fp asimd\n":                  true, // no flags line
 	} {
 		path := filepath.Join(t.TempDir(), "cpuinfo")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
