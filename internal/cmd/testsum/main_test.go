@@ -36,7 +36,7 @@ func runGo(t *testing.T, files map[string]string, extra ...string) (string, int)
 	return out.String(), status
 }
 
-// lastLine is what tools read.
+// lastLine returns the summary line that tools parse.
 func lastLine(out string) string {
 	lines := strings.Split(strings.TrimRight(out, "\n"), "\n")
 	return lines[len(lines)-1]
