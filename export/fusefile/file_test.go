@@ -26,7 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// envVictim makes the test binary a process that mounts a file there, and is killed.
+// envVictim makes the test binary mount a file at the given path and wait to be killed.
 const envVictim = "FUSEFILE_VICTIM"
 
 func TestMain(m *testing.M) {
@@ -87,8 +87,8 @@ func open(t *testing.T, f *File, flags int) *os.File {
 	return o
 }
 
-// TestFile: several that have the file open read and write any bytes of it, through the page cache or
-// past it, and see each other's writes at once.
+// TestFile checks that several open descriptors can read and write arbitrary byte ranges, with or
+// without the page cache, and see each other's writes immediately.
 func TestFile(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
@@ -126,7 +126,8 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// TestEnd: the file has the size of the disk. Nobody writes behind it, and nobody changes it.
+// TestEnd checks that the file has the size of the disk, and that it can be neither written past
+// its end nor resized.
 func TestEnd(t *testing.T) {
 	t.Parallel()
 	d := memory(t, 1<<20, 512)
@@ -167,7 +168,7 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestDurable: fsync, O_DSYNC and RWF_DSYNC keep what was written over a loss of power.
+// TestDurable checks that writes with fsync, O_DSYNC or RWF_DSYNC survive a power failure.
 func TestDurable(t *testing.T) {
 	t.Parallel()
 	m := memory(t, 1<<20, 512)
@@ -201,7 +202,7 @@ func TestDurable(t *testing.T) {
 	}
 }
 
-// TestHoles: punched holes are given back and read as zeroes, and are found again.
+// TestHoles checks that punched holes are deallocated, read as zeroes, and are reported as holes.
 func TestHoles(t *testing.T) {
 	t.Parallel()
 	d := memory(t, 1<<20, 4096)
@@ -245,7 +246,7 @@ func TestHoles(t *testing.T) {
 	}
 }
 
-// TestErrors: what befalls the disk is the error that a disk gives.
+// TestErrors checks that device errors become the errors that a block device would return.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	d := fault.New(memory(t, 1<<20, 512))
@@ -281,7 +282,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// TestAlone: nobody but its owner opens the file.
+// TestAlone checks that only the owner can open the file.
 func TestAlone(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to switch to another user")
@@ -307,7 +308,7 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// TestTaken: what is there already is not covered, and stays as it was.
+// TestTaken checks that Mount neither covers nor changes something that already occupies the path.
 func TestTaken(t *testing.T) {
 	t.Parallel()
 	f := mounted(t, memory(t, 1<<20, 512))
@@ -344,8 +345,8 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestHasty: a program that does not wait until the disk is there cannot read the file in its place, and what it
-// writes to that is neither lost nor taken for written to the disk.
+// TestHasty checks an application that does not wait for the mount. It cannot read the placeholder,
+// and data that it writes there is neither lost nor mistaken for a write to the disk.
 func TestHasty(t *testing.T) {
 	testproc.NeedFUSE(t)
 	fusermount, err := exec.LookPath("fusermount3")
@@ -376,7 +377,7 @@ func TestHasty(t *testing.T) {
 	}
 }
 
-// TestNoFUSE: what is missing is named.
+// TestNoFUSE checks that the error names the missing component.
 func TestNoFUSE(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	_, err := Mount(filepath.Join(t.TempDir(), "disk"), Options{Device: bytewise.New(memory(t, 1<<20, 512))})
@@ -385,7 +386,8 @@ func TestNoFUSE(t *testing.T) {
 	}
 }
 
-// TestBusy: who still has the file open when it ends gets errors, and no acknowledgement.
+// TestBusy checks that an application that still has the file open after Close gets errors and no
+// acknowledgment.
 func TestBusy(t *testing.T) {
 	t.Parallel()
 	testproc.NeedFUSE(t)
@@ -407,7 +409,8 @@ func TestBusy(t *testing.T) {
 	<-f.Done()
 }
 
-// TestKilled: a process that is killed leaves no dead mount, and nothing that is taken for the disk.
+// TestKilled checks that a killed process leaves neither a dead mount nor a file that could be
+// mistaken for the disk.
 func TestKilled(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "because fusermount3 leaves the mount of a killed ordinary user in place")
@@ -430,10 +433,10 @@ func TestKilled(t *testing.T) {
 			t.Fatalf("after the kill: %v, %v", st, err)
 		}
 	}
-	held, err := os.Open(path) // by root; nobody else can
+	held, err := os.Open(path) // only root can open it
 	if err == nil {
 		err = unix.Flock(int(held.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		time.AfterFunc(dying/10, func() { _ = held.Close() }) // as a process that is not gone yet
+		time.AfterFunc(dying/10, func() { _ = held.Close() }) // simulates a process that is still exiting
 	}
 	t.Log("held for a moment:", err)
 	f, err := Mount(path, Options{Device: bytewise.New(memory(t, 1<<20, 512))})
