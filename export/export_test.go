@@ -33,7 +33,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const iqn = "iqn.2026-01.org.example:disks"
 
-// volume serves d, and says how it is reached. dir is a folder with a short path.
+// volume serves d and returns the options for exporting it. dir is a directory with a short path.
 func volume(t *testing.T, d block.Device) (dir string, o Options) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "export")
@@ -56,7 +56,8 @@ func volume(t *testing.T, d block.Device) (dir string, o Options) {
 	}
 	at, _ := s.Addr(portal)
 	return dir, Options{Name: "v", Socket: filepath.Join(dir, "nbd"), Disk: multipath.Options{
-		// Tests of one machine serve one volume each: their hosts differ.
+		// Each test uses its own initiator name, because a machine allows only one claim per volume
+		// and name.
 		Session: initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-01.org.example:%d", at.Port()),
 			// The defaults of a path are a few seconds, which a busy machine can exceed.
 			LoginTimeout: time.Minute, LogoutTimeout: time.Minute, NopInterval: time.Minute, NopTimeout: time.Minute,
@@ -85,8 +86,8 @@ func closed(t *testing.T, e *Export) {
 	}
 }
 
-// TestExport: the socket and the file are one disk, for this user alone. What was written is durable when both
-// are gone.
+// TestExport checks that the socket and the file expose the same disk, only to the current user,
+// and that writes are durable after Close.
 func TestExport(t *testing.T) {
 	t.Parallel()
 	testproc.NeedFUSE(t)
@@ -136,7 +137,7 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestTaken: a volume, and a socket, have one process.
+// TestTaken checks that only one process can use a volume or a socket.
 func TestTaken(t *testing.T) {
 	t.Parallel()
 	_, o := volume(t, memory(t))
@@ -162,8 +163,9 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestSocket: what a killed process has left is replaced, and nothing else. The test is not parallel,
-// because a child that another test forks keeps the closed listener open until it calls exec.
+// TestSocket checks that only a stale socket of a killed process is replaced. The test is not
+// parallel, because a child that another test forks keeps the closed listener open until it calls
+// exec.
 func TestSocket(t *testing.T) {
 	_, o := volume(t, memory(t))
 	l, err := net.Listen("unix", o.Socket)
@@ -196,7 +198,7 @@ func TestSocket(t *testing.T) {
 	}
 }
 
-// TestLook: a portal that the volume gets later becomes a path to it.
+// TestLook checks that a portal that is added later becomes a path to the volume.
 func TestLook(t *testing.T) {
 	t.Parallel()
 	_, o := volume(t, memory(t))
@@ -227,7 +229,8 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestLost: when nothing serves the volume any more, who hurries gets an end, and is told what that means.
+// TestLost checks that Close returns when its context ends even if the volume is no longer served,
+// and that its error explains the consequence.
 func TestLost(t *testing.T) {
 	t.Parallel()
 	dir, o := volume(t, memory(t))
@@ -274,7 +277,8 @@ func TestLost(t *testing.T) {
 	}
 }
 
-// TestRefused: without the volume nothing is offered, and a later try is free to succeed.
+// TestRefused checks that nothing is exported if the volume cannot be opened, and that a later
+// attempt can succeed.
 func TestRefused(t *testing.T) {
 	t.Parallel()
 	_, o := volume(t, memory(t))
@@ -298,7 +302,7 @@ func TestRefused(t *testing.T) {
 	closed(t, e)
 }
 
-// TestUnmounted: who unmounts the file ends it.
+// TestUnmounted checks that unmounting the file ends the export.
 func TestUnmounted(t *testing.T) {
 	t.Parallel()
 	testproc.NeedFUSE(t)
