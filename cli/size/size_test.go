@@ -50,7 +50,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// What Format writes of a whole number of units, Parse reads back.
+// Parse reads back the output of Format for any whole number of units.
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
