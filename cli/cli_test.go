@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// argv[0] picks the command, whatever folder it stands in; an unknown name is
-// clusteradm.
+// The base name of argv[0] selects the command. An unknown name runs clusteradm.
 func TestMainPicksTheFace(t *testing.T) {
 	t.Setenv("BLOCKHOUSE_SOCKET", "/nonexistent/sock")
 	for _, c := range []struct {
@@ -30,7 +29,7 @@ func TestMainPicksTheFace(t *testing.T) {
 	}
 }
 
-// Every face has a name, a binary and a line for compat list, and no name twice.
+// Every compatibility command has a unique name, a binary and a description for compat list.
 func TestFaces(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range faces {
