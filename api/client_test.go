@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// Who cannot be reached is told on which machine to look.
+// The error for an unreachable daemon names the machine to check.
 func TestUnreachable(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -34,7 +34,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// A wrong port is told apart from a daemon that does not run.
+// The client distinguishes a wrong port from a daemon that is not running.
 func TestWrongPort(t *testing.T) {
 	t.Parallel()
 	for _, network := range []string{"tcp", "unix"} {
@@ -71,7 +71,7 @@ func TestWrongPort(t *testing.T) {
 	}
 }
 
-// The leader answers for the cluster, and each node for itself.
+// HostStatus takes the cluster's status from the leader and the node's own fields from the node.
 func TestHostStatus(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -90,7 +90,7 @@ func TestHostStatus(t *testing.T) {
 	defer s.Close()
 	c := Dial(socket)
 	defer c.Close()
-	for range 2 { // the client stays as it is
+	for range 2 { // HostStatus must not modify the client
 		st, err := HostStatus(t.Context(), c)
 		if err != nil || st.Node != "n2" || st.Version != "1" || len(st.OldWorkers) != 1 || st.Index != 7 {
 			t.Errorf("%+v, %v", st, err)

@@ -7,7 +7,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// A document with words is the same as with a list, and can be compared.
+// Words is encoded like a list, and a document that contains it is comparable.
 func TestWordsAreAListInDocuments(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
