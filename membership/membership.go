@@ -1,13 +1,10 @@
-// Package membership is who is in the cluster, under which epoch, and whether
-// we are quorate. Its sub-packages:
+// Package membership tracks which nodes are in the cluster, in which epoch, and whether the cluster
+// has quorum. Its subpackages are:
 //
-//	fsm       the one replicated state machine and its sub-machines
-//	raftlog   the replicated log that feeds it, the cluster port, who votes
-//	pki       the cluster's CA, certificates, join tokens
-//	gossip    hints about who can be reached
+//	fsm      the replicated state machine and its sub-machines
+//	raftlog  the Raft log that feeds it, the cluster port and the choice of voters
+//	pki      the cluster's CA, certificates and join tokens
+//	gossip   hints about which nodes are reachable
 //
-// It decides nothing about data, locks or services, and has no data path in its
-// process.
-//
-// Cluster row: node, cli, clvm, gfs, service, dlm and fence may import it.
+// The package makes no decisions about data, locks or services, and its process has no data path.
 package membership

@@ -12,39 +12,41 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// contacts is raft's transport with a memory of who obeyed whom and when: leases
-// are made of that (SAFETY §2). Only heartbeats count, on both ends.
+// contacts wraps the Raft transport and records which node accepted which leader, and when. Leases
+// are based on these records (SAFETY §2). Only heartbeats count, on both ends.
 //
-// Raft's own VerifyLeader also counts the answer to a heartbeat that was on its way
-// before the question. Such an answer may be as old as the transport's timeout, and
-// its sender may follow another leader by now: a lease granted on it would outlive
-// what the new leader waits for.
+// Raft's own VerifyLeader is not enough, because it also counts the response to a heartbeat that
+// was sent before the call. Such a response can be as old as the transport's timeout, and its
+// sender may follow another leader by now. A lease granted on that basis would last longer than the
+// new leader waits.
 type contacts struct {
 	*raft.NetworkTransport
 	clock env.Clock
 
 	mu struct {
 		sync.Mutex
-		// acks is, as a leader, the newest heartbeat that each peer obeyed.
+		// acks holds, on a leader, the newest heartbeat that each peer accepted.
 		acks map[raft.ServerID]ack
-		// obeyed is when this node last obeyed a leader: one of the newest term, and
-		// any of the terms before. Both begin with the process, because an earlier one
-		// may have obeyed until then.
+		// term is the newest term in which this node accepted a leader. obeyed is when it last
+		// accepted a leader of that term, and older is when it last accepted a leader of any
+		// earlier term. Both times are initialized at process start, because the previous process
+		// may have accepted a leader until then.
 		term          uint64
 		obeyed, older env.Boot
-		answering     int // heartbeats that may still be obeyed
-		// away are the peers that could not be reached and have obeyed no heartbeat since.
+		answering     int // heartbeats in progress that may still be accepted
+		// away holds the peers that were unreachable and have not accepted a heartbeat since.
 		away map[raft.ServerID]bool
-		// offered is when leadership was last offered to somebody.
+		// offered is when this node last started a leadership transfer.
 		offered env.Boot
 	}
 	// handling is held for reading while raft handles a heartbeat.
 	handling sync.RWMutex
 
 	memory *memory
-	look   func(raft.ServerID) // asks a node anew where its log ends
-	voters func() []string     // in the log's configuration
-	// replicates tells whether this node still sends a peer its log of a term.
+	// look queries a node again for the position of its last log entry.
+	look   func(raft.ServerID)
+	voters func() []string // voters in the Raft configuration
+	// replicates reports whether this node still replicates its log to the peer in the given term.
 	replicates func(id raft.ServerID, term uint64) bool
 }
 
@@ -62,7 +64,7 @@ func newContacts(t *raft.NetworkTransport, clock env.Clock, replicates func(raft
 	return c
 }
 
-// heartbeat tells what raft's transport takes for one.
+// heartbeat reports whether the Raft transport treats a as a heartbeat.
 func heartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.Term != 0 && a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
@@ -94,22 +96,23 @@ func (c *contacts) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, 
 	return c.reached(id, c.NetworkTransport.InstallSnapshot(id, target, a, r, data))
 }
 
-// await holds what goes to a peer that is away until it obeys a heartbeat. Raft would
-// try again and again, with pauses that grow to ten seconds: so long after its return
-// the peer would still learn nothing.
+// await delays a request to an unreachable peer until the peer accepts a heartbeat. Otherwise Raft
+// would retry with a backoff that grows to ten seconds, and the peer could receive no entries for
+// that long after its return.
 func (c *contacts) await(id raft.ServerID, term uint64) {
 	for c.isAway(id) && c.replicates(id, term) && !c.offers() {
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// offering is how long after an offer of leadership nothing is held: more than Raft's
-// longest pause.
+// offering is how long await is disabled after a leadership transfer starts. It exceeds Raft's
+// longest backoff.
 const offering = 30 * time.Second
 
-// offers tells whether leadership was offered lately. Raft has the same goroutine bring the
-// other up to date first, refuses every change until that has answered, and has room for one
-// such question only: while it is held, a second offer would never end.
+// offers reports whether a leadership transfer started recently. During a transfer, Raft first has
+// the peer's replication goroutine bring the peer up to date, and refuses every change until that
+// goroutine responds. Raft can queue only one such request, so a second transfer would never finish
+// while await blocks the goroutine.
 func (c *contacts) offers() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,8 +125,8 @@ func (c *contacts) offer() {
 	c.mu.offered = c.clock.Now()
 }
 
-// living are those of ids that obeyed a heartbeat of term that was sent less than within
-// ago, the last one first.
+// living returns the nodes in ids that accepted a heartbeat of term that is younger than within.
+// The node with the most recent heartbeat comes first.
 func (c *contacts) living(ids []string, term uint64, within time.Duration) (out []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,7 +162,8 @@ func (c *contacts) SetHeartbeatHandler(f func(raft.RPC)) {
 	c.NetworkTransport.SetHeartbeatHandler(c.noting(f))
 }
 
-// noting notes what f answers to heartbeats before it leaves this node.
+// noting wraps the handler f so that its response to a heartbeat is recorded before the response
+// leaves this node.
 func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		c.handling.RLock()
@@ -180,7 +184,7 @@ func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
 			resp, ok := r.Response.(*raft.AppendEntriesResponse)
 			c.answered(a.Term, ok && r.Error == nil && resp.Success)
 			out <- r
-		default: // raft is shutting down and says nothing
+		default: // Raft is shutting down and sends no response
 			c.answered(a.Term, false)
 		}
 	}
@@ -204,7 +208,7 @@ func (c *contacts) answered(term uint64, obeyed bool) {
 	}
 }
 
-// obey notes that this node obeys a leader of term now; the caller holds the lock.
+// obey records that this node accepts a leader of term now. The caller must hold c.mu.
 func (c *contacts) obey(term uint64) {
 	now := c.clock.Now()
 	switch {
@@ -218,8 +222,8 @@ func (c *contacts) obey(term uint64) {
 	}
 }
 
-// proven tells whether a majority of voters, self among them, has obeyed heartbeats
-// of term that were sent at begun or later. If so, self obeyed itself.
+// proven reports whether a majority of the voters, including self, accepted heartbeats of term that
+// were sent at or after begun. If so, it records that this node accepted itself as leader.
 func (c *contacts) proven(voters []string, self string, term uint64, begun env.Boot) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,8 +240,8 @@ func (c *contacts) proven(voters []string, self string, term uint64, begun env.B
 	return true
 }
 
-// before is when this node last obeyed a leader of a term before term, which is the
-// one it is in. False: it may be doing so now.
+// before returns when this node last accepted a leader of a term earlier than term, which must be
+// its current term. It returns false if the node may be accepting such a leader right now.
 func (c *contacts) before(term uint64) (env.Boot, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -250,18 +254,19 @@ func (c *contacts) before(term uint64) (env.Boot, bool) {
 	return c.mu.obeyed, true
 }
 
-// Contact is what a new leader needs of a voter to know when the leases of its
-// predecessors end: the term that the voter is in, and when it last obeyed a leader
-// of an older one. From then on none of them can prove that it leads without
-// another majority. False: ask again.
+// Contact returns this voter's current term and the time at which it last accepted a leader of an
+// older term. A new leader needs both to compute when its predecessors' leases expire. After that
+// time, a predecessor can prove its leadership only with a majority that excludes this voter. If ok
+// is false, the caller should retry.
 func (n *Node) Contact() (term uint64, last env.Boot, ok bool) {
-	term = n.raft.CurrentTerm() // first: from here on older leaders are refused
+	// Read the term first, because older leaders are rejected from this point on.
+	term = n.raft.CurrentTerm()
 	last, ok = n.trans.before(term)
 	return term, last, ok
 }
 
-// Obeyed is when this node last followed a leader that others follow too, itself among
-// the leaders; at first when it was opened.
+// Obeyed returns when this node last followed a leader that other nodes follow too. That leader may
+// be this node itself. Initially Obeyed returns the time at which the node was opened.
 func (n *Node) Obeyed() env.Boot {
 	n.trans.mu.Lock()
 	defer n.trans.mu.Unlock()

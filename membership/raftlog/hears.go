@@ -2,8 +2,9 @@ package raftlog
 
 import "time"
 
-// Hears lists the voters that obeyed a heartbeat which this leader sent less than within
-// ago, itself among them. The others cannot help it to a majority, whatever else they say.
+// Hears returns the voters that accepted a heartbeat from this leader that is younger than within.
+// The result includes the leader itself. The remaining voters cannot contribute to its majority,
+// even if they send it other messages.
 func (n *Node) Hears(within time.Duration) []string {
 	voters := n.Configuration().Voters()
 	out := n.trans.living(voters, n.raft.CurrentTerm(), within)

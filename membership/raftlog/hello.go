@@ -1,15 +1,15 @@
-// What the two ends of every cluster stream say before anything else, inside
-// TLS. The dialler sends a hello, the listener answers. All integers
-// big-endian; strings are u8 length + bytes; the refusal's text is u16 length +
-// bytes.
+// This file implements the handshake that starts every cluster stream, inside TLS. The dialer sends
+// a hello and the listener sends an answer. All integers are big-endian. A string is a u8 length
+// followed by its bytes, except for the text of a refusal, which has a u16 length.
 //
 //	hello   "BHHS" | u16 version=1 | u16 body | SELF
 //	answer  "BHHA" | u16 version=1 | u16 body | u8 code | text | (code 0:) SELF, (else:) u64 cluster incarnation
 //	SELF    cluster | node | boot id | u64 incarnation | u64 applied index | u64 cluster incarnation |
 //	        u64 index of the last entry in the log + 1 | u64 its term
 //
-// A body may grow at its end: what follows the known fields is skipped. The cluster
-// incarnation and the end of the log came later; where they are missing they are 0.
+// New fields may be appended to a body, because readers skip whatever follows the known fields.
+// Older versions do not send the cluster incarnation or the position of the last entry. These
+// fields are 0 if they are missing.
 
 package raftlog
 
@@ -29,26 +29,27 @@ const (
 	maxFrame     = 4096
 )
 
-// Hello is what a node says of itself.
+// Hello is the description of itself that a node sends in the handshake.
 type Hello struct {
 	Cluster     string // uuid
 	Node        string
 	BootID      string
 	Incarnation uint64
-	Index       uint64 // applied index of its state: how much it knows
-	// Life is the incarnation of the cluster that its log belongs to. It rises when one
-	// node's log was made that of the whole cluster: by a race of two voters, or by force.
+	Index       uint64 // applied index of the node's cluster state
+	// Life is the cluster incarnation that the node's Raft log belongs to. It increases when one
+	// node's log becomes the log of the whole cluster, after a tiebreak between two voters or a
+	// forced quorum.
 	Life uint64
-	// Log is where its log ends, if Logged.
+	// Log is the position of the node's last log entry. It is valid only if Logged is set.
 	Log    Position
 	Logged bool
 }
 
-// Reason is why a stream was refused. The strings are metric label values and
-// stay; those of certificates are pki's.
+// Reason is the reason why a stream was refused. The strings are metric label values and must not
+// change. Package pki defines the reasons that concern certificates.
 type Reason string
 
-// The reasons beside pki's.
+// These reasons are used in addition to those of package pki.
 const (
 	BadFrame       Reason = "bad-frame"
 	BadVersion     Reason = "bad-version"
@@ -56,10 +57,10 @@ const (
 	UnknownNode    Reason = "unknown-node"
 	RemovedNode    Reason = "removed-node"
 	NotServed      Reason = "not-served" // no handler for the protocol (yet)
-	OtherLife      Reason = "other-life" // the two logs are of different incarnations of the cluster
+	OtherLife      Reason = "other-life" // the logs belong to different cluster incarnations
 )
 
-// codes are the wire numbers of reasons. Append only.
+// codes maps wire codes to reasons. New entries may only be appended.
 var codes = []Reason{
 	1: Reason(pki.NoCertificate), 2: Reason(pki.OtherCluster), 3: Reason(pki.Untrusted), 4: Reason(pki.Expired),
 	5: Reason(pki.NotYetValid), 6: Reason(pki.WrongName), 7: Reason(pki.WrongRole), 8: BadFrame, 9: BadVersion,
@@ -72,11 +73,11 @@ func (r Reason) code() byte {
 			return byte(i)
 		}
 	}
-	return byte(len(codes)) // unknown to the peer too, but never 0
+	return byte(len(codes)) // a code that the peer does not know either, but never 0
 }
 
-// RefusedError is a stream that was refused: by this end (Remote false), or by
-// the other end, which said why.
+// RefusedError describes a refused stream. Remote is false if this end refused the stream, and true
+// if the other end refused it and sent the reason.
 type RefusedError struct {
 	Reason Reason
 	Text   string
@@ -169,7 +170,7 @@ func (c *cursor) hello() Hello {
 	return h
 }
 
-// life reads the field that older peers do not send.
+// life reads the cluster incarnation. It returns 0 for older peers, which do not send it.
 func (c *cursor) life() uint64 {
 	if c.err != nil || len(c.b) < 8 {
 		return 0
@@ -177,7 +178,7 @@ func (c *cursor) life() uint64 {
 	return c.u64()
 }
 
-// readFrame reads one frame and gives its body.
+// readFrame reads one frame and returns its body.
 func readFrame(r io.Reader, magic string) ([]byte, *RefusedError) {
 	var h [8]byte
 	if _, err := io.ReadFull(r, h[:]); err != nil {
@@ -213,7 +214,7 @@ func readHello(r io.Reader) (Hello, *RefusedError) {
 	return h, nil
 }
 
-// readAnswer gives the listener's hello, or its refusal with Remote set.
+// readAnswer returns the listener's hello, or its refusal with Remote set.
 func readAnswer(r io.Reader) (Hello, *RefusedError) {
 	b, rerr := readFrame(r, answerMagic)
 	if rerr != nil {

@@ -7,22 +7,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Locator says where a node is reached now; "": as the configuration of the log says.
+// Locator returns the current address of a node. An empty result means that the address in the Raft
+// configuration applies.
 type Locator interface{ Locate(node string) string }
 
-// LocatorFunc is a function as Locator.
+// LocatorFunc adapts a function to the Locator interface.
 type LocatorFunc func(node string) string
 
 // Locate implements Locator.
 func (f LocatorFunc) Locate(node string) string { return f(node) }
 
-// locator gives raft's transport the address at which a node is dialled now, which may be
-// another one than the log's configuration has: that can be corrected only by a leader, and
-// who is to elect one must find the others first.
+// locator implements raft.ServerAddressProvider. It supplies the current address of a node, which
+// may differ from the address in the Raft configuration. Only a leader can correct the
+// configuration, and the nodes must reach each other before they can elect a leader.
 //
-// It is raft.ServerAddressProvider. The node's name is a part of what it gives, because the
-// transport keeps its streams by address: when two nodes swap theirs, one must not get what
-// is meant for the other.
+// The returned address includes the node's name, because the transport pools its streams by
+// address. If two nodes swap addresses, neither must receive messages meant for the other.
 type locator struct{ n *Node }
 
 const nameEnds = "@"
@@ -32,7 +32,7 @@ var errNowhere = errors.New("no address is known")
 // ServerAddr implements raft.ServerAddressProvider.
 func (l locator) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == l.n.cfg.Name {
-		return raft.ServerAddress(l.n.cfg.Address), nil // what we say of ourselves
+		return raft.ServerAddress(l.n.cfg.Address), nil // our own advertised address
 	}
 	at := ""
 	if l.n.cfg.Locate != nil {
@@ -51,7 +51,8 @@ func (l locator) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return raft.ServerAddress(string(id) + nameEnds + at), nil
 }
 
-// whom splits what raft's transport dials into the address and the node that must answer.
+// whom splits a transport address into the network address and the name of the node that is
+// expected there.
 func (n *Node) whom(a raft.ServerAddress) (addr, node string) {
 	if id, at, ok := strings.Cut(string(a), nameEnds); ok {
 		return at, id

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// hlog is hclog.Logger on zap.
+// hlog implements hclog.Logger on top of zap.
 type hlog struct {
 	z     *zap.Logger
 	name  string
@@ -24,9 +24,10 @@ type hlog struct {
 	peers *peers
 }
 
-// HCLog gives a logger for Raft; name is its zap name. Warnings are for the administrator:
-// what Raft warns of is its ordinary work (elections, followers that are behind), and what it
-// cannot do with another node it retries several times a second while that node is off.
+// HCLog returns a logger for Raft with the given zap name. It logs Raft's warnings at info level,
+// because the warning level is reserved for events that concern the administrator. Raft warns about
+// routine events such as elections and lagging followers. Messages about a failure to reach another
+// node are also rate-limited, because Raft retries several times a second while that node is down.
 func HCLog(z *zap.Logger, name string) hclog.Logger {
 	p := &peers{now: time.Now, last: map[string]time.Time{}}
 	return &hlog{z: z.Named(name).WithOptions(zap.AddCallerSkip(2)), name: name, peers: p}
@@ -40,17 +41,17 @@ var zapLevels = map[hclog.Level]zapcore.Level{
 	hclog.Error: zapcore.ErrorLevel,
 }
 
-// peers remembers what was said of other nodes.
+// peers records when each message about another node was last logged.
 type peers struct {
 	now  func() time.Time
 	mu   sync.Mutex
 	last map[string]time.Time // by message and node
 }
 
-// peerQuiet is how long the same trouble with the same node is not mentioned again.
+// peerQuiet is how long repeats of the same message about the same node are suppressed.
 const peerQuiet = 10 * time.Minute
 
-// of is the other node that an entry speaks of, "" for none.
+// of returns the peer that a log message refers to, or "" if there is none.
 func (*peers) of(args []any) string {
 	for i := 0; i+1 < len(args); i += 2 {
 		switch args[i] {
@@ -61,8 +62,8 @@ func (*peers) of(args []any) string {
 	return ""
 }
 
-// closed tells whether an entry is about a connection that this node has closed itself, as it
-// does when it ends.
+// closed reports whether a log message is about a connection that this node closed itself, as it
+// does during shutdown.
 func closed(args []any) bool {
 	return slices.ContainsFunc(args, func(x any) bool {
 		err, ok := x.(error)
@@ -70,7 +71,8 @@ func closed(args []any) bool {
 	})
 }
 
-// news tells whether msg was not written of this node lately.
+// news reports whether msg has not been logged for peer within peerQuiet. If so, it records the
+// current time for the message.
 func (p *peers) news(msg, peer string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,10 +155,10 @@ func (l *hlog) Named(name string) hclog.Logger {
 	return &hlog{z: l.z.Named(name), name: strings.TrimPrefix(l.name+"."+name, "."), args: l.args, peers: l.peers}
 }
 
-// ResetNamed cannot drop zap's name; it adds to it.
+// ResetNamed appends to the logger's name, because zap cannot remove a name.
 func (l *hlog) ResetNamed(name string) hclog.Logger { return l.Named(name) }
 
-// SetLevel does nothing: zap's level rules.
+// SetLevel does nothing, because the zap logger's level applies.
 func (l *hlog) SetLevel(hclog.Level) {}
 
 func (l *hlog) GetLevel() hclog.Level {

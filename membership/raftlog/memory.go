@@ -19,18 +19,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// A voter's disk can be put back to an older state, and its log with it. What it had
-// acknowledged may then be committed and on one other node only, and the voter would help
-// a candidate that lacks it; and it may vote twice in a term. Nothing that is on its own
-// disk can tell. So every node remembers how long the others' logs were. One that comes
-// back with a shorter log is no voter until a leader that was elected without it has
-// brought its log up to date, as that of any node that was away: its vote does not count,
-// and as a candidate it is not listened to. What it acknowledges from now on is true.
+// A voter's disk, and with it its Raft log, can be rolled back to an older state. An entry that the
+// voter had acknowledged may then be committed but exist on only one other node, and the voter
+// could help to elect a candidate that is missing the entry. It could also vote twice in one term.
+// The voter cannot detect the rollback from its own disk, so every node records how long the logs
+// of the other nodes were.
 //
-// A loss of power takes nothing from a log: it is synced before anything is acknowledged.
+// A node that returns with a shorter log is not treated as a voter. Its vote does not count and its
+// candidacy is ignored, until a leader that was elected without it has brought its log up to date
+// in the usual way. Its new acknowledgments remain valid.
+//
+// A power loss does not shorten a log, because entries are synced before they are acknowledged.
 
-// Position is the end of a log. Of two logs of one cluster the one with the higher term,
-// and then the higher index, knows more.
+// Position identifies the last entry of a Raft log. Of two logs of one cluster, the one with the
+// higher term is more up to date. If the terms are equal, the higher index decides.
 type Position struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
@@ -41,20 +43,23 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Term, o.Term), cmp.Compare(p.Index, o.Index))
 }
 
-// memoryLag is how much later than it is learned a position is durable. An older state of
-// a disk is older than that.
+// memoryLag is the maximum delay between learning a position and making it durable. The state that
+// a disk is rolled back to is assumed to be older than that.
 const memoryLag = 5 * time.Second
 
-// memory is what a node knows of the others' logs, in Dir/voters.json.
+// memory holds the known log positions of the other nodes. It is stored in Dir/voters.json.
 type memory struct {
 	path  string
 	log   *zap.Logger
 	write func(path string, b []byte, perm os.FileMode) error
-	news  chan struct{} // something is known that is not on disk
+	news  chan struct{} // signals changes that are not yet on disk
 
-	mu    sync.Mutex          // never held over the disk: leases and elections ask here
-	known map[string]Position // the longest that each log was
-	short map[string]bool     // nodes whose log was shorter than that when their newest stream was opened
+	// mu is never held during disk I/O, because leases and elections depend on it.
+	mu    sync.Mutex
+	known map[string]Position // highest position that each node's log has reached
+	// short marks the nodes whose log ended before the known position when their newest stream was
+	// opened.
+	short map[string]bool
 }
 
 func memoryPath(dir string) string { return filepath.Join(dir, "voters.json") }
@@ -72,7 +77,8 @@ func openMemory(c *Config) (*memory, error) {
 	return m, nil
 }
 
-// learn takes positions that are at least as old as the moment of the call. It waits for no disk.
+// learn records positions that the logs had reached no later than the time of the call. It does not
+// wait for disk I/O.
 func (m *memory) learn(ps map[string]Position) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -88,7 +94,7 @@ func (m *memory) learn(ps map[string]Position) {
 	}
 }
 
-// keep writes down what was learned, at most once in memoryLag, until stop is closed.
+// keep saves newly learned positions, at most once per memoryLag, until stop is closed.
 func (m *memory) keep(stop <-chan struct{}) {
 	for {
 		select {
@@ -120,7 +126,7 @@ func (m *memory) save() error {
 	return nil
 }
 
-// close writes down what keep has not.
+// close saves any positions that keep has not saved yet.
 func (m *memory) close() error {
 	select {
 	case <-m.news:
@@ -130,8 +136,9 @@ func (m *memory) close() error {
 	}
 }
 
-// meet looks at who opens a stream, or answers one, and tells whether its log is as long as
-// it was. Who does not say how long it is, as older versions, is believed.
+// meet checks the hello of a peer on an incoming or outgoing stream, and reports whether the peer's
+// log is at least as long as it was before. A peer that does not send its position, such as an
+// older version, passes the check.
 func (m *memory) meet(h Hello) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -145,9 +152,9 @@ func (m *memory) meet(h Hello) bool {
 	return !short
 }
 
-// counts tells whether the vote of a node counts. Two majorities of an even number of
-// voters have two in common, so there one of them may have forgotten: of two voters the
-// other knows everything.
+// counts reports whether the vote of node counts. With an even number of voters, any two majorities
+// share at least two voters, so one voter with a shortened log is tolerated. With two voters, for
+// example, the other voter has every committed entry.
 func (m *memory) counts(node string, voters []string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -174,7 +181,8 @@ func (c *contacts) RequestPreVote(id raft.ServerID, target raft.ServerAddress, a
 	return err
 }
 
-// counts looks again at who had a short log: since then it may have caught up.
+// counts reports whether the vote of id counts. It queries a node with a short log again, because
+// the node may have caught up in the meantime.
 func (c *contacts) counts(id raft.ServerID) bool {
 	if c.memory.counts(string(id), c.voters()) {
 		return true
@@ -183,7 +191,7 @@ func (c *contacts) counts(id raft.ServerID) bool {
 	return c.memory.counts(string(id), c.voters())
 }
 
-// look opens a stream to a node, for what is said at its beginning.
+// look opens a stream to a node only to receive its hello.
 func (n *Node) look(id raft.ServerID) {
 	a, err := locator{n}.ServerAddr(id)
 	if err != nil {
@@ -194,7 +202,7 @@ func (n *Node) look(id raft.ServerID) {
 	}
 }
 
-// voters are those of the log's configuration.
+// voters returns the voters in the Raft configuration.
 func (n *Node) voters() []string {
 	if n.ready.Load() == nil {
 		return nil
@@ -202,7 +210,7 @@ func (n *Node) voters() []string {
 	return n.Configuration().Voters()
 }
 
-// Position is the end of the log here; false while it cannot be read.
+// Position returns the position of the last local log entry, or false while it cannot be read.
 func (n *Node) Position() (Position, bool) {
 	if n.ready.Load() == nil {
 		return Position{}, false
@@ -211,8 +219,9 @@ func (n *Node) Position() (Position, bool) {
 	return Position{term, index}, err == nil && index == n.raft.LastIndex()
 }
 
-// Logs is how long every voter's log is, or was at the latest before it became shorter, as
-// far as this node knows. The leader hands it to all who may be asked for a vote.
+// Logs returns the highest log position that this node knows for each voter. If a log has become
+// shorter, the result holds its earlier position. The leader distributes the result to every node
+// that may receive a vote request.
 func (n *Node) Logs() map[string]Position {
 	out := map[string]Position{}
 	n.memory.mu.Lock()
@@ -224,5 +233,6 @@ func (n *Node) Logs() map[string]Position {
 	return out
 }
 
-// Learn takes what another node says of its own log, or a leader of everybody's.
+// Learn records the position that another node reports for its own log, or the positions that a
+// leader reports for all logs.
 func (n *Node) Learn(ps map[string]Position) { n.memory.learn(ps) }

@@ -18,10 +18,9 @@ var metricsOnce struct {
 	done bool
 }
 
-// RegisterMetrics sends what raft and memberlist report (hashicorp/go-metrics)
-// and what raft-boltdb reports (armon/go-metrics) to reg. Both libraries keep
-// one sink a process, so a second call is an error. Metrics that fell silent go
-// after a minute.
+// RegisterMetrics exports the metrics of raft and memberlist (hashicorp/go-metrics) and of
+// raft-boltdb (armon/go-metrics) to reg. Both metrics libraries have one sink per process, so a
+// second call returns an error. A metric that is no longer updated expires after a minute.
 func RegisterMetrics(reg prometheus.Registerer) error {
 	metricsOnce.Lock()
 	defer metricsOnce.Unlock()

@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// The protocols of the cluster port. node/ registers the lease's handler.
+// These are the protocols of the cluster port. node/ registers the handler for ALPNLease.
 const (
 	ALPNRaft  = "blockhouse-raft/1"
 	ALPNLease = "blockhouse-lease/1"
@@ -31,48 +31,49 @@ const (
 )
 
 const (
-	// handshakeTimeout bounds TLS and hello of one stream, so that a silent peer
-	// holds no goroutine for long.
+	// handshakeTimeout limits the TLS handshake and hello of one stream, so that a silent peer
+	// cannot tie up a goroutine for long.
 	handshakeTimeout = 5 * time.Second
-	// silence is how long the peer's kernel may acknowledge nothing before a stream ends:
-	// TCP doubles its pauses, and would find a peer that is back only after as long as it
-	// was away.
+	// silence is how long the peer's kernel may acknowledge nothing before the stream is closed.
+	// Without this limit, TCP's exponential backoff could take as long to notice a peer's return as
+	// the peer was away.
 	silence = 3 * time.Second
 )
 
-// MuxConfig is what a Mux is made of.
+// MuxConfig configures a Mux.
 type MuxConfig struct {
 	Files   *pki.Files        // certificate of this node
-	Cluster *machines.Cluster // whom the state knows; may be empty on a node that just joined
+	Cluster *machines.Cluster // cluster state; may be empty on a node that just joined
 	BootID  string            // /proc/sys/kernel/random/boot_id
-	// Incarnation of this node; nil takes the one of its record in Cluster.
+	// Incarnation returns this node's incarnation. If it is nil, the incarnation in the node's
+	// record in Cluster is used.
 	Incarnation func() uint64
-	// Life is the incarnation of the cluster that our log belongs to (Hello.Life).
+	// Life is the cluster incarnation that the local Raft log belongs to (see Hello.Life).
 	Life uint64
-	// Newer is told that node, a member of ours, has a log of a later incarnation of the
-	// cluster: ours is over. It must not wait. nil: nobody is.
+	// Newer is called when node, a member of this cluster, has a log of a later cluster
+	// incarnation, which means that the local log is obsolete. It must not block. It may be nil.
 	Newer func(node string, life uint64)
-	// Now is the clock that certificates are judged by; nil is time.Now.
+	// Now is the clock used to validate certificates. If it is nil, time.Now is used.
 	Now func() time.Time
 	Log *zap.Logger
-	// Registerer gets the counters; nil for none.
+	// Registerer is where the counters are registered. It may be nil.
 	Registerer prometheus.Registerer
 }
 
-// Peer is who is at the other end of a stream, verified.
+// Peer is the verified identity of the other end of a stream.
 type Peer struct {
 	Hello
 	Addr net.Addr
 	ALPN string
 }
 
-// Handler serves one stream. It owns conn until it returns; the mux then closes
-// it. ctx ends when the mux closes, and conn is closed then too.
+// Handler serves one stream. It owns conn until it returns, and the mux then closes conn. When the
+// mux closes, it cancels ctx and closes conn.
 type Handler func(ctx context.Context, peer Peer, conn net.Conn)
 
-// Mux is the cluster port: one TCP listener, mutual TLS, the protocol chosen by
-// ALPN, and a handshake by which both ends learn cluster, node, incarnation and
-// boot id. Whom it refuses it tells why, logs and counts.
+// Mux is the cluster port, a single TCP listener with mutual TLS on which ALPN selects the
+// protocol. In a handshake, both ends exchange their cluster, node name, incarnation and boot ID.
+// When the mux refuses a stream, it sends the reason to the peer, logs the refusal and counts it.
 type Mux struct {
 	cfg     MuxConfig
 	log     *zap.Logger
@@ -87,14 +88,15 @@ type Mux struct {
 	mu struct {
 		sync.Mutex
 		handlers map[string]Handler
-		end      func() (Position, bool) // of the log
+		end      func() (Position, bool) // position of the last log entry
 		ln       net.Listener
-		conns    map[net.Conn][]*x509.Certificate // accepted, open; what the peer presented
-		closed   bool
+		// conns maps each open accepted connection to the certificates that the peer presented.
+		conns  map[net.Conn][]*x509.Certificate
+		closed bool
 	}
 }
 
-// NewMux makes a mux that does not listen yet; Dial works at once.
+// NewMux returns a mux that is not listening yet. Dial can be used immediately.
 func NewMux(cfg MuxConfig) (*Mux, error) {
 	if cfg.Files == nil || cfg.Cluster == nil || cfg.Log == nil || cfg.BootID == "" {
 		return nil, errors.New("new mux: files, cluster, boot id and log are needed")
@@ -138,7 +140,7 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 	return m, nil
 }
 
-// Handle sets the handler of a protocol. A nil handler takes it away.
+// Handle sets the handler of a protocol. A nil handler unregisters the protocol.
 func (m *Mux) Handle(alpn string, h Handler) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,17 +157,17 @@ func (m *Mux) handler(alpn string) Handler {
 	return m.mu.handlers[alpn]
 }
 
-// Life is the incarnation of the cluster that our log belongs to.
+// Life returns the cluster incarnation that the local Raft log belongs to.
 func (m *Mux) Life() uint64 { return m.cfg.Life }
 
-// Tell has every hello say where the log ends.
+// Tell sets the function that supplies the log position for every hello.
 func (m *Mux) Tell(end func() (Position, bool)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.end = end
 }
 
-// Hello is what this node says of itself now.
+// Hello returns this node's current hello.
 func (m *Mux) Hello() Hello {
 	m.mu.Lock()
 	end := m.mu.end
@@ -182,8 +184,8 @@ func (m *Mux) Hello() Hello {
 	}
 }
 
-// Listen opens the port and accepts until Close. addr is host:port; port 0 is
-// any.
+// Listen opens the port and accepts connections until Close is called. addr is host:port, and port
+// 0 selects a free port.
 func (m *Mux) Listen(addr string) error {
 	ln, err := (&net.ListenConfig{}).Listen(m.ctx, "tcp", addr)
 	if err != nil {
@@ -199,7 +201,7 @@ func (m *Mux) Listen(addr string) error {
 	return nil
 }
 
-// Addr is the listener's address; nil before Listen.
+// Addr returns the listener's address, or nil before Listen.
 func (m *Mux) Addr() net.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,7 +218,8 @@ func (m *Mux) accept(ln net.Listener) {
 			if m.ctx.Err() != nil {
 				return
 			}
-			// Out of file descriptors and the like: stay, but do not spin.
+			// After an error such as running out of file descriptors, keep accepting, but do not
+			// spin.
 			m.log.Warn("accept cluster stream", zap.Error(err))
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -238,9 +241,9 @@ func (m *Mux) accept(ln net.Listener) {
 	}
 }
 
-// thin has TCP repeat what was lost at even intervals. Each further loss doubles them
-// otherwise, and with a quarter of the packets lost a renewal or a heartbeat then
-// comes later than a lease lasts. It acts only while little is under way.
+// thin makes TCP retransmit lost segments at constant intervals. By default each further loss
+// doubles the interval, so at 25% packet loss a renewal or heartbeat can be delayed for longer than
+// a lease lasts. The setting applies only to thin streams, which have few segments in flight.
 func thin(c net.Conn) {
 	tc, ok := c.(*net.TCPConn)
 	if !ok {
@@ -251,20 +254,22 @@ func thin(c net.Conn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		// Only slower without them. BBR has no slow start threshold, and the kernel then
-		// takes no stream for a thin one.
+		// Errors are ignored, because recovery is only slower without these options. Reno is
+		// selected because BBR has no slow start threshold, and the kernel then never treats a
+		// stream as thin.
 		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno")
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS, 1)
-		// The interval is 200 ms where the network is faster than that; Linux 6.15 takes
-		// less. Older ones can have it from the route (ip route … rto_min 50ms).
+		// The retransmission interval is at least 200 ms by default, even on a faster network.
+		// Linux 6.15 accepts a lower minimum. On older kernels it can be set on the route (ip route
+		// … rto_min 50ms).
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_RTO_MIN_US, 50_000)
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
 	})
 	_ = tc.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: silence, Interval: silence / 3, Count: 3})
 }
 
-// connect opens a connection, with its first tries at even intervals too: TCP repeats a
-// lost SYN after one second, then after two more.
+// connect opens a TCP connection and makes its first attempts at short, constant intervals. TCP
+// itself would retransmit a lost SYN only after one second, and then after two more.
 func connect(ctx context.Context, addr string) (net.Conn, error) {
 	for range 6 {
 		c, err := (&net.Dialer{Timeout: 250 * time.Millisecond}).DialContext(ctx, "tcp", addr)
@@ -273,7 +278,7 @@ func connect(ctx context.Context, addr string) (net.Conn, error) {
 			return c, err
 		}
 	}
-	return (&net.Dialer{}).DialContext(ctx, "tcp", addr) // further away than that
+	return (&net.Dialer{}).DialContext(ctx, "tcp", addr) // the round trip may exceed 250 ms
 }
 
 func (m *Mux) track(c net.Conn) bool {
@@ -286,9 +291,8 @@ func (m *Mux) track(c net.Conn) bool {
 	return true
 }
 
-// Recheck ends the streams whose peer presented a certificate that is worth nothing any more:
-// another authority has taken the place of the one that signed it, or the machine was removed.
-// Members dial again.
+// Recheck closes the streams whose peer certificate is no longer valid, because the CA that signed
+// it was replaced or the node was removed. Current members reconnect.
 func (m *Mux) Recheck() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -316,7 +320,8 @@ func (m *Mux) protocols() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := maps.Clone(m.mu.handlers)
-	// These two are answered with a reason also while nobody serves them.
+	// These two protocols are always offered, so that the peer receives a refusal with a reason
+	// even while they have no handler.
 	p[ALPNRaft], p[ALPNLease] = nil, nil
 	return slices.Sorted(maps.Keys(p))
 }
@@ -334,10 +339,10 @@ func (m *Mux) serve(raw net.Conn) {
 	}
 	cs := c.ConnectionState()
 	m.mu.Lock()
-	m.mu.conns[raw] = cs.PeerCertificates // before it is judged, so that Recheck misses none
+	m.mu.conns[raw] = cs.PeerCertificates // before validation, so that Recheck misses no stream
 	m.mu.Unlock()
-	// The hello is read before the certificate is judged, so that the close
-	// after a refusal is no reset that takes the answer with it.
+	// Read the hello before validating the certificate. Otherwise closing the connection after a
+	// refusal would cause a TCP reset, which could discard the answer.
 	hello, rerr := readHello(c)
 	peer := Peer{Hello: hello, Addr: raw.RemoteAddr(), ALPN: cs.NegotiatedProtocol}
 	id, certErr := m.cfg.Files.Verify(cs.PeerCertificates, m.cfg.Now(), pki.Want{Role: pki.Node})
@@ -403,14 +408,14 @@ func (m *Mux) judge(id pki.Identity, certErr error, p Peer, frame *RefusedError)
 	return nil
 }
 
-// Former tells that another machine is the node of that name by now than the one that had this
-// certificate.
+// Former reports whether the certificate belongs to a previous machine whose node name has since
+// been given to another machine.
 func Former(c *machines.Cluster, id pki.Identity) (former bool) {
 	c.Read(func(v machines.View) { former = v.Members.Former(id.Name, id.Number, id.Key) })
 	return former
 }
 
-// removed tells that a node with this certificate is no member any more.
+// removed reports whether the node with this certificate is no longer a member.
 func (m *Mux) removed(id pki.Identity) (removed bool) {
 	m.cfg.Cluster.Read(func(v machines.View) {
 		_, known := v.Members.Get(id.Name)
@@ -419,8 +424,9 @@ func (m *Mux) removed(id pki.Identity) (removed bool) {
 	return id.Role == pki.Node && removed
 }
 
-// replaced refuses such a machine. It forgets the cluster when it hears that it was removed, so
-// only a log of the same incarnation of the cluster says so; and it tells us of no later one.
+// replaced returns the refusal for a machine whose name now belongs to another machine. A machine
+// forgets the cluster when it receives RemovedNode, so that reason is used only if both logs belong
+// to the same cluster incarnation. If the machine claims a later incarnation, Newer is not called.
 func (m *Mux) replaced(h Hello) *RefusedError {
 	r := &RefusedError{Reason: RemovedNode, Text: pki.FormerHolder(h.Node).Error()}
 	if h.Life != m.cfg.Life {
@@ -429,8 +435,9 @@ func (m *Mux) replaced(h Hello) *RefusedError {
 	return r
 }
 
-// believed is a hello without the claim to know more than we do, where its certificate is older
-// than our state: a member would be in it.
+// believed returns h with its applied index cleared if the certificate is older than the local
+// cluster state. A member with such a certificate would be in the state, so the peer's claim to
+// have a newer state must not get it admitted.
 func (m *Mux) believed(h Hello, id pki.Identity) Hello {
 	m.cfg.Cluster.Read(func(v machines.View) {
 		if v.Members.Knows(id.Number) {
@@ -440,8 +447,8 @@ func (m *Mux) believed(h Hello, id pki.Identity) Hello {
 	return h
 }
 
-// sameLife refuses a peer whose log is of another incarnation of the cluster: entries
-// of the two must never mix (SAFETY §6).
+// sameLife refuses a peer whose log belongs to another cluster incarnation, because the entries of
+// the two logs must never mix (SAFETY §6).
 func (m *Mux) sameLife(h Hello) *RefusedError {
 	switch {
 	case h.Life < m.cfg.Life:
@@ -463,7 +470,7 @@ func certRefused(err error) *RefusedError {
 	return &RefusedError{Reason: Reason(pki.Untrusted), Text: err.Error()}
 }
 
-// matches checks what a peer says against its certificate.
+// matches checks a peer's hello against its certificate.
 func (m *Mux) matches(h Hello, id pki.Identity) *RefusedError {
 	if h.Cluster != m.cfg.Files.ID.Cluster {
 		return &RefusedError{
@@ -477,13 +484,13 @@ func (m *Mux) matches(h Hello, id pki.Identity) *RefusedError {
 	return nil
 }
 
-// Admission tells whether the state lets a node speak; nil means yes.
+// Admission returns nil if the cluster state allows the node to open a stream, and the refusal
+// otherwise.
 //
-// A stream of an incarnation below the known one is refused. A node that the
-// state does not know is refused only if it knows no more than we do: a node
-// that was down while others joined must hear them to learn of them, and then
-// the other's applied index is the higher one. A removed node knows less, and
-// what a removed incarnation says is refused in any case.
+// A node whose incarnation is lower than the recorded one is refused. An unknown node is refused
+// only if its applied index is not higher than the local one. A node that was down while others
+// joined must accept their streams to learn about them, and in that case their applied index is
+// higher. A removed node has a lower index, and a removed incarnation is always refused.
 func Admission(c *machines.Cluster, h Hello) *RefusedError {
 	var (
 		rec   members.Record
@@ -501,7 +508,7 @@ func Admission(c *machines.Cluster, h Hello) *RefusedError {
 	})
 	switch {
 	case uuid == "":
-		return nil // nothing is known here: a node that just joined
+		return nil // this node has just joined and has no state yet
 	case uuid != h.Cluster:
 		return &RefusedError{Reason: Reason(pki.OtherCluster), Text: fmt.Sprintf("node %s says it is of cluster %s, this is cluster %s", h.Node, h.Cluster, uuid)}
 	case gone && h.Incarnation <= tomb.Incarnation:
@@ -514,13 +521,13 @@ func Admission(c *machines.Cluster, h Hello) *RefusedError {
 	return nil
 }
 
-// Dial opens a stream to a node for a protocol. node is who must answer; ""
-// accepts every node of the cluster. A refusal, by either end, is a
-// *RefusedError. The caller owns the stream.
+// Dial opens a stream to a node for the protocol alpn. node is the name that the peer must have,
+// and "" accepts any node of the cluster. A refusal by either end is returned as a *RefusedError.
+// The caller owns the stream.
 //
-// The dialler does not refuse an answering node for an old incarnation: the
-// leader must reach a node that has not yet heard of its own admission. Peer
-// carries it, for protocols that mind.
+// Dial does not refuse a peer for having an old incarnation, because the leader must be able to
+// reach a node that has not yet learned of its own admission. Protocols that depend on the
+// incarnation can check it in Peer.
 func (m *Mux) Dial(ctx context.Context, addr, alpn, node string) (Peer, net.Conn, error) {
 	p, c, err := m.dial(ctx, addr, alpn, node)
 	if err == nil {
@@ -554,7 +561,7 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 		return Peer{}, nil, err
 	}
 	thin(raw)
-	// Close ends every blocking call below.
+	// Closing the connection interrupts every blocking call below.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	stopMux := context.AfterFunc(m.ctx, func() { _ = raw.Close() })
 	defer stopMux()
@@ -601,8 +608,7 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 	return Peer{Hello: got, Addr: raw.RemoteAddr(), ALPN: alpn}, c, nil
 }
 
-// Close stops listening, closes every accepted stream and returns when all
-// handlers have.
+// Close stops listening, closes every accepted stream and waits for all handlers to return.
 func (m *Mux) Close() error {
 	m.mu.Lock()
 	if m.mu.closed {

@@ -1,12 +1,9 @@
-// Package raftlog runs the cluster's replicated log: hashicorp/raft with its
-// log in boltdb, its snapshots in files and its transport on the cluster port,
-// and the policy of who votes. What the log means is package fsm's.
+// Package raftlog runs the cluster's Raft log. It uses hashicorp/raft, with the log in boltdb, the
+// snapshots in files and the transport on the cluster port. It also contains the policy that
+// chooses the voters. Package fsm interprets the log entries.
 //
-// It starts no election of policy: node/ applies what PlanVoters proposes,
-// transfers leadership before a planned leave, and reads with ReadIndex and
-// WaitApplied.
-//
-// Cluster row: node/ imports it.
+// The package does not enforce that policy by itself. node/ applies the changes that PlanVoters
+// proposes, transfers leadership before a planned leave, and reads with ReadIndex and WaitApplied.
 package raftlog
 
 import (
@@ -36,56 +33,57 @@ import (
 // Profile names a set of timings.
 type Profile string
 
-// The profiles.
+// These are the timing profiles.
 const (
 	Normal Profile = "normal"
 	Fast   Profile = "fast"
 	WAN    Profile = "wan"
 )
 
-// Heartbeat is the heartbeat and election timeout; 0 for an unknown profile.
+// Heartbeat returns the heartbeat and election timeout, or 0 for an unknown profile.
 func (p Profile) Heartbeat() time.Duration { return config.Heartbeat(string(p)) }
 
-// Config is what a Node is opened with.
+// Config configures a Node.
 type Config struct {
-	Dir     string            // log, votes and snapshots; made if missing
-	Name    string            // of this node: its raft id
+	Dir     string            // log, votes and snapshots; created if missing
+	Name    string            // name of this node, used as its Raft ID
 	Address string            // host:port that peers dial; the mux's port
 	Profile Profile           // "" = Normal
-	Mux     Port              // Open registers ALPNRaft, Close takes it away
+	Mux     Port              // Open registers ALPNRaft, Close unregisters it
 	Cluster *machines.Cluster // state machine; one Node uses it at a time
 	Log     *zap.Logger
-	Clock   env.Clock // nil: the machine's
-	// Locate says where nodes are reached now; nil: as the configuration of the log says.
+	Clock   env.Clock // nil selects the system clock
+	// Locate supplies the current addresses of nodes. If it is nil, the addresses in the Raft
+	// configuration are used.
 	Locate Locator
-	// Shut opens the node without a part in the log, as after Node.Shut: to be read only.
+	// Shut opens the node for reading only, without participating in Raft, as after Node.Shut.
 	Shut bool
 
-	// Snapshots; zero values are raft's 8192 entries, 120 s and 10240 entries
-	// kept behind a snapshot.
+	// These fields control snapshots. Zero values select Raft's defaults: a threshold of 8192
+	// entries, an interval of 120 s, and 10240 trailing entries kept after a snapshot.
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	TrailingLogs      uint64
 }
 
-// Port is what raft needs of the cluster port. It is a Mux; the simulator has one
-// without sockets.
+// Port is the part of the cluster port that Raft uses. Mux implements it, and the simulator has an
+// implementation without sockets.
 type Port interface {
 	Dial(ctx context.Context, addr, alpn, node string) (Peer, net.Conn, error)
 	Handle(alpn string, h Handler)
 }
 
-// Leadership is who leads, as this node sees it.
+// Leadership is this node's view of the current leader.
 type Leadership struct {
 	ID, Addr string // "" = no leader known
 	Self     bool   // this node leads and its leader loop runs
 	Term     uint64
 }
 
-// NotLeaderError is a call that only the leader can serve. With no leader known
-// it is fsm.ErrNoQuorum.
+// NotLeaderError is returned by calls that only the leader can serve. If no leader is known, it
+// wraps fsm.ErrNoQuorum.
 type NotLeaderError struct {
-	ID, Addr string // who leads; "" unknown
+	ID, Addr string // the leader; "" if unknown
 }
 
 func (e *NotLeaderError) Error() string {
@@ -102,19 +100,19 @@ func (e *NotLeaderError) Unwrap() error {
 	return nil
 }
 
-// ErrInDoubt is joined to the error of an Apply whose entry may or may not
-// commit: leadership or patience ended first. Repeat with the same request id.
+// ErrInDoubt is joined to the error of an Apply whose entry may or may not be committed, because
+// leadership was lost or the context ended first. Retry with the same request ID.
 var ErrInDoubt = errors.New("outcome unknown")
 
-// ErrClosed is a call on a closed node.
+// ErrClosed is returned by calls on a closed node.
 var ErrClosed = errors.New("raft node is closed")
 
-// Node is this node's part in the replicated log.
+// Node is the local Raft instance.
 type Node struct {
 	cfg    Config
 	log    *zap.Logger
 	raft   *raft.Raft
-	ready  atomic.Pointer[raft.Raft] // set once raft runs; the stream layer may dial before
+	ready  atomic.Pointer[raft.Raft] // set once Raft runs; the stream layer may dial earlier
 	trans  *contacts
 	layer  *stream
 	memory *memory
@@ -124,9 +122,8 @@ type Node struct {
 	stop   chan struct{}
 	wg     sync.WaitGroup
 	notify chan bool
-	// settled is the term in which this leader has committed an entry of its
-	// own: before that, its commit index may lag behind what was acknowledged
-	// (Raft dissertation §6.4).
+	// settled is the term in which this leader has committed an entry of its own. Until then, its
+	// commit index may lag behind entries that were already acknowledged (Raft dissertation §6.4).
 	settled atomic.Uint64
 
 	closeOnce sync.Once
@@ -139,8 +136,8 @@ type Node struct {
 	}
 }
 
-// Open starts the node on what Dir holds. A fresh node stays quiet until
-// Bootstrap or until a leader adds it.
+// Open starts the node from the state in Dir. A fresh node stays idle until Bootstrap is called or
+// a leader adds it.
 func Open(cfg Config) (_ *Node, err error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -180,7 +177,8 @@ func Open(cfg Config) (_ *Node, err error) {
 	undo = append(undo, n.closeTransport)
 	rc.NotifyCh = n.notify
 	if cfg.Shut {
-		// The only voter of a log needs nobody for an election: it must not begin one.
+		// A sole voter could elect itself without the transport, so it must never start an
+		// election.
 		const never = 365 * 24 * time.Hour
 		rc.HeartbeatTimeout, rc.ElectionTimeout = never, never
 		if err := n.closeTransport(); err != nil {
@@ -207,7 +205,7 @@ func Open(cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// complete checks the configuration and fills in what may be left out.
+// complete validates the configuration and fills in defaults.
 func (c *Config) complete() error {
 	if c.Profile == "" {
 		c.Profile = Normal
@@ -224,14 +222,14 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// raft is the library's configuration.
+// raft returns the configuration for hashicorp/raft.
 func (c *Config) raft() *raft.Config {
 	hb := c.Profile.Heartbeat()
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(c.Name)
 	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = hb, hb, hb
 	rc.CommitTimeout = hb / 10
-	// A removed node stays up to say so; node/ handles it.
+	// A removed node keeps running so that it can report its removal. node/ handles that case.
 	rc.ShutdownOnRemove = false
 	rc.Logger = HCLog(c.Log, "")
 	rc.NoLegacyTelemetry = true
@@ -247,7 +245,7 @@ func (c *Config) raft() *raft.Config {
 	return rc
 }
 
-// openStores opens log and votes, and the snapshots.
+// openStores opens the store for the log and votes, and the snapshot store.
 func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, nil, fmt.Errorf("open raft: %w", err)
@@ -256,10 +254,11 @@ func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	store, err := raftboltdb.New(raftboltdb.Options{
 		Path: path,
 		BoltOptions: &bbolt.Options{
-			// One process holds the file; a second control must not wait long.
+			// Only one process can lock the file. A second control process must not wait long for
+			// it.
 			Timeout: time.Second,
-			// The freelist in the file would be rewritten with every append;
-			// it is rebuilt at open instead.
+			// A freelist stored in the file would be rewritten on every append, so it is rebuilt
+			// when the file is opened instead.
 			NoFreelistSync: true,
 			FreelistType:   bbolt.FreelistMapType,
 		},
@@ -275,7 +274,7 @@ func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	return store, snaps, nil
 }
 
-// expect names the node that the configuration has at an address.
+// expect returns the name of the node that has address a in the Raft configuration, or "".
 func (n *Node) expect(a raft.ServerAddress) string {
 	r := n.ready.Load()
 	if r == nil {
@@ -285,7 +284,7 @@ func (n *Node) expect(a raft.ServerAddress) string {
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Address == a {
 			if name != "" {
-				return "" // an address given twice names nobody
+				return "" // a duplicate address does not identify a node
 			}
 			name = string(s.ID)
 		}
@@ -293,14 +292,15 @@ func (n *Node) expect(a raft.ServerAddress) string {
 	return name
 }
 
-// replicates tells whether this node leads in term and has the peer in its log's configuration.
+// replicates reports whether this node is the leader in term and has the peer in its Raft
+// configuration.
 func (n *Node) replicates(id raft.ServerID, term uint64) bool {
 	r := n.ready.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term &&
 		slices.ContainsFunc(r.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
-// watch keeps Leadership.
+// watch keeps the result of Leadership up to date.
 func (n *Node) watch(obs chan raft.Observation) {
 	o := raft.NewObserver(obs, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
@@ -321,9 +321,9 @@ func (n *Node) watch(obs chan raft.Observation) {
 	}
 }
 
-// guard hands leadership on while the state machine has stopped here: a leader
-// that cannot apply answers nobody. At most every ten seconds, because the
-// others may have stopped at the same entry.
+// guard transfers leadership while the local state machine is stopped, because a leader that cannot
+// apply entries cannot serve any request. It tries at most every ten seconds, because the other
+// nodes may have stopped at the same entry.
 func (n *Node) guard() {
 	const pause = 10 * time.Second
 	for {
@@ -359,25 +359,25 @@ func (n *Node) setLeadership(l Leadership) {
 	n.mu.changed = make(chan struct{})
 }
 
-// Leadership is who leads and a channel that is closed when that changes.
-// Level-triggered: several changes may be seen as one.
+// Leadership returns the current leader and a channel that is closed when the leader changes. It is
+// level-triggered, so several changes may be seen as one.
 func (n *Node) Leadership() (Leadership, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.mu.lead, n.mu.changed
 }
 
-// Leader is who leads; "" and "" if nobody is known to.
+// Leader returns the ID and address of the leader, or empty strings if no leader is known.
 func (n *Node) Leader() (id, addr string) {
 	a, i := n.raft.LeaderWithID()
 	return string(i), string(a)
 }
 
-// IsLeader tells whether this node thinks it leads; VerifyLeader makes sure.
+// IsLeader reports whether this node considers itself the leader. Use VerifyLeader to confirm it.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
-// Bootstrap makes this node the only voter of a new log. It is called once in
-// the life of a cluster, on an empty Dir.
+// Bootstrap makes this node the only voter of a new log. It is called once, on an empty Dir, when
+// the cluster is created.
 func (n *Node) Bootstrap() error {
 	err := n.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{
 		ID: raft.ServerID(n.cfg.Name), Address: raft.ServerAddress(n.cfg.Address), Suffrage: raft.Voter,
@@ -391,8 +391,8 @@ func (n *Node) Bootstrap() error {
 	return nil
 }
 
-// await waits for a future as long as ctx allows. The future itself ends with
-// raft at the latest, so Close waits for what was left behind.
+// await waits for a future until ctx is done. The future completes at the latest when Raft shuts
+// down, so Close can wait for the goroutines of abandoned futures.
 func (n *Node) await(ctx context.Context, f raft.Future) error {
 	endWith(f, n.stop)
 	done := make(chan error, 1)
@@ -405,8 +405,9 @@ func (n *Node) await(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// endWith gives a future the end that others have. A transfer of leadership that hashicorp/raft 1.8.0 has
-// queued when it shuts down is answered by nobody, and lacks the channel that its Error looks at then.
+// endWith sets a future's shutdown channel to gone if it has none. hashicorp/raft 1.8.0 never
+// responds to a leadership transfer that is still queued at shutdown. Unlike other futures, that
+// future has no shutdown channel, so its Error method would block forever.
 func endWith(f raft.Future, gone chan struct{}) {
 	v := reflect.ValueOf(f)
 	if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
@@ -417,7 +418,7 @@ func endWith(f raft.Future, gone chan struct{}) {
 	}
 }
 
-// enqueueTimeout is how long a call may wait for raft's main loop to take it.
+// enqueueTimeout returns how long a call may wait for Raft's main loop to accept it.
 func enqueueTimeout(ctx context.Context) time.Duration {
 	d := 10 * time.Second
 	if t, ok := ctx.Deadline(); ok {
@@ -428,13 +429,13 @@ func enqueueTimeout(ctx context.Context) time.Duration {
 
 func (n *Node) notLeader() error {
 	a, id := n.raft.LeaderWithID()
-	if string(id) == n.cfg.Name { // stepping down or up just now
+	if string(id) == n.cfg.Name { // this node is just gaining or losing leadership
 		a, id = "", ""
 	}
 	return &NotLeaderError{ID: string(id), Addr: string(a)}
 }
 
-// explain turns raft's errors into ours.
+// explain converts Raft's errors to the errors of this package and of package fsm.
 func (n *Node) explain(op string, err error) error {
 	switch {
 	case err == nil:
@@ -453,10 +454,10 @@ func (n *Node) explain(op string, err error) error {
 	return fmt.Errorf("%s: %w", op, err)
 }
 
-// Apply replicates a command and gives what applying it here gave. On any node
-// but the leader it is a *NotLeaderError. The error of a refusal is
-// Result.Err, an *fsm.Error, and then Result.Index is set: the refusal is
-// committed. An error that is ErrInDoubt leaves the outcome unknown.
+// Apply replicates a command and returns the result of applying it locally. On any node but the
+// leader it returns a *NotLeaderError. If the state machine rejects the command, the error is
+// Result.Err, an *fsm.Error, and Result.Index is set because the rejected entry is committed. If
+// the error matches ErrInDoubt, the outcome is unknown.
 func (n *Node) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	entry, err := fsm.Encode(c)
 	if err != nil {
@@ -465,8 +466,8 @@ func (n *Node) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	return n.ApplyEntry(ctx, entry)
 }
 
-// ApplyEntry is Apply of an encoded command (fsm.Encode), as followers hand
-// them over.
+// ApplyEntry is like Apply for a command that is already encoded (see fsm.Encode), which is the
+// form in which followers forward commands.
 func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error) {
 	const op = "apply"
 	if err := ctx.Err(); err != nil {
@@ -487,16 +488,17 @@ func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error)
 	if !ok {
 		return fsm.Result{}, fmt.Errorf("%s: state machine answered %T", op, f.Response())
 	}
-	// Followers learn that an entry is committed from the next one, or up to a fifth of a heartbeat
-	// later. What waits for this one there need not: an empty one follows at once.
+	// Followers learn that an entry is committed when they receive the next entry, or otherwise up
+	// to a fifth of a heartbeat later. Append an empty entry immediately, so that callers that wait
+	// on a follower are not delayed.
 	if n.raft.LastIndex() == f.Index() {
 		n.raft.Barrier(0)
 	}
 	return res, res.Err
 }
 
-// Barrier returns when every entry before it is applied here; leader only. A
-// new leader calls it before it acts on the state.
+// Barrier returns when all preceding entries have been applied locally. It works only on the
+// leader. A new leader calls it before acting on the cluster state.
 func (n *Node) Barrier(ctx context.Context) error {
 	term := n.raft.CurrentTerm()
 	if err := n.await(ctx, n.raft.Barrier(enqueueTimeout(ctx))); err != nil {
@@ -506,8 +508,8 @@ func (n *Node) Barrier(ctx context.Context) error {
 	return nil
 }
 
-// Settle returns when every entry of before this term is applied here: it is a Barrier, once
-// in a term. Leader only.
+// Settle returns when all entries of earlier terms have been applied locally. It runs Barrier once
+// per term, and works only on the leader.
 func (n *Node) Settle(ctx context.Context) error {
 	if n.settled.Load() == n.raft.CurrentTerm() {
 		return nil
@@ -515,11 +517,11 @@ func (n *Node) Settle(ctx context.Context) error {
 	return n.Barrier(ctx)
 }
 
-// Term is the current term here.
+// Term returns this node's current term.
 func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 
-// VerifyTerm is VerifyLeader for a leadership that began in term: since then
-// nobody else has led. Called before each Evict.
+// VerifyTerm is like VerifyLeader, but also verifies that this node is still in term, so that no
+// other node has been leader in between. It is called before each Evict.
 func (n *Node) VerifyTerm(ctx context.Context, term uint64) error {
 	if err := n.VerifyLeader(ctx); err != nil {
 		return err
@@ -541,14 +543,14 @@ func (n *Node) VerifyLeader(ctx context.Context) error {
 		if n.trans.proven(n.Configuration().Voters(), n.cfg.Name, term, begun) {
 			return nil
 		}
-		// Raft counted an answer to an older heartbeat, or the term is another one.
+		// Raft counted a response to an older heartbeat, or the term has changed.
 		term = n.raft.CurrentTerm()
 	}
 }
 
-// ReadIndex gives an index for a linearizable read: a reader that has
-// WaitApplied for it, on any node, sees every command that was acknowledged
-// before ReadIndex was called. Leader only; followers ask the leader.
+// ReadIndex returns an index for a linearizable read. After WaitApplied for that index, a reader on
+// any node sees every command that was acknowledged before ReadIndex was called. It works only on
+// the leader, so followers request the index from the leader.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	for {
 		term := n.raft.CurrentTerm()
@@ -561,8 +563,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 		if err := n.VerifyLeader(ctx); err != nil {
 			return 0, fmt.Errorf("read index: %w", err)
 		}
-		// Deposed and elected again in between: the commit index may be of
-		// the time when the new term had not settled.
+		// If this node was deposed and reelected in between, the commit index may have been read
+		// before the new term had settled.
 		if n.raft.CurrentTerm() != term || n.settled.Load() != term {
 			continue
 		}
@@ -570,9 +572,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
-// lastCommand is the index of the last command at or below index: the state
-// machine never sees raft's own entries, so waiting for one of those would not
-// end.
+// lastCommand returns the index of the last command at or below index. The state machine never sees
+// Raft's internal entries, so a wait for one of them would never finish.
 func (n *Node) lastCommand(index uint64) (uint64, error) {
 	for i := index; ; i-- {
 		applied := n.cfg.Cluster.Index()
@@ -581,7 +582,7 @@ func (n *Node) lastCommand(index uint64) (uint64, error) {
 		}
 		var l raft.Log
 		if err := n.cache.GetLog(i, &l); err != nil {
-			// Compacted while we looked: then it was applied.
+			// The entry was compacted in the meantime, so it has been applied.
 			if errors.Is(err, raft.ErrLogNotFound) {
 				return n.cfg.Cluster.Index(), nil
 			}
@@ -593,13 +594,13 @@ func (n *Node) lastCommand(index uint64) (uint64, error) {
 	}
 }
 
-// WaitApplied returns when the state here has every command up to index, one
-// that Apply or ReadIndex gave.
+// WaitApplied returns when the local state includes every command up to index, which must come from
+// Apply or ReadIndex.
 func (n *Node) WaitApplied(ctx context.Context, index uint64) error {
 	return n.cfg.Cluster.Wait(ctx, index)
 }
 
-// Snapshot takes a snapshot now. Nothing new to snapshot is no error.
+// Snapshot takes a snapshot now. It returns nil if there is nothing new to snapshot.
 func (n *Node) Snapshot(ctx context.Context) error {
 	err := n.await(ctx, n.raft.Snapshot())
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
@@ -615,14 +616,14 @@ type Server struct {
 	Voter   bool   `json:"voter"`
 }
 
-// Configuration is who takes part in the log; Index is its log index, 0 before
-// there is one.
+// Configuration lists the servers that participate in Raft. Index is the log index of the
+// configuration, or 0 if there is none yet.
 type Configuration struct {
 	Index   uint64   `json:"index"`
 	Servers []Server `json:"servers"`
 }
 
-// Voters is the ids of the voters, in order.
+// Voters returns the IDs of the voters, in configuration order.
 func (c Configuration) Voters() []string {
 	var out []string
 	for _, s := range c.Servers {
@@ -633,7 +634,7 @@ func (c Configuration) Voters() []string {
 	return out
 }
 
-// Find gives the row of id.
+// Find returns the server with the given ID.
 func (c Configuration) Find(id string) (Server, bool) {
 	for _, s := range c.Servers {
 		if s.ID == id {
@@ -643,7 +644,7 @@ func (c Configuration) Find(id string) (Server, bool) {
 	return Server{}, false
 }
 
-// Configuration is the latest configuration here, committed or not.
+// Configuration returns the latest local Raft configuration, even if it is not committed.
 func (n *Node) Configuration() Configuration {
 	f := n.raft.GetConfiguration()
 	c := Configuration{Index: f.Index()}
@@ -653,28 +654,28 @@ func (n *Node) Configuration() Configuration {
 	return c
 }
 
-// AddNonvoter adds a node that gets the log and has no vote, or changes the
-// address of one. Leader only; so are the next three.
+// AddNonvoter adds a node that receives the log but has no vote, or changes the address of such a
+// node. Like AddVoter, Demote and Remove, it works only on the leader.
 func (n *Node) AddNonvoter(ctx context.Context, id, addr string) error {
 	return n.explain("add nonvoter "+id, n.await(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
-// AddVoter gives a node a vote.
+// AddVoter makes a node a voter.
 func (n *Node) AddVoter(ctx context.Context, id, addr string) error {
 	return n.explain("add voter "+id, n.await(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
-// Demote takes a node's vote.
+// Demote turns a voter into a nonvoter.
 func (n *Node) Demote(ctx context.Context, id string) error {
 	return n.explain("demote "+id, n.await(ctx, n.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTimeout(ctx))))
 }
 
-// Remove takes a node out of the log.
+// Remove removes a node from the Raft configuration.
 func (n *Node) Remove(ctx context.Context, id string) error {
 	return n.explain("remove "+id, n.await(ctx, n.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout(ctx))))
 }
 
-// Stats is what status pages show.
+// Stats holds the Raft state that status pages show.
 type Stats struct {
 	State       string        `json:"state"` // Follower, Candidate, Leader, Shutdown
 	Term        uint64        `json:"term"`
@@ -684,10 +685,10 @@ type Stats struct {
 	LastContact time.Duration `json:"last_contact"`  // with the leader, ns; 0 on the leader, -1 never
 	Snapshot    uint64        `json:"snapshot_index"`
 	Leader      string        `json:"leader"`
-	Stopped     string        `json:"stopped,omitempty"` // why the state machine applies no more (fsm.StopError)
+	Stopped     string        `json:"stopped,omitempty"` // why the state machine stopped (fsm.StopError)
 }
 
-// Stats gives a momentary picture.
+// Stats returns the current Raft statistics.
 func (n *Node) Stats() Stats {
 	id, _ := n.Leader()
 	s := Stats{
@@ -710,8 +711,8 @@ func (n *Node) Stats() Stats {
 	return s
 }
 
-// Fresh tells whether Dir held no log, vote or snapshot: the node was never
-// part of a cluster.
+// Fresh reports whether Dir holds no log, vote or snapshot, which means that the node has never
+// been part of a cluster.
 func (n *Node) Fresh() (bool, error) {
 	has, err := raft.HasExistingState(n.cache, n.store, n.snaps)
 	if err != nil {
@@ -726,8 +727,8 @@ func (n *Node) closeTransport() error {
 	return err
 }
 
-// Close leaves the log without a word: a leader transfers leadership before. It
-// returns when all is on disk and every goroutine is gone.
+// Close shuts Raft down without notifying the other nodes, so a leader should transfer leadership
+// first. It returns when all state is on disk and every goroutine has exited.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		n.cfg.Mux.Handle(ALPNRaft, nil)

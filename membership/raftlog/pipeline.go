@@ -6,10 +6,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeline is raft's, and takes every answer at once. Raft's own hands an answer on
-// before it takes the next request, and a follower that refuses one ends the reader of
-// answers: the sender then waited for good, with the follower cut off from the log while
-// it still got heartbeats, and Shutdown waited for the sender (hashicorp/raft#612).
+// pipeline wraps Raft's append pipeline and consumes every response immediately, to avoid a
+// deadlock (hashicorp/raft#612). Raft's pipeline delivers a response before it accepts the next
+// request, and the goroutine that reads responses exits when a follower rejects a request. The
+// sender would then block forever. The follower would still receive heartbeats but no entries, and
+// Shutdown would wait for the sender.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -29,8 +30,8 @@ func (c *contacts) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAdd
 	return p, nil
 }
 
-// run keeps answers until raft reads them. They are few: who has stopped reading also
-// stops sending, after one request or two.
+// run buffers responses until Raft reads them. The buffer stays small, because Raft stops sending
+// one or two requests after it stops reading.
 func (p *pipeline) run() {
 	var kept []raft.AppendFuture
 	for {

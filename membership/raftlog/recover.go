@@ -12,9 +12,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
-// Shut ends the node's part in the log for as long as it is open: it takes no entry,
-// gives no vote and sends nothing. What it has can still be read. It returns when no
-// stream is left. Config.Shut is the same after a restart, and does not even elect itself.
+// Shut stops the node from participating in Raft until it is reopened. The node accepts no entries,
+// grants no votes and sends nothing, but its log and state can still be read. Shut returns when all
+// streams are closed. Config.Shut has the same effect after a restart, and also prevents the node
+// from electing itself.
 func (n *Node) Shut() error {
 	n.cfg.Mux.Handle(ALPNRaft, nil)
 	if err := n.closeTransport(); err != nil {
@@ -23,13 +24,14 @@ func (n *Node) Shut() error {
 	return nil
 }
 
-// Recover makes the log in cfg.Dir that of a new cluster with this node as its only
-// voter. Everything in it counts as committed, also what was not; what was acknowledged
-// by a majority is lost if it is not here. The caller has made sure that no other voter
-// of the old log acts any more, and that none will be listened to: the new cluster is
-// another one for them (Hello.Life). The log must be closed; Mux and Cluster of cfg are
-// not used. Repeating it does no harm,
-// as after a crash in the middle.
+// Recover turns the log in cfg.Dir into the log of a new cluster with this node as its only voter.
+// Every entry in the log counts as committed, even if it was not. An entry that a majority
+// acknowledged is lost if it is missing from this log.
+//
+// The caller must ensure that no other voter of the old log is still active and that none will be
+// accepted again. For those voters the new cluster is a different incarnation (see Hello.Life). The
+// log must be closed, and cfg.Mux and cfg.Cluster are not used. Recover can safely be repeated, for
+// example after a crash.
 func Recover(cfg Config) error { return recoverLog(cfg, nil) }
 
 // RollBack is Recover for a log that may lack committed entries. It also prepares the state with
@@ -45,8 +47,7 @@ func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	// A state machine of its own: this one sees everything from the beginning, and is
-	// thrown away.
+	// Recovery replays the log from the beginning, so it uses a temporary state machine.
 	fresh, err := machines.New(cfg.Log)
 	if err != nil {
 		return err
@@ -66,15 +67,15 @@ func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 			return fmt.Errorf("roll back the log: %w", err)
 		}
 	}
-	// The others' logs belong to the old cluster; in this one they begin anew.
+	// The recorded log positions belong to the old cluster. The other nodes start with new logs.
 	if err := os.Remove(memoryPath(cfg.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("recover the log: %w", err)
 	}
 	return nil
 }
 
-// rollBackSnapshot follows the snapshot of a recovered log, whose state is in state, with one of the
-// state after the rollback.
+// rollBackSnapshot writes a snapshot of the rolled-back state after the snapshot of a recovered
+// log. state must hold the state of the recovered log.
 func rollBackSnapshot(cfg *Config, snaps raft.SnapshotStore, state *machines.Cluster, r machines.Rollback) error {
 	all, err := snaps.List()
 	if err != nil || len(all) == 0 {
@@ -90,8 +91,8 @@ func rollBackSnapshot(cfg *Config, snaps raft.SnapshotStore, state *machines.Clu
 	return writeSnapshot(cfg, snaps, b, state.Index(), all[0].Term)
 }
 
-// VotersOf gives the voters of the newest configuration in a closed log; none if it has
-// none.
+// VotersOf returns the voters of the newest configuration in a closed log, or nil if the log has no
+// configuration.
 func VotersOf(cfg Config) (out []string, err error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -135,7 +136,7 @@ func VotersOf(cfg Config) (out []string, err error) {
 	return out, nil
 }
 
-// Ahead gives the commands in the log that the state here does not have yet: they may be
+// Ahead returns the commands in the log that have not been applied locally. They may already be
 // committed without this node knowing.
 func (n *Node) Ahead() (out []fsm.Envelope, err error) {
 	for i := n.cfg.Cluster.Index() + 1; i <= n.raft.LastIndex(); i++ {
@@ -155,8 +156,8 @@ func (n *Node) Ahead() (out []fsm.Envelope, err error) {
 	return out, nil
 }
 
-// LastLog is the term and index of the last entry here: of two logs of one cluster
-// the one with the higher term, and then the higher index, knows more.
+// LastLog returns the term and index of the last local log entry. See Position for how two logs
+// compare.
 func (n *Node) LastLog() (term, index uint64, err error) {
 	index = n.raft.LastIndex()
 	var l raft.Log
@@ -166,7 +167,7 @@ func (n *Node) LastLog() (term, index uint64, err error) {
 	case !errors.Is(err, raft.ErrLogNotFound):
 		return 0, 0, fmt.Errorf("read raft log at %d: %w", index, err)
 	}
-	// Nothing is behind the newest snapshot.
+	// The log has no entries after the newest snapshot.
 	ss, err := n.snaps.List()
 	if err != nil || len(ss) == 0 {
 		return 0, index, err
@@ -174,8 +175,8 @@ func (n *Node) LastLog() (term, index uint64, err error) {
 	return ss[0].Term, ss[0].Index, nil
 }
 
-// Written is when the last entry here was written by the leader of then, on its clock; zero
-// if the log is empty or does not say.
+// Written returns when the last local entry was appended, according to the clock of the leader that
+// appended it. It returns the zero time if the log is empty or the entry has no timestamp.
 func (n *Node) Written() time.Time {
 	var l raft.Log
 	if n.cache.GetLog(n.raft.LastIndex(), &l) != nil {
@@ -184,9 +185,9 @@ func (n *Node) Written() time.Time {
 	return l.AppendedAt
 }
 
-// Seed begins a log in cfg.Dir, which has none, with the state of a cluster that lost its
-// own: this node is its only voter. State is a snapshot of the FSM, applied up to index.
-// Mux and Cluster of cfg are not used.
+// Seed creates a log in cfg.Dir from the saved state of a cluster that lost its log. This node
+// becomes the only voter. The directory must not contain a log. state is a snapshot of the FSM,
+// applied up to index. cfg.Mux and cfg.Cluster are not used.
 func Seed(cfg Config, state []byte, index uint64) (err error) {
 	if err := cfg.complete(); err != nil {
 		return err
@@ -200,7 +201,7 @@ func Seed(cfg Config, state []byte, index uint64) (err error) {
 		return errors.Join(fmt.Errorf("begin a log in %s: there is one, up to entry %d", cfg.Dir, last), err)
 	}
 
-	const term = 1 // the first leader is elected in the next one
+	const term = 1 // the first leader is elected in the next term
 	if err := store.SetUint64([]byte("CurrentTerm"), term); err != nil {
 		return fmt.Errorf("begin a log: %w", err)
 	}

@@ -9,13 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stream is raft.StreamLayer over the mux.
+// stream implements raft.StreamLayer on top of the mux.
 type stream struct {
 	mux  Port
 	addr net.Addr // advertised
-	// whom is the address to dial and the node that must answer there, "" unknown.
+	// whom returns the address to dial and the name of the node expected there, or "" if the name
+	// is unknown.
 	whom   func(raft.ServerAddress) (addr, node string)
-	meet   func(Hello) bool // false: its log is shorter than it was
+	meet   func(Hello) bool // returns false if the peer's log has become shorter
 	in     chan net.Conn
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -27,7 +28,7 @@ type stream struct {
 	}
 }
 
-// streamConn tells when raft has closed it: the mux's handler waits for that.
+// streamConn signals when Raft has closed it, because the mux handler must wait until then.
 type streamConn struct {
 	net.Conn
 	s    *stream
@@ -58,7 +59,7 @@ func newStream(m Port, addr string, whom func(raft.ServerAddress) (addr, node st
 	return s
 }
 
-// wrap registers a connection; false when the layer is closed.
+// wrap registers a connection. It returns false if the stream layer is closed.
 func (s *stream) wrap(c net.Conn) (*streamConn, bool) {
 	sc := &streamConn{Conn: c, s: s, done: make(chan struct{})}
 	s.mu.Lock()
@@ -72,7 +73,7 @@ func (s *stream) wrap(c net.Conn) (*streamConn, bool) {
 
 func (s *stream) handle(ctx context.Context, p Peer, c net.Conn) {
 	if !s.meet(p.Hello) {
-		return // only who leads, or wants to, opens one
+		return // only leaders and candidates dial, and this peer must be neither
 	}
 	sc, ok := s.wrap(c)
 	if !ok {
@@ -124,11 +125,11 @@ func (s *stream) Accept() (net.Conn, error) {
 	}
 }
 
-// Addr implements net.Listener: what peers dial.
+// Addr implements net.Listener. It returns the address that peers dial.
 func (s *stream) Addr() net.Addr { return s.addr }
 
-// Close implements net.Listener. Raft's transport leaves its streams open and
-// its readers blocked in them; both end here.
+// Close implements net.Listener. It closes all streams and thereby unblocks their readers, because
+// Raft's transport leaves the streams open.
 func (s *stream) Close() error {
 	s.cancel()
 	s.mu.Lock()

@@ -10,9 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// LeadershipTransfer hands leadership to id, or for "" to a voter that can take it. It waits
-// until the other end has it or the transfer failed. Nobody is offered it who does not
-// answer just now: meanwhile Raft refuses every change.
+// LeadershipTransfer transfers leadership to id, or to any suitable voter if id is "". It waits
+// until the transfer has succeeded or failed. It considers only voters that are currently
+// responding, because Raft refuses every change during a transfer.
 func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	const op = "transfer leadership"
 	if !n.IsLeader() {
@@ -23,7 +23,7 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: id, Why: "it is not in the raft configuration"}
 	}
 	others := slices.DeleteFunc(c.Voters(), func(v string) bool { return v == n.cfg.Name })
-	if id != "" { // the others may answer sooner
+	if id != "" { // wait for id only, because others may respond sooner
 		others = slices.DeleteFunc(others, func(v string) bool { return v != id })
 	}
 	live := n.answering(ctx, others)
@@ -36,7 +36,7 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	}
 
 	n.trans.offer()
-	if id == "" && len(live) == len(others) { // Raft knows who has most of the log
+	if id == "" && len(live) == len(others) { // let Raft pick the most up-to-date voter
 		return n.explain(op, n.await(ctx, n.raft.LeadershipTransfer()))
 	}
 	var err error
@@ -50,8 +50,8 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	return n.explain(op, err)
 }
 
-// answering are the voters that answer now. Who has just begun to lead has heard nobody yet,
-// and waits a little for the first one.
+// answering returns the voters that currently respond to heartbeats. A new leader has not received
+// any responses yet, so answering waits briefly for the first one.
 func (n *Node) answering(ctx context.Context, voters []string) []string {
 	hb := n.cfg.Profile.Heartbeat()
 	for end := n.cfg.Clock.Now().Add(hb); ; {
@@ -62,7 +62,8 @@ func (n *Node) answering(ctx context.Context, voters []string) []string {
 	}
 }
 
-// Answers tells whether a voter follows this leader now, so that leadership may be offered to it.
+// Answers reports whether a voter currently follows this leader, so that leadership can be
+// transferred to it.
 func (n *Node) Answers(id string) bool {
 	return len(n.trans.living([]string{id}, n.raft.CurrentTerm(), n.cfg.Profile.Heartbeat())) > 0
 }

@@ -11,7 +11,7 @@ import (
 // ChangeOp is a step that PlanVoters proposes.
 type ChangeOp string
 
-// The steps.
+// These are the kinds of step.
 const (
 	OpAddNonvoter ChangeOp = "add-nonvoter"
 	OpAddVoter    ChangeOp = "add-voter"
@@ -20,7 +20,7 @@ const (
 	OpTransfer    ChangeOp = "transfer-leadership" // to ID
 )
 
-// Change is one step, with its reason for logs.
+// Change is one step of a plan. Why gives the reason for log messages.
 type Change struct {
 	Op      ChangeOp
 	ID      string
@@ -28,21 +28,21 @@ type Change struct {
 	Why     string
 }
 
-// Health is what the leader knows of a node from its lease.
+// Health is the leader's information about a node, derived from the node's lease.
 type Health struct {
 	Alive   bool          // its lease is valid
-	Stable  time.Duration // how long without a break
+	Stable  time.Duration // how long it has been alive without interruption
 	Applied uint64        // index its state has reached
 }
 
 // VoterPolicy bounds what PlanVoters does. Zero fields take the defaults.
 type VoterPolicy struct {
-	MaxVoters int           // 5
-	MinQuorum int           // 3: dead voters are not taken out below so many
-	Stabilise time.Duration // 10 s alive before promotion
-	MaxLag    uint64        // 250 entries behind the leader still count as caught up
-	// Pair: an arbiter decides which of two voters goes on without the other, so two are
-	// better than one where there is no third.
+	MaxVoters int           // default 5
+	MinQuorum int           // default 3; dead voters are not demoted below this count
+	Stabilise time.Duration // default 10 s; time alive before promotion
+	MaxLag    uint64        // default 250; entries that a caught-up node may lag
+	// Pair is set if an arbiter breaks the tie between two voters. Two voters are then better than
+	// one when no third is available.
 	Pair bool
 }
 
@@ -54,31 +54,31 @@ func (p VoterPolicy) withDefaults() VoterPolicy {
 	return p
 }
 
-// VoterInput is all that PlanVoters looks at.
+// VoterInput is the complete input of PlanVoters.
 type VoterInput struct {
 	Policy  VoterPolicy
-	Members []members.Record // of the state
+	Members []members.Record // from the cluster state
 	Config  Configuration
 	Health  map[string]Health // by node; missing = not alive
 	Leader  string            // this node
 	Index   uint64            // the leader's applied index
 }
 
-// PlanVoters says how the raft configuration should change, as ordered steps.
-// It is pure. The leader runs the first steps it can, one at a time, and plans
-// again with what it then sees; running the whole list is safe too, because
-// each step keeps a majority of the voters alive.
+// PlanVoters returns the ordered steps by which the Raft configuration should change. It is a pure
+// function. The leader runs the first steps that it can, one at a time, and then plans again from
+// the new state. Running the whole list is also safe, because each step leaves a majority of the
+// voters alive.
 //
-//   - Every joining, member and leaving node is in the log, first as nonvoter.
-//   - Voters are nodes that want to be (Roles.Voter, Roles.Witness), at most
-//     MaxVoters, promoted only when caught up and stable, and in pairs, so that
-//     their number stays odd: 1, 3, 5. An even number is made odd by promotion
-//     when a candidate exists, else, above two, by demotion.
-//   - A dead voter is replaced before it is demoted, and without replacement
-//     kept while the voters would fall below MinQuorum.
-//   - A node that left or was removed goes as soon as the others have a
-//     majority without it.
-//   - Two voters are aimed at only with VoterPolicy.Pair.
+//   - Every node with the status joining, member or leaving is in the configuration, initially as a
+//     nonvoter.
+//   - Voters are chosen from the nodes with Roles.Voter or Roles.Witness, up to MaxVoters. Nodes
+//     are promoted only when they are caught up and stable, and in pairs, so that the number of
+//     voters stays odd (1, 3, 5). An even number is made odd by a promotion if there is a
+//     candidate, and otherwise, above two, by a demotion.
+//   - A dead voter is replaced before it is demoted. Without a replacement it is kept if the number
+//     of voters would fall below MinQuorum.
+//   - A node that left or was removed is dropped as soon as the others have a majority without it.
+//   - The plan aims for two voters only if VoterPolicy.Pair is set.
 //   - A witness does not lead while another voter can.
 func PlanVoters(in VoterInput) []Change {
 	p := newVoterPlan(in)
@@ -91,7 +91,8 @@ func PlanVoters(in VoterInput) []Change {
 	return p.out
 }
 
-// voterPlan is a plan that is being made: the voters as they are after its steps.
+// voterPlan is a plan under construction. Its voters field is the set of voters after the steps
+// planned so far.
 type voterPlan struct {
 	VoterInput
 	recs   map[string]*members.Record
@@ -115,13 +116,13 @@ func newVoterPlan(in VoterInput) *voterPlan {
 
 func (p *voterPlan) alive(id string) bool { return id == p.Leader || p.Health[id].Alive }
 
-// present tells whether a node belongs into the log.
+// present reports whether a node belongs in the Raft configuration.
 func (p *voterPlan) present(id string) bool {
 	r := p.recs[id]
 	return r != nil && (r.Active() || r.Status == members.Joining)
 }
 
-// safe tells whether the voters without id keep a living majority.
+// safe reports whether a majority of the voters is alive if the given voter is excluded.
 func (p *voterPlan) safe(without string) bool {
 	n, up := 0, 0
 	for id := range p.voters {
@@ -155,7 +156,7 @@ func (p *voterPlan) step(op ChangeOp, id, why string) {
 	}
 }
 
-// addListeners gives everybody the log who belongs here.
+// addListeners adds missing nodes to the configuration as nonvoters, and updates changed addresses.
 func (p *voterPlan) addListeners() {
 	for _, r := range sortedRecords(p.Members) {
 		s, ok := p.Config.Find(r.Name)
@@ -171,7 +172,8 @@ func (p *voterPlan) addListeners() {
 	}
 }
 
-// candidates may be promoted, best first: full nodes before witnesses, then by node index.
+// candidates returns the nodes that may be promoted, best first. Full nodes come before witnesses,
+// and the node index breaks ties.
 func (p *voterPlan) candidates() (cand []*members.Record) {
 	for _, r := range sortedRecords(p.Members) {
 		h := p.Health[r.Name]
@@ -185,11 +187,11 @@ func (p *voterPlan) candidates() (cand []*members.Record) {
 	return cand
 }
 
-// surplus is a voter that should not be one: gone, dead or unwilling.
+// surplus is a voter that should lose its vote, because it has left, is dead or has no voting role.
 type surplus struct {
 	id, why string
 	gone    bool
-	must    bool // goes although MinQuorum is not kept
+	must    bool // loses its vote even if that violates MinQuorum
 }
 
 func (p *voterPlan) surplus() (bad []surplus) {
@@ -212,8 +214,8 @@ func (p *voterPlan) surplus() (bad []surplus) {
 	return bad
 }
 
-// elect promotes candidates and demotes the surplus. Good voters decide the aim: odd, at most
-// MaxVoters.
+// elect promotes candidates and demotes surplus voters. The target number of voters is based on the
+// good voters. It is odd and at most MaxVoters.
 func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 	good := len(p.voters) - len(bad)
 	aim := min(p.Policy.MaxVoters, good+len(cand))
@@ -246,7 +248,7 @@ func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 	}
 }
 
-// removeListeners takes nonvoters out of the log that do not belong here any more.
+// removeListeners removes the nonvoters that no longer belong in the configuration.
 func (p *voterPlan) removeListeners() {
 	for _, s := range p.Config.Servers {
 		if r := p.recs[s.ID]; !s.Voter && s.ID != p.Leader && (r == nil || r.Status == members.Left) {
@@ -255,9 +257,9 @@ func (p *voterPlan) removeListeners() {
 	}
 }
 
-// makeOdd takes a vote back that helps nobody: of an even number above two, the last node by index
-// gives it back, a witness first. Not while one is down: then the choice waits for its fence or
-// return.
+// makeOdd demotes a voter that adds no fault tolerance. If the number of voters is even and above
+// two, it demotes the voter with the highest node index, preferring witnesses. It does nothing
+// while a voter is down, so the choice waits until that voter is fenced or returns.
 func (p *voterPlan) makeOdd() {
 	for id := range p.voters {
 		if !p.alive(id) {
@@ -288,8 +290,8 @@ func (p *voterPlan) makeOdd() {
 	}
 }
 
-// handOn has a witness, and a node that leaves, hand leadership on. It is last: after it this
-// node plans no more.
+// handOn transfers leadership if the leader is a witness or is leaving. It must be the last step,
+// because this node stops planning once it is no longer the leader.
 func (p *voterPlan) handOn() {
 	l := p.recs[p.Leader]
 	if l == nil || !l.Roles.Witness && l.Status != members.Leaving && p.present(p.Leader) {
