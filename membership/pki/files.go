@@ -7,8 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// WriteFile is durable.WriteFile, and makes the folder with mode 0700 if it is
-// missing.
+// WriteFile is like durable.WriteFile, but also creates a missing directory with mode 0700.
 func WriteFile(path string, data []byte, perm os.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

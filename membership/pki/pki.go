@@ -1,6 +1,6 @@
-// Package pki is the cluster's certificate authority and the TLS that stands on
-// it: one ECDSA P-256 CA made at init, certificates that name a node or an
-// administrator by URI, and a verification that says why it refuses.
+// Package pki implements the cluster's certificate authority and the TLS configurations that are
+// based on it. The cluster has one ECDSA P-256 CA, which is created at init. Certificates identify
+// their holder by a URI, and a failed verification reports a specific reason.
 //
 // A certificate carries exactly one SAN, a URI:
 //
@@ -10,11 +10,9 @@
 //	blockhouse://CLUSTER-UUID/host/NAME
 //	blockhouse://CLUSTER-UUID/tenant/NAME
 //
-// Addresses are not in certificates: a node may move. Who is at the other end is
-// decided by the URI, and by the cluster's record of who has that name now: other
-// machines may have had it before (Want.Former).
-//
-// Cluster row: node, cli and the packages of membership may import it.
+// Certificates contain no addresses, because a node may move. A peer is identified by the URI and
+// by the cluster's record of which machine currently has that name, because other machines may have
+// had the name before (see Want.Former).
 package pki
 
 import (
@@ -42,14 +40,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// Role is what a certificate makes its holder.
+// Role is the role that a certificate grants to its holder.
 type Role string
 
-// The roles.
+// These are the certificate roles.
 const (
 	Node  Role = "node"
 	Admin Role = "admin"
-	// Host is a machine outside of the cluster that attaches disks, and may do nothing else.
+	// Host is a machine outside the cluster that may only attach disks.
 	Host Role = "host"
 	// User is a person or a program whose key and role the cluster state records. An Admin
 	// certificate is accepted even without such a record.
@@ -60,33 +58,34 @@ const (
 
 func (r Role) known() bool { return r == Node || r == Admin || r == Host || r == User || r == Tenant }
 
-// Identity is what a certificate says: a role and name in a cluster.
+// Identity is the cluster, role and name that a certificate asserts.
 type Identity struct {
 	Cluster string // uuid, RFC 9562 text
 	Role    Role
 	Name    string
-	// Number is the one that a node got when it joined, and no other ever gets; 0: its certificate
-	// does not say. It tells who has a name since when.
+	// Number is assigned to a node when it joins and is never reused, so it distinguishes
+	// successive holders of a name. It is 0 if the certificate has no number.
 	Number int
-	// Key names the key that the certificate is over: KeyID. Only IdentityOf sets it.
+	// Key is the KeyID of the certificate's public key. Only IdentityOf sets it.
 	Key string
 }
 
-// KeyID names a public key: hex of SHA-256 of its SubjectPublicKeyInfo.
+// KeyID returns the ID of a public key, which is the hex-encoded SHA-256 of its
+// SubjectPublicKeyInfo.
 func KeyID(spki []byte) string {
 	h := sha256.Sum256(spki)
 	return hex.EncodeToString(h[:])
 }
 
-// URI is the identity as it stands in the certificate.
+// URI returns the identity as it appears in a certificate.
 func (i Identity) URI() *url.URL {
 	return &url.URL{Scheme: "blockhouse", Host: i.Cluster, Path: "/" + string(i.Role) + "/" + i.Name}
 }
 
-// String is the URI.
+// String returns the URI as a string.
 func (i Identity) String() string { return i.URI().String() }
 
-// IdentityOf reads the identity of a certificate. It verifies nothing.
+// IdentityOf returns the identity in a certificate. It does not verify the certificate.
 func IdentityOf(c *x509.Certificate) (Identity, error) {
 	if len(c.URIs) != 1 || c.URIs[0].Scheme != "blockhouse" {
 		return Identity{}, fmt.Errorf("certificate %s: no blockhouse URI", c.Subject)
@@ -103,7 +102,8 @@ func IdentityOf(c *x509.Certificate) (Identity, error) {
 	return id, nil
 }
 
-// Lifetimes of what is signed. Both are renewed when a third is left (Files.Due, CADue).
+// These are the lifetimes of CA and leaf certificates. Both kinds are renewed when a third of the
+// lifetime is left (see Files.Due and CADue).
 const (
 	CALifetime   = 20 * 365 * 24 * time.Hour
 	LeafLifetime = 5 * 365 * 24 * time.Hour
@@ -118,7 +118,7 @@ type CA struct {
 	key     *ecdsa.PrivateKey
 }
 
-// caURI marks the CA certificate with its cluster.
+// caURI returns the URI that ties a CA certificate to its cluster.
 func caURI(cluster string) *url.URL {
 	return &url.URL{Scheme: "blockhouse", Host: cluster, Path: "/ca"}
 }
@@ -131,7 +131,7 @@ func serial() (*big.Int, error) {
 	return n.Add(n, big.NewInt(1)), nil
 }
 
-// NewCA makes the CA of a cluster, valid from now.
+// NewCA creates the CA of a cluster, valid from now.
 func NewCA(cluster string, now time.Time) (*CA, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -140,8 +140,8 @@ func NewCA(cluster string, now time.Time) (*CA, error) {
 	return selfSigned(cluster, key, now.Add(-backdate), now.Add(CALifetime))
 }
 
-// Successor makes another CA for the same cluster, with a key of its own: what ca has signed is
-// nothing to it.
+// Successor creates a replacement CA for the same cluster. It has a new key, so certificates that
+// ca signed do not verify against it.
 func Successor(ca *x509.Certificate, now time.Time) (*CA, error) {
 	cluster, err := ClusterOf(ca)
 	if err != nil {
@@ -154,11 +154,12 @@ func Successor(ca *x509.Certificate, now time.Time) (*CA, error) {
 	return selfSigned(cluster, key, ca.NotBefore, now.Add(CALifetime))
 }
 
-// Renew gives the same CA, with the same key, more time: who trusts either certificate trusts
-// what it has signed and will sign. Nodes that renew it by themselves, months apart, get the same
-// certificate: a join token pins it, and is taken by every one of them.
+// Renew returns the same CA, with the same key and a later expiry. A peer that trusts either CA
+// certificate trusts everything that the CA has signed or will sign. The result is deterministic,
+// so nodes that renew independently, even months apart, get the same certificate. That is necessary
+// because a join token pins the certificate and must work with every node.
 func (ca *CA) Renew(now time.Time) (*CA, error) {
-	const step = CALifetime / 3 * 2 // what has passed when it is due
+	const step = CALifetime / 3 * 2 // time elapsed when renewal is due
 	to := ca.Cert.NotAfter.Add(step)
 	for to.Sub(now) < CALifetime/3 {
 		to = to.Add(step)
@@ -176,7 +177,8 @@ func selfSigned(cluster string, key *ecdsa.PrivateKey, from, to time.Time) (*CA,
 	return sign(cluster, key, sn, from, to, rand.Reader)
 }
 
-// sign makes the certificate of a CA; without chance the same one each time (RFC 6979).
+// sign creates a CA certificate. If the random source chance is nil, the result is deterministic
+// (RFC 6979).
 func sign(cluster string, key *ecdsa.PrivateKey, sn *big.Int, from, to time.Time, chance io.Reader) (*CA, error) {
 	t := &x509.Certificate{
 		SerialNumber:          sn,
@@ -200,11 +202,11 @@ func sign(cluster string, key *ecdsa.PrivateKey, sn *big.Int, from, to time.Time
 	return &CA{Cluster: cluster, Cert: c, key: key}, nil
 }
 
-// Hash is SHA-256 of a CA certificate's DER, what a join token pins.
+// Hash returns the SHA-256 of a CA certificate's DER encoding. A join token pins this value.
 func Hash(ca *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(ca.Raw) }
 
-// Sign makes the certificate of id over pub, valid from now for d. The result
-// is DER.
+// Sign issues a certificate for id and the public key pub that expires d after now. The result is
+// DER.
 func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Duration) ([]byte, error) {
 	if id.Cluster != ca.Cluster {
 		return nil, fmt.Errorf("sign %s: the CA is of cluster %s", id, ca.Cluster)
@@ -224,8 +226,9 @@ func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Dura
 		SerialNumber: sn,
 		Subject:      subject,
 		URIs:         []*url.URL{id.URI()},
-		// As early as the CA's own: that a clock is behind must not shut a member out, and who
-		// signs with a wrong one must not make what is worth nothing when it is set right.
+		// The certificate is valid from the same time as the CA. A clock that is behind must not
+		// lock a member out, and a certificate signed under a wrong clock must still be valid after
+		// the clock is corrected.
 		NotBefore:   ca.Cert.NotBefore,
 		NotAfter:    now.Add(d),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -241,8 +244,8 @@ func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Dura
 	return der, nil
 }
 
-// SignAgain gives the holder of a certificate another one over the same key, valid from now.
-// The caller has verified it, and that its holder has the key.
+// SignAgain issues a new certificate for the identity and key of leaf, with a lifetime that counts
+// from now. The caller must have verified leaf and that its holder has the private key.
 func (ca *CA) SignAgain(leaf *x509.Certificate, now time.Time) (certPEM []byte, err error) {
 	id, err := IdentityOf(leaf)
 	if err != nil {
@@ -255,8 +258,8 @@ func (ca *CA) SignAgain(leaf *x509.Certificate, now time.Time) (certPEM []byte, 
 	return encodePEM("CERTIFICATE", der), nil
 }
 
-// SignCSR signs a certificate request (PEM) for id. What the request says of
-// itself is ignored but for the key: the caller knows who asks.
+// SignCSR signs a certificate request (PEM) for id. Only the public key is taken from the request,
+// because the caller has already identified the requester.
 func (ca *CA) SignCSR(csrPEM []byte, id Identity, now time.Time) (certPEM []byte, err error) {
 	req, err := parseCSR(csrPEM)
 	if err != nil {
@@ -287,7 +290,7 @@ func parseCSR(csrPEM []byte) (*x509.CertificateRequest, error) {
 	return req, nil
 }
 
-// KeyOfCSR names the key that a certificate request (PEM) is for, as Identity.Key.
+// KeyOfCSR returns the KeyID of the key in a certificate request (PEM), as in Identity.Key.
 func KeyOfCSR(csrPEM []byte) (string, error) {
 	req, err := parseCSR(csrPEM)
 	if err != nil {
@@ -296,8 +299,8 @@ func KeyOfCSR(csrPEM []byte) (string, error) {
 	return KeyID(req.RawSubjectPublicKeyInfo), nil
 }
 
-// NewCSR makes a key and a request for it, both PEM. The key stays with the
-// caller.
+// NewCSR generates a private key and a certificate request for it, both as PEM. The key must stay
+// with the caller.
 func NewCSR(name string) (csrPEM, keyPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -354,7 +357,7 @@ func parseKey(what string, b []byte) (*ecdsa.PrivateKey, error) {
 	return e, nil
 }
 
-// Encode gives certificate and key as PEM.
+// Encode returns the CA's certificate and key as PEM.
 func (ca *CA) Encode() (certPEM, keyPEM []byte, err error) {
 	keyPEM, err = encodeKey(ca.key)
 	if err != nil {
@@ -363,7 +366,7 @@ func (ca *CA) Encode() (certPEM, keyPEM []byte, err error) {
 	return encodePEM("CERTIFICATE", ca.Cert.Raw), keyPEM, nil
 }
 
-// ClusterOf reads the cluster uuid of a CA certificate.
+// ClusterOf returns the cluster UUID of a CA certificate.
 func ClusterOf(ca *x509.Certificate) (string, error) {
 	if !ca.IsCA || len(ca.URIs) != 1 || ca.URIs[0].Scheme != "blockhouse" || ca.URIs[0].Path != "/ca" {
 		return "", fmt.Errorf("certificate %s is no cluster CA", ca.Subject)
@@ -371,7 +374,8 @@ func ClusterOf(ca *x509.Certificate) (string, error) {
 	return ca.URIs[0].Host, nil
 }
 
-// ParseCA is the inverse of Encode. Of several certificates it takes the first one of the key.
+// ParseCA is the inverse of Encode. If certPEM holds several certificates, it uses the first one
+// that matches the key.
 func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	certs, err := ParseCAs(certPEM)
 	if err != nil {
@@ -394,8 +398,8 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	return nil, errors.New("cluster CA: key and certificate do not belong together")
 }
 
-// ParseCAs reads the authorities that a node trusts, the one that signs first. Releases that
-// know of one alone read only that.
+// ParseCAs parses the CAs that a node trusts. The signing CA comes first, and releases that support
+// only one CA read only that certificate.
 func ParseCAs(b []byte) (out []*x509.Certificate, err error) {
 	for len(out) == 0 || len(bytes.TrimSpace(b)) > 0 {
 		c, err := parseCert("cluster CA", b)
@@ -408,7 +412,8 @@ func ParseCAs(b []byte) (out []*x509.Certificate, err error) {
 	return out, nil
 }
 
-// EncodeCAs is the text of ca.crt: the authorities that a node trusts, the one that signs first.
+// EncodeCAs returns the contents of ca.crt, which lists the CAs that a node trusts. The signing CA
+// must come first.
 func EncodeCAs(cas ...*x509.Certificate) []byte {
 	var out []byte
 	for _, c := range cas {
@@ -417,7 +422,7 @@ func EncodeCAs(cas ...*x509.Certificate) []byte {
 	return out
 }
 
-// File names in a PKI folder. Keys are 0600.
+// These are the file names in a PKI directory. Key files have mode 0600.
 const (
 	CAFile    = "ca.crt"
 	CAKeyFile = "ca.key"
@@ -440,8 +445,8 @@ func (ca *CA) Save(dir string) error {
 	return nil
 }
 
-// LoadCA reads ca.crt and ca.key from dir. A node that was not given the key
-// has none: errors.Is(err, os.ErrNotExist).
+// LoadCA reads ca.crt and ca.key from dir. On a node that was not given the CA key, the error
+// matches os.ErrNotExist.
 func LoadCA(dir string) (*CA, error) {
 	cert, err := textfile.ReadFile(filepath.Join(dir, CAFile), textfile.MaxConfig)
 	if err != nil {

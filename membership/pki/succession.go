@@ -11,11 +11,11 @@ import (
 	"slices"
 )
 
-// A succession links the authorities that a cluster has had, oldest first. Its first certificate
-// is that of the oldest authority. Each further one is over the key of the next authority and is
-// signed by the one before. A node sends the succession after its own chain in every handshake.
-// A node that missed a key rotation can then tell a later authority of its own cluster from an
-// impostor (SAFETY §6.14). A succession never makes a certificate trusted.
+// A succession links the authorities that a cluster has had, oldest first. Its first certificate is
+// that of the oldest authority. Each further certificate certifies the key of the next authority
+// and is signed by the previous authority. A node sends the succession after its own chain in every
+// handshake. A node that missed a key rotation can then distinguish a later authority of its own
+// cluster from an impostor (SAFETY §6.14). A succession never makes a certificate trusted.
 
 // SuccessionFile is the name of the file in a PKI directory that stores the succession.
 const SuccessionFile = "succession.crt"
@@ -29,7 +29,7 @@ func (ca *CA) Succeed(succession []byte, next *x509.Certificate) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	// A rotation that began again leaves a link to an authority that was never used.
+	// A restarted rotation leaves a link to an authority that was never used.
 	own := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return ca.key.PublicKey.Equal(c.PublicKey) })
 	if chain = chain[:own+1]; own < 0 {
 		chain = []*x509.Certificate{ca.Cert}

@@ -12,31 +12,31 @@ import (
 	"time"
 )
 
-// Reason says why a peer's certificate was refused. The strings are metric
-// label values and stay.
+// Reason is the reason why a peer's certificate was refused. The strings are metric label values
+// and must not change.
 type Reason string
 
-// The reasons.
+// These are the reasons for refusing a certificate.
 const (
 	NoCertificate Reason = "no-certificate"
 	OtherCluster  Reason = "other-cluster"
 	Untrusted     Reason = "untrusted" // right cluster by name, not signed by its CA
 	Expired       Reason = "expired"
 	NotYetValid   Reason = "not-yet-valid"
-	WrongName     Reason = "wrong-name" // another node than expected, or no blockhouse URI
-	WrongRole     Reason = "wrong-role" // an administrator where a node is needed
-	// Former is a machine whose name another one has by now.
+	WrongName     Reason = "wrong-name" // not the expected node, or no blockhouse URI
+	WrongRole     Reason = "wrong-role" // for example, an administrator instead of a node
+	// Former means that the machine's node name now belongs to another machine.
 	Former Reason = "former-holder"
 )
 
-// RefusedError is a peer's certificate that was refused.
+// RefusedError reports that a peer's certificate was refused.
 type RefusedError struct {
 	Reason Reason
 	Text   string
 	Next   string
 }
 
-// Denied tells layers that do not know this package that it is a refusal.
+// Denied lets layers that do not import this package recognize the error as a refusal.
 func (e *RefusedError) Denied() bool { return true }
 
 func (e *RefusedError) Error() string {
@@ -47,22 +47,22 @@ func (e *RefusedError) Error() string {
 	return s
 }
 
-// Files is what a node presents and trusts. The fields are those that it began with: a
-// certificate is renewed while connections and their settings live, and so every method goes by
-// what Replace has brought since.
+// Files holds the certificate that a node presents and the CAs that it trusts. The fields keep
+// their initial values. A certificate can be renewed while connections and TLS configurations are
+// in use, so every method uses the Files most recently passed to Replace.
 type Files struct {
 	ID   Identity
 	Cert tls.Certificate   // leaf and CAs
-	CA   *x509.Certificate // which signs
-	// Others are trusted, too: the same CA with less time, or another one during a change of
-	// the cluster's keys.
+	CA   *x509.Certificate // the signing CA
+	// Others are additional trusted CAs, either the same CA with an earlier expiry or a different
+	// CA during a key rotation.
 	Others []*x509.Certificate
 
 	succession []*x509.Certificate
 	newer      atomic.Pointer[Files]
 }
 
-// Now is what Replace has brought last, f itself before the first time.
+// Now returns the Files most recently passed to Replace, or f if Replace has not been called.
 func (f *Files) Now() *Files {
 	if n := f.newer.Load(); n != nil {
 		return n
@@ -70,32 +70,33 @@ func (f *Files) Now() *Files {
 	return f
 }
 
-// Replace has f present and trust what n does. Connections that are open stay.
+// Replace makes f use the certificate and CAs of n. Open connections are not affected.
 func (f *Files) Replace(n *Files) { f.newer.Store(n) }
 
-// CAs are the authorities that are trusted, the one that signs first.
+// CAs returns the trusted CAs, starting with the signing CA.
 func (f *Files) CAs() []*x509.Certificate {
 	f = f.Now()
 	return append([]*x509.Certificate{f.CA}, f.Others...)
 }
 
-// Leaf is the certificate that is presented.
+// Leaf returns the certificate that f presents.
 func (f *Files) Leaf() *x509.Certificate { return f.Now().Cert.Leaf }
 
-// Due tells whether the certificate should be renewed: a third of its life is left, or less. A
-// clock from before the CA is wrong, and nothing is due by it.
+// Due reports whether the certificate should be renewed because less than a third of its lifetime
+// is left. It returns false if now is before the CA became valid, because the clock must then be
+// wrong.
 func (f *Files) Due(now time.Time) bool {
 	f = f.Now()
 	return !now.Before(f.CA.NotBefore) && f.Cert.Leaf.NotAfter.Sub(now) < LeafLifetime/3
 }
 
-// CADue is Files.Due for the certificate of a CA.
+// CADue is like Files.Due for a CA certificate.
 func CADue(ca *x509.Certificate, now time.Time) bool {
 	return !now.Before(ca.NotBefore) && ca.NotAfter.Sub(now) < CALifetime/3
 }
 
-// NewFiles puts a signed certificate, its key and the CAs together, all PEM, and
-// checks that they fit.
+// NewFiles combines a signed certificate, its key and the CAs, all PEM, and checks that they belong
+// together.
 func NewFiles(certPEM, keyPEM, caPEM []byte) (*Files, error) {
 	cas, err := ParseCAs(caPEM)
 	if err != nil {
@@ -133,7 +134,7 @@ func NewFiles(certPEM, keyPEM, caPEM []byte) (*Files, error) {
 	if !key.PublicKey.Equal(leaf.PublicKey) {
 		return nil, fmt.Errorf("certificate of %s: the key is another", id)
 	}
-	// The CAs go along, so that a joining node can pin one by hash.
+	// The chain includes the CAs, so that a joining node can pin one by its hash.
 	chain := [][]byte{leaf.Raw}
 	for _, c := range cas {
 		chain = append(chain, c.Raw)
@@ -145,7 +146,7 @@ func NewFiles(certPEM, keyPEM, caPEM []byte) (*Files, error) {
 	}, nil
 }
 
-// signedBy returns nil if one of cas has signed a certificate, whatever the time.
+// signedBy returns nil if one of cas signed leaf. It ignores the validity period.
 func signedBy(leaf *x509.Certificate, cas []*x509.Certificate) (err error) {
 	for _, c := range cas {
 		if err = leaf.CheckSignatureFrom(c); err == nil {
@@ -155,7 +156,7 @@ func signedBy(leaf *x509.Certificate, cas []*x509.Certificate) (err error) {
 	return err
 }
 
-// Issue makes a key and certificate in one go, for the node that holds the CA.
+// Issue generates a key and its certificate in one step, for use on the node that holds the CA.
 func (ca *CA) Issue(role Role, name string, now time.Time) (certPEM, keyPEM []byte, err error) {
 	csr, keyPEM, err := NewCSR(name)
 	if err != nil {
@@ -168,7 +169,7 @@ func (ca *CA) Issue(role Role, name string, now time.Time) (certPEM, keyPEM []by
 	return certPEM, keyPEM, nil
 }
 
-// SaveFiles writes node.key, ca.crt and last node.crt into dir.
+// SaveFiles writes node.key, ca.crt and finally node.crt into dir.
 func SaveFiles(dir string, certPEM, keyPEM, caPEM []byte) error {
 	for _, f := range []struct {
 		name string
@@ -182,7 +183,7 @@ func SaveFiles(dir string, certPEM, keyPEM, caPEM []byte) error {
 	return nil
 }
 
-// LoadFiles reads what SaveFiles wrote.
+// LoadFiles reads the files that SaveFiles wrote.
 func LoadFiles(dir string) (*Files, error) {
 	ca, err := readPEM(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -203,29 +204,29 @@ func LoadFiles(dir string) (*Files, error) {
 	return f, f.LoadSuccession(dir)
 }
 
-// Want restricts whom Verify accepts; empty fields accept any.
+// Want restricts the peers that Verify accepts. An empty field imposes no restriction.
 type Want struct {
 	Role Role
 	Name string
-	// Ended accepts a certificate whose time is over: its holder still proves that it has the
-	// key. Only for what gives it another one.
+	// Ended accepts an expired certificate, whose holder still proves that it has the key. Set it
+	// only for requests that renew the certificate.
 	Ended bool
-	// Former tells that a machine was the node of that name once, and another one is now. nil: all
-	// that certificates say counts.
+	// Former detects a machine whose node name now belongs to another machine. If it is nil, the
+	// name in the certificate is trusted.
 	Former Names
 }
 
-// Names knows which machine has the name of a node now.
+// Names reports whether an identity belongs to a former holder of a node name.
 type Names interface{ Former(id Identity) bool }
 
-// NamesFunc is a function as Names.
+// NamesFunc adapts a function to the Names interface.
 type NamesFunc func(Identity) bool
 
 // Former implements Names.
 func (f NamesFunc) Former(id Identity) bool { return f(id) }
 
-// Verify checks a peer's chain against the CAs of f at time now and says who it
-// is. The error is a *RefusedError.
+// Verify checks a peer's chain against the CAs of f at time now and returns the peer's identity.
+// Any error is a *RefusedError.
 func (f *Files) Verify(chain []*x509.Certificate, now time.Time, want Want) (Identity, error) {
 	f = f.Now()
 	if len(chain) == 0 {
@@ -276,27 +277,26 @@ func (f *Files) Verify(chain []*x509.Certificate, now time.Time, want Want) (Ide
 	return id, nil
 }
 
-// FormerHolder refuses a machine whose name another one has by now.
+// FormerHolder returns the refusal for a machine whose node name now belongs to another machine.
 func FormerHolder(node string) *RefusedError {
 	return &RefusedError{Reason: Former, Next: "join that machine anew, under another name",
 		Text: fmt.Sprintf("its certificate is that of a machine that was node %s before: it was removed, and another one has the name",
 			node)}
 }
 
-// ServerTLS is the server's side for a listener that verifies by itself after
-// the handshake (Verify on ConnectionState.PeerCertificates), so that it can
-// answer with a reason; raftlog.Mux does. It asks for any certificate and
-// accepts none.
+// ServerTLS returns a server configuration that requests a client certificate but does not verify
+// it. The listener must call Verify on ConnectionState.PeerCertificates after the handshake, which
+// lets it respond with the reason for a refusal. raftlog.Mux works this way.
 func (f *Files) ServerTLS(alpn ...string) *tls.Config {
 	c := &tls.Config{
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{f.Cert},
 		NextProtos:   slices.Clone(alpn),
-		// No ClientCAs: with a list of acceptable CAs a client of another
-		// cluster presents nothing, and the log could not say who it was.
+		// ClientCAs is not set. Given a list of acceptable CAs, a client of another cluster would
+		// present no certificate, and the log message could not identify it.
 		ClientAuth: tls.RequestClientCert,
 	}
-	// GetCertificate would not do: it is asked only where a client names the host.
+	// GetCertificate would not work, because it is called only if the client sends a server name.
 	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		now := c.Clone()
 		now.GetConfigForClient, now.Certificates = nil, []tls.Certificate{f.Now().Cert}
@@ -305,10 +305,10 @@ func (f *Files) ServerTLS(alpn ...string) *tls.Config {
 	return c
 }
 
-// StrictServerTLS is the server's side for listeners that cannot verify by
-// themselves, as net/http: the handshake fails with the *RefusedError, which
-// also goes to refused, once, with the peer's address unknown. With optional a
-// peer without certificate passes, for the join call.
+// StrictServerTLS returns a server configuration for listeners that cannot verify the peer
+// themselves, such as net/http. A refused handshake fails with a *RefusedError, which is also
+// passed once to refused, without the peer's address. If optional is set, a peer without a
+// certificate is accepted, as the join call requires.
 func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, refused func(*RefusedError), alpn ...string) *tls.Config {
 	c := f.ServerTLS(alpn...)
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -318,8 +318,8 @@ func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, 
 		_, err := f.Verify(cs.PeerCertificates, now(), want)
 		return note(err, refused)
 	}
-	// A resumed session would skip nothing here, but tickets of a former CA
-	// are not wanted either.
+	// A resumed session would still be verified, but tickets issued under a former CA are not
+	// wanted either.
 	c.SessionTicketsDisabled = true
 	return c
 }
@@ -332,8 +332,8 @@ func note(err error, refused func(*RefusedError)) error {
 	return err
 }
 
-// ClientTLS is the client's side: the server must be want in this cluster, else
-// the handshake fails with a *RefusedError.
+// ClientTLS returns a client configuration. The server must belong to this cluster and match want,
+// or the handshake fails with a *RefusedError.
 func (f *Files) ClientTLS(now func() time.Time, want Want, alpn ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
@@ -342,8 +342,8 @@ func (f *Files) ClientTLS(now func() time.Time, want Want, alpn ...string) *tls.
 			return &f.Now().Cert, nil
 		},
 		NextProtos: slices.Clone(alpn),
-		// Certificates name nodes, not hosts, so the library's check by host
-		// name does not apply; VerifyConnection is the whole check.
+		// Certificates contain node names instead of host names, so the library's host name check
+		// does not apply. VerifyConnection does all the verification.
 		InsecureSkipVerify: true, //nolint:gosec // see above
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			_, err := f.Verify(cs.PeerCertificates, now(), want)
@@ -352,9 +352,9 @@ func (f *Files) ClientTLS(now func() time.Time, want Want, alpn ...string) *tls.
 	}
 }
 
-// JoinTLS is the client's side before it has a certificate: the server must
-// present a CA with the hash of the token and a node certificate signed by it.
-// The CA is then given to got.
+// JoinTLS returns the client configuration for a node that has no certificate yet. The server must
+// present a CA that matches the token's hash and a node certificate signed by that CA. The CA is
+// then passed to got.
 func (t Token) JoinTLS(now func() time.Time, got func(ca *x509.Certificate), alpn ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,

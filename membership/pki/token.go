@@ -26,7 +26,8 @@ var b32 = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(bas
 
 const tokenPrefix = "bh1"
 
-// NewToken makes a token from rand for the cluster with this CA hash.
+// NewToken generates a token for the cluster with the given CA hash, reading random bytes from
+// rand.
 func NewToken(caHash [sha256.Size]byte, rand io.Reader) (Token, error) {
 	var id [5]byte
 	t := Token{CAHash: caHash}
@@ -40,26 +41,26 @@ func NewToken(caHash [sha256.Size]byte, rand io.Reader) (Token, error) {
 	return t, nil
 }
 
-// Text is the whole token, a secret.
+// Text returns the whole token, including the secret.
 func (t Token) Text() string {
 	return strings.Join([]string{tokenPrefix, t.ID, b32.EncodeToString(t.secret[:]), b32.EncodeToString(t.CAHash[:])}, "-")
 }
 
-// String hides the secret: tokens end up in logs by accident.
+// String returns the token without its secret, because tokens can end up in logs by accident.
 func (t Token) String() string { return tokenPrefix + "-" + t.ID + "-…" }
 
 // GoString hides the secret from %#v.
 func (t Token) GoString() string { return t.String() }
 
-// SecretSHA256 is hex of SHA-256 of the secret: what the cluster stores and
-// compares (members.Token.SHA256, members.AddNode.Proof).
+// SecretSHA256 returns the hex-encoded SHA-256 of the secret. The cluster stores and compares only
+// this hash (members.Token.SHA256, members.AddNode.Proof).
 func (t Token) SecretSHA256() string {
 	s := sha256.Sum256(t.secret[:])
 	return hex.EncodeToString(s[:])
 }
 
-// ParseToken reads a token's text; space around it, as pasting leaves it, and
-// upper case do no harm. The error never shows the secret.
+// ParseToken parses the text of a token. It ignores case and surrounding whitespace, such as that
+// left by pasting. The error never contains the secret.
 func ParseToken(s string) (Token, error) {
 	s = strings.ToLower(strings.TrimSpace(s))
 	p := strings.Split(s, "-")
