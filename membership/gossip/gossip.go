@@ -1,11 +1,8 @@
-// Package gossip spreads hints about who can be reached (memberlist, LAN
-// timing). A hint starts a probe and never evicts: membership is decided by
-// leases and the replicated log.
+// Package gossip spreads hints about which nodes are reachable, using memberlist with LAN timing. A
+// hint triggers a probe but never an eviction, because leases and the Raft log decide membership.
 //
-// Packets are encrypted with the cluster's keyring and labelled with its uuid,
-// so that two clusters on one network do not mix.
-//
-// Cluster row: node/ imports it.
+// Packets are encrypted with the cluster's keyring and labeled with its UUID, so that two clusters
+// on one network do not mix.
 package gossip
 
 import (
@@ -27,23 +24,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
-// Meta is what a node tells of itself with every alive message; at most 512
-// bytes of JSON.
+// Meta is the metadata that a node sends with every alive message. Its JSON encoding is limited to
+// 512 bytes.
 type Meta struct {
-	Incarnation uint64   `json:"inc"` // the cluster's, not memberlist's
+	Incarnation uint64   `json:"inc"` // as in the cluster state, not memberlist's
 	Raft        string   `json:"raft"`
 	API         string   `json:"api,omitempty"`
 	ISCSI       []string `json:"iscsi,omitempty"`
-	// Leaving is set by Close before it says goodbye: memberlist's own event
-	// does not tell a leave from a death.
+	// Leaving is set by Close before it announces the leave, because memberlist's own event does
+	// not distinguish a leave from a failure.
 	Leaving bool `json:"leaving,omitempty"`
 }
 
-// EventKind is what a hint is about.
+// EventKind is the type of an Event.
 type EventKind string
 
-// The kinds. Failed means no answer to direct and indirect probes for the
-// suspicion time; Left means it said so.
+// These are the event kinds. Failed means that the node responded to neither direct nor indirect
+// probes for the suspicion time. Left means that the node announced its leave.
 const (
 	Joined  EventKind = "joined"
 	Updated EventKind = "updated"
@@ -51,37 +48,38 @@ const (
 	Failed  EventKind = "failed"
 )
 
-// Event is a hint.
+// Event is a hint that the state of a node has changed.
 type Event struct {
 	Kind EventKind
 	Node string
-	Addr string // host:port of its gossip
+	Addr string // gossip address, host:port
 	Meta Meta
 }
 
-// Peer is a node that gossip thinks is alive.
+// Peer is a node that gossip considers alive.
 type Peer struct {
 	Node string
 	Addr string
 	Meta Meta
 }
 
-// Config is what a Gossip is started with.
+// Config configures a Gossip.
 type Config struct {
 	Name    string
 	Cluster string // uuid, the label
 	Bind    string // host:port; port 0 = any
-	// Advertise is host:port for others, "" = Bind.
+	// Advertise is the host:port that other nodes use. It defaults to Bind.
 	Advertise string
-	// Keys: the first encrypts, all decrypt; 16, 24 or 32 bytes each (AES).
+	// Keys are AES keys of 16, 24 or 32 bytes. The first key encrypts, and all keys decrypt.
 	Keys [][]byte
 	Meta Meta
 	Log  *zap.Logger
-	// Tune changes timing, for tests and the wan profile; nil = DefaultLAN.
+	// Tune adjusts the timing, for tests and the wan profile. If it is nil, memberlist's LAN
+	// defaults apply.
 	Tune func(*memberlist.Config)
 }
 
-// Gossip is this node's gossip.
+// Gossip is the local gossip instance.
 type Gossip struct {
 	list   *memberlist.Memberlist
 	ring   *memberlist.Keyring
@@ -91,7 +89,7 @@ type Gossip struct {
 	rejected *crowd.Log // rejected summarizes invalid packets and connections.
 
 	self   string
-	hangUp context.CancelFunc // ends every stream that was dialled, and each new one
+	hangUp context.CancelFunc // closes all current and future outgoing streams
 	once   sync.Once
 	err    error
 
@@ -105,7 +103,8 @@ type Gossip struct {
 // maxMeta is memberlist's limit (memberlist.MetaMaxSize).
 const maxMeta = memberlist.MetaMaxSize
 
-// Start binds UDP and TCP and begins to gossip with nobody; Join finds others.
+// Start binds the UDP and TCP ports and starts gossip without any peers. Call Join to contact other
+// nodes.
 func Start(cfg Config) (*Gossip, error) {
 	if cfg.Name == "" || cfg.Cluster == "" || len(cfg.Keys) == 0 || cfg.Log == nil {
 		return nil, errors.New("start gossip: name, cluster, keys and log are needed")
@@ -181,11 +180,12 @@ func checkMeta(m Meta) error {
 	return nil
 }
 
-// Addr is host:port that others join by.
+// Addr returns the host:port that other nodes pass to Join.
 func (g *Gossip) Addr() string { return g.self }
 
-// Join contacts nodes by host:port and gives how many answered; the error
-// joins those of the others. When ctx ends, so does every stream of g: Close comes next.
+// Join contacts nodes by host:port and returns how many responded. The error combines the errors of
+// the nodes that did not. If ctx ends during the call, all outgoing streams of g are closed
+// permanently, and the caller should call Close.
 func (g *Gossip) Join(ctx context.Context, addrs ...string) (int, error) {
 	defer context.AfterFunc(ctx, g.hangUp)()
 	n, err := g.list.Join(addrs)
@@ -195,14 +195,14 @@ func (g *Gossip) Join(ctx context.Context, addrs ...string) (int, error) {
 	return n, nil
 }
 
-// Events gives the hints, those about this node too. When nobody reads, the newest are dropped: Alive has
-// the whole picture.
+// Events returns the channel of hints, including those about this node. New events are dropped
+// while the channel is full, but Alive always has the complete state.
 func (g *Gossip) Events() <-chan Event { return g.events }
 
-// Alive is the nodes that gossip thinks are alive, this one too, by name.
+// Alive returns the nodes that gossip considers alive, including this node, sorted by name.
 //
-// It is kept from the events: the nodes that memberlist hands out change while
-// they are read.
+// The list is maintained from events, because the nodes that memberlist returns can change while
+// they are being read.
 func (g *Gossip) Alive() []Peer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -228,8 +228,8 @@ func (g *Gossip) SetMeta(m Meta, timeout time.Duration) error {
 	return nil
 }
 
-// SetKeys replaces the keyring: the first key encrypts, all decrypt. A rotation
-// is two calls on every node: {old, new}, then {new, old}, then {new}.
+// SetKeys replaces the keyring. The first key encrypts, and all keys decrypt. To rotate the key,
+// call it on every node with {old, new}, then with {new, old}, and then with {new}.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	if len(keys) == 0 {
 		return errors.New("set gossip keys: none given")
@@ -253,15 +253,15 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	return nil
 }
 
-// Close stops. With patience it says goodbye first and waits so long that
-// others hear it; with 0 they see a death.
+// Close stops gossip. If patience is positive, it first announces the leave and waits up to that
+// long for the announcement to spread. If patience is 0, the other nodes see a failure.
 func (g *Gossip) Close(patience time.Duration) error {
 	g.once.Do(func() {
 		if patience > 0 {
 			g.mu.Lock()
 			g.mu.meta.Leaving = true
 			g.mu.Unlock()
-			// Nobody may be there to hear it, which is no reason to stay.
+			// There may be no peer to receive the announcement, so shut down even if it fails.
 			if err := errors.Join(g.list.UpdateNode(patience/2), g.list.Leave(patience/2)); err != nil {
 				g.log.Info("gossip goodbye not heard", zap.Error(err))
 			}
@@ -287,7 +287,7 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b, err := json.Marshal(d.mu.meta)
-	if err != nil || len(b) > limit { // checkMeta was before
+	if err != nil || len(b) > limit { // already ruled out by checkMeta
 		return nil
 	}
 	return b
@@ -299,7 +299,7 @@ func (*delegate) MergeRemoteState([]byte, bool)   {}
 
 type events Gossip
 
-// send runs under memberlist's lock: it never blocks.
+// send runs under memberlist's lock, so it must never block.
 func (e *events) send(k EventKind, n *memberlist.Node) {
 	g := (*Gossip)(e)
 	p := Peer{Node: n.Name, Addr: n.Address(), Meta: g.meta(n)}
@@ -323,7 +323,7 @@ func (e *events) NotifyJoin(n *memberlist.Node)   { e.send(Joined, n) }
 func (e *events) NotifyUpdate(n *memberlist.Node) { e.send(Updated, n) }
 func (e *events) NotifyLeave(n *memberlist.Node)  { e.send(Failed, n) }
 
-// logLines turns memberlist's "[LEVEL] memberlist: text" lines into zap's.
+// logLines converts memberlist's "[LEVEL] memberlist: text" lines to zap log entries.
 type logLines struct {
 	z        *zap.Logger
 	rejected *crowd.Log
@@ -345,7 +345,7 @@ func (w logLines) Write(p []byte) (int, error) {
 		}
 	}
 	if strings.HasPrefix(s, "Refuting ") {
-		level = "DEBUG" // how a node that was restarted says that it lives
+		level = "DEBUG" // a restarted node normally refutes its reported death
 	}
 	switch {
 	case level == "DEBUG", level == "TRACE":

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
-// transport is memberlist's, but what it has dialled ends with ctx: a peer behind a cut
-// link would otherwise keep the one who leaves for as long as TCP tries.
+// transport wraps memberlist's transport and closes outgoing connections when ctx ends. Otherwise
+// an unreachable peer would delay a leaving node until TCP gives up.
 type transport struct {
 	*memberlist.NetTransport
 	ctx context.Context
@@ -33,7 +33,7 @@ var streamLimits = crowd.Limits{Total: 256, PerSource: 32}
 // 20 MiB before it authenticates a message. The state of one node takes less than 1 KiB.
 const maxStream = 256 << 10
 
-// newTransport binds as memberlist does by itself.
+// newTransport binds the ports in the same way as memberlist's default transport.
 func newTransport(ctx context.Context, mc *memberlist.Config, events *crowd.Log) (*transport, error) {
 	tries := 1
 	if mc.BindPort == 0 {
@@ -120,7 +120,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return &ending{c, context.AfterFunc(t.ctx, func() { _ = c.Close() })}, nil
 }
 
-// ending is a connection that a context may close.
+// ending is a connection that is closed when a context ends.
 type ending struct {
 	net.Conn
 	stop func() bool
