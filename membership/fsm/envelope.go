@@ -1,12 +1,12 @@
-// One log entry of the cluster (docs/formats/fsm.md). All integers big-endian.
+// A Raft log entry has the following layout (docs/formats/fsm.md). All integers are big-endian.
 //
 //	 0        1        2                 4                                8
 //	+--------+--------+-----------------+--------------------------------+----
 //	| machine| flags  | kind            | version                        | payload …
 //	+--------+--------+-----------------+--------------------------------+----
 //
-//	flags   bit 0  ignorable: a node that does not know the kind skips it
-//	payload        JSON of the command, strict (unknown fields are an error)
+//	flags bit 0  ignorable: a node that does not know the kind skips it
+//	payload      JSON of the command, strict (unknown fields are an error)
 
 package fsm
 
@@ -19,11 +19,10 @@ import (
 	"io"
 )
 
-// ID numbers a sub-machine. The numbers are frozen; 7 is reserved for
-// its issue.
+// ID identifies a sub-machine. The numbers must never change. 7 is reserved for CLVM.
 type ID uint8
 
-// The sub-machines.
+// These are the IDs of the sub-machines.
 const (
 	Members   ID = 1
 	Fence     ID = 2
@@ -41,7 +40,7 @@ var idNames = map[ID]string{
 	Lockspace: "lockspace", Service: "service", CLVM: "clvm", Config: "config", Access: "access",
 }
 
-// String is the machine's name, or its number.
+// String returns the sub-machine's name, or its number if the ID is unknown.
 func (id ID) String() string {
 	if s, ok := idNames[id]; ok {
 		return s
@@ -49,9 +48,9 @@ func (id ID) String() string {
 	return fmt.Sprintf("machine-%d", uint8(id))
 }
 
-// FlagIgnorable marks a command that nodes which do not know it skip. Only
-// commands without lasting state may carry it: a skipped one is missing from
-// the node's copy for ever.
+// FlagIgnorable marks a command that nodes skip if they do not know it. Only commands without
+// lasting state may carry the flag, because a skipped command is permanently missing from that
+// node's state.
 const FlagIgnorable uint8 = 1 << 0
 
 const headerLen = 8
@@ -94,11 +93,11 @@ func ParseEnvelope(b []byte) (Envelope, error) {
 	return e, nil
 }
 
-// Command is a typed command of one sub-machine. The value is what is encoded;
-// it holds every time and every random value that applying it needs.
+// Command is a typed command of one sub-machine. The value itself is encoded into the log entry, so
+// it must contain every timestamp and random value that is needed to apply it.
 type Command interface {
-	// FSMKind says where the command goes and which version of its payload
-	// this struct is.
+	// FSMKind returns the command's sub-machine and kind, and the payload version that this value
+	// represents.
 	FSMKind() (machine ID, kind uint16, version uint32)
 }
 
@@ -108,7 +107,7 @@ type Command interface {
 // version.
 type Validator interface{ Validate() error }
 
-// Encode gives the log entry of a command.
+// Encode returns the log entry for a command.
 func Encode(c Command) ([]byte, error) {
 	m, k, v := c.FSMKind()
 	p, err := json.Marshal(c)

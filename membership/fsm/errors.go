@@ -5,12 +5,11 @@ import (
 	"strings"
 )
 
-// ErrKind sorts refusals by what the caller can do about them. The numbers
-// travel between nodes (a follower hands a command to the leader) and are only
-// ever appended.
+// ErrKind classifies errors by what the caller can do about them. The numbers are sent between
+// nodes when a follower forwards a command to the leader, so new kinds may only be appended.
 type ErrKind uint8
 
-// The kinds, with the exit code of clusteradm.
+// These are the error kinds. The number in each comment is the exit code of clusteradm.
 const (
 	KindOther       ErrKind = iota // 1
 	KindInvalid                    // 2: the command itself is malformed
@@ -25,16 +24,16 @@ const (
 	KindNoOpenFence                // 9: nothing to acknowledge
 )
 
-// Error is a refusal by a sub-machine or by the way to it. It is part of the
-// replicated outcome, so it holds only values computed from the command and the
-// state, and survives JSON.
+// Error is a refusal by a sub-machine, or a failure to deliver a command to it. It is part of the
+// replicated outcome, so it must hold only values computed from the command and the state, and must
+// survive JSON encoding.
 type Error struct {
 	Kind   ErrKind `json:"kind"`
 	Op     string  `json:"op,omitempty"`     // "evict", "create volume"
-	Object string  `json:"object,omitempty"` // what it was about: a name, a uuid
+	Object string  `json:"object,omitempty"` // name or UUID of the affected object
 	Why    string  `json:"why"`
-	Next   string  `json:"next,omitempty"` // the next command, where there is one
-	// Reason narrows Kind down for programs. It is one of the Reason constants, or empty.
+	Next   string  `json:"next,omitempty"` // the command to run next, if any
+	// Reason refines Kind for client programs. It is one of the Reason constants, or empty.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -50,7 +49,7 @@ const (
 	ReasonRevoked    = "revoked"
 )
 
-// Error is "op object: why; next".
+// Error returns the message in the form "op object: why; next".
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString(e.Op)
@@ -71,9 +70,9 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Is makes errors.Is(err, ErrNotFound) true for every error of that kind.
-// KindNoOpenFence is also ErrRefused, and KindExists is also ErrConflict,
-// because callers that only map to exit codes do not tell them apart.
+// Is makes errors.Is(err, ErrNotFound) true for every error of that kind, and likewise for the
+// other sentinels. KindNoOpenFence also matches ErrRefused, and KindExists also matches
+// ErrConflict, because callers that only map errors to exit codes do not distinguish them.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	if !ok || t.Op != "" || t.Object != "" {

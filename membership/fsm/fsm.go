@@ -1,21 +1,16 @@
-// Package fsm is the cluster's one replicated state machine: it routes log
-// entries to registered, pure sub-machines, frames their state into snapshots
-// and tells readers what changed. The sub-machines are its sub-packages;
-// membership/fsm/machines puts them together.
+// Package fsm is the cluster's single replicated state machine. It routes Raft log entries to the
+// registered sub-machines, which are pure, writes their state to snapshots, and notifies readers of
+// changes. The sub-machines are in its subpackages, and membership/fsm/machines assembles them.
 //
-// It decides nothing and does nothing: no side effect happens inside Apply or
-// Restore (SAFETY §2). Whoever acts on the state waits on
-// Changed, reads with View and compares desired with actual.
+// The package has no policy of its own, and Apply and Restore have no side effects (SAFETY §2).
+// Code that acts on the state waits on Changed, reads with View, and compares the desired state
+// with the actual state.
 //
-// A node that meets a log entry it cannot understand stops applying for good
-// (Err, Stopped) rather than drift from the others: reads still work and are
-// marked by Err, snapshots are refused so that the log keeps the entry for a
-// newer binary.
+// A node that cannot interpret a log entry stops applying entries, so that its state does not
+// diverge from that of the other nodes (see Err and Stopped). Reads still work, and Err reports the
+// condition. Snapshots are refused, so that the log keeps the entry for a newer binary.
 //
-// Lock order: FSM.mu is the only lock; sub-machines have none and are called
-// with it held.
-//
-// Cluster row: node, clvm, gfs, service, dlm and fence may import it.
+// FSM.mu is the only lock. Sub-machines have no locks and are called with FSM.mu held.
 package fsm
 
 import (
@@ -33,21 +28,22 @@ import (
 	"go.uber.org/zap"
 )
 
-// Kind is one row of a sub-machine's command table. Rows are only ever
-// appended; a number is never used again.
+// Kind is one row of a sub-machine's command table. Rows may only be appended, and a number is
+// never reused.
 type Kind struct {
 	Number     uint16
 	Name       string     // "evict"; in logs and docs
 	Since      uint32     // cluster format that introduced it; 1 is the first
-	MaxVersion uint32     // highest payload version this binary applies; lower ones down to 1 too
+	MaxVersion uint32     // this binary applies payload versions 1 to MaxVersion
 	New        func() any // pointer to a zero command, to decode into
 	Touches    []ID       // other machines whose state the command may change
-	// Later has the cluster format that introduced each payload version from 2 on. A field
-	// that an existing command gets is such a version: the command says it when the field is set.
+	// Later lists the cluster format that introduced each payload version from 2 on. Adding a field
+	// to an existing command creates a new version, which the command declares only when that field
+	// is set.
 	Later []uint32
 }
 
-// since is the cluster format that knows a payload version.
+// since returns the cluster format that introduced a payload version.
 func (k *Kind) since(version uint32) uint32 {
 	if version < 2 {
 		return k.Since
@@ -55,45 +51,47 @@ func (k *Kind) since(version uint32) uint32 {
 	return max(k.Since, k.Later[version-2])
 }
 
-// Machine is a pure sub-machine. Calls never overlap; the FSM's lock is held.
-// Apply and Restore are deterministic and look at nothing but the state and
-// their arguments.
+// Machine is a pure sub-machine. Its methods are called with the FSM's lock held, so calls never
+// overlap. Apply and Restore must be deterministic and depend only on the state and their
+// arguments.
 type Machine interface {
 	ID() ID
-	// Version of the snapshot section that Snapshot writes.
+	// Version returns the version of the snapshot section that Snapshot writes.
 	Version() uint32
 	Kinds() []Kind
-	// Apply changes the state by cmd, a pointer as made by Kind.New, or
-	// refuses with an *Error and changes nothing. Index is the entry's.
+	// Apply applies cmd, a pointer created by Kind.New, to the state. If it rejects the command, it
+	// returns an *Error and changes nothing. index is the index of the log entry.
 	Apply(index uint64, cmd any) (any, error)
-	// Snapshot writes the whole state; equal states give equal bytes.
+	// Snapshot writes the whole state. Equal states must produce equal bytes.
 	Snapshot(w io.Writer) error
-	// Restore decodes a section and returns the func that puts it in place.
-	// Version 0 with a nil reader: the snapshot has no such section, become
-	// empty. On error the old state stays.
+	// Restore decodes a snapshot section and returns a function that installs it. Version 0 with a
+	// nil reader means that the snapshot has no such section and the state must become empty. On
+	// error the old state is kept.
 	Restore(version uint32, r io.Reader) (install func(), err error)
 }
 
-// Sectioned is a machine whose section has changed since the first cluster format. What a
-// later version adds is left out while it is empty, and only commands of that format fill
-// it: so the same bytes are the section of an older version.
+// Sectioned is implemented by sub-machines whose snapshot section has changed since the first
+// cluster format. Fields that a later version adds are omitted while they are empty, and only
+// commands of the later format set them. Until then, the same bytes are also a valid section of the
+// older version.
 type Sectioned interface {
-	// SectionVersion is the newest version that every node of such a cluster reads; 0: they
-	// do not know the machine, and there is no section.
+	// SectionVersion returns the newest section version that every node of a cluster with this
+	// format can read. It returns 0 if those nodes do not know the sub-machine, in which case no
+	// section is written.
 	SectionVersion(format uint32) uint32
 }
 
-// formats is what the machine that keeps the cluster format says: the one in force.
+// formats is implemented by the sub-machine that stores the active cluster format.
 type formats interface{ Format() uint32 }
 
-// Result is what applying a command gave: raft.ApplyFuture.Response holds one.
+// Result is the outcome of applying a command. raft.ApplyFuture.Response returns a Result.
 type Result struct {
 	Index uint64 // of the log entry; readers wait for it
 	Value any    // documented at each command
 	Err   error  // *Error for a refusal, *StopError when the FSM has stopped
 }
 
-// StopError says why a node stopped applying.
+// StopError describes why a node stopped applying entries.
 type StopError struct {
 	Index uint64 // of the entry that could not be applied; 0 for a snapshot
 	Cause error
@@ -113,7 +111,7 @@ type FSM struct {
 
 	mu struct {
 		sync.RWMutex
-		applied  uint64        // index of the last command applied or restored; never decreases but by Restore
+		applied  uint64        // index of the last command; only Restore can lower it
 		modified map[ID]uint64 // index of the last change; ≤ applied
 		restores uint64        // number of Restores, so that watchers see one even at an equal index
 		changed  chan struct{} // closed and replaced on every advance
@@ -129,7 +127,7 @@ type kindRow struct {
 
 func kindKey(m ID, k uint16) uint32 { return uint32(m)<<16 | uint32(k) }
 
-// New makes an FSM of the given machines with empty state.
+// New returns an FSM that consists of the given sub-machines, with empty state.
 func New(log *zap.Logger, machines ...Machine) (*FSM, error) {
 	f := &FSM{log: log, machines: slices.Clone(machines), kinds: make(map[uint32]kindRow)}
 	slices.SortFunc(f.machines, func(a, b Machine) int { return int(a.ID()) - int(b.ID()) })
@@ -160,7 +158,7 @@ func (f *FSM) Kinds() map[ID][]Kind {
 	return out
 }
 
-// errUnknownIgnorable is internal: skip the entry.
+// errUnknownIgnorable signals internally that an entry must be skipped.
 var errUnknownIgnorable = errors.New("unknown kind, ignorable")
 
 func (f *FSM) decode(b []byte) (kindRow, any, error) {
@@ -208,10 +206,10 @@ func validate(cmd any) error {
 	return &Error{Kind: KindInvalid, Why: err.Error()}
 }
 
-// Check is the gate at the proposer, before an entry goes into the log: the
-// entry decodes here, its static rules hold, and every voter can apply it.
-// active is the cluster's format in force, voters the lowest format that a
-// voter reported (machines.State.Formats).
+// Check validates an entry on the proposing node before it is appended to the log. The entry must
+// decode locally, pass its static validation, and be applicable by every voter. active is the
+// active cluster format, and voters is the lowest format that any voter reported (see
+// machines.Cluster.Formats).
 func (f *FSM) Check(entry []byte, active, voters uint32) error {
 	e, err := ParseEnvelope(entry)
 	if err != nil {
@@ -239,8 +237,8 @@ func (f *FSM) Apply(l *raft.Log) any {
 	return f.ApplyEntry(l.Index, l.Data)
 }
 
-// ApplyEntry applies one log entry. An index at or below the applied one is a
-// bug of the caller and stops the FSM.
+// ApplyEntry applies one log entry. An index at or below the applied index indicates a bug in the
+// caller and stops the FSM.
 func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -262,8 +260,8 @@ func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 		f.advance(index)
 		return Result{Index: index, Err: err}
 	}
-	// A panic in a sub-machine would end every node of the cluster, one after
-	// the other, for ever. Stopped nodes still answer status.
+	// An unrecovered panic in a sub-machine would crash every node of the cluster in turn, and
+	// again after each restart. A stopped node can still report its status.
 	defer func() {
 		if p := recover(); p != nil {
 			res = Result{Index: index, Err: f.halt(index, fmt.Errorf("command %v/%s panicked: %v", row.m.ID(), row.k.Name, p))}
@@ -280,14 +278,14 @@ func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 	return Result{Index: index, Value: v, Err: err}
 }
 
-// advance publishes a new applied index; f.mu is held.
+// advance publishes a new applied index. The caller must hold f.mu.
 func (f *FSM) advance(index uint64) {
 	f.mu.applied = index
 	close(f.mu.changed)
 	f.mu.changed = make(chan struct{})
 }
 
-// halt stops applying; f.mu is held.
+// halt stops the FSM from applying entries. The caller must hold f.mu.
 func (f *FSM) halt(index uint64, cause error) *StopError {
 	f.mu.stop = &StopError{Index: index, Cause: cause}
 	close(f.mu.stopped)
@@ -297,42 +295,41 @@ func (f *FSM) halt(index uint64, cause error) *StopError {
 	return f.mu.stop
 }
 
-// View runs fn while the state stands still, with the applied index. fn must
-// not keep references into the state; the sub-machines' readers return copies.
-// fn must not call the FSM.
+// View calls fn with the applied index and prevents changes to the state until fn returns. fn must
+// not call the FSM or keep references into the state. The read methods of the sub-machines return
+// copies.
 func (f *FSM) View(fn func(applied uint64)) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	fn(f.mu.applied)
 }
 
-// Index is the applied index: every command up to it is in the state.
+// Index returns the applied index. The state includes every command up to that index.
 func (f *FSM) Index() uint64 {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.mu.applied
 }
 
-// Modified is the index of the last entry that may have changed machine id; 0
-// if none did.
+// Modified returns the index of the last entry that may have changed the sub-machine id, or 0 if
+// there is none.
 func (f *FSM) Modified(id ID) uint64 {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.mu.modified[id]
 }
 
-// Changed returns the applied index, the number of restores, and a channel that
-// is closed when either advances or the FSM stops. Level-triggered: read the
-// state after the call and wait for the channel only then.
+// Changed returns the applied index, the number of restores, and a channel that is closed when
+// either advances or the FSM stops. It is level-triggered, so call Changed first, then read the
+// state, and only then wait on the channel.
 func (f *FSM) Changed() (applied, restores uint64, next <-chan struct{}) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.mu.applied, f.mu.restores, f.mu.changed
 }
 
-// Wait returns when every command up to index is applied. Index is one that
-// Result.Index or raftlog.Node.ReadIndex gave: entries that are no commands
-// never count.
+// Wait returns when every command up to index has been applied. index must come from Result.Index
+// or raftlog.Node.ReadIndex, because entries that are not commands never advance the applied index.
 func (f *FSM) Wait(ctx context.Context, index uint64) error {
 	for {
 		f.mu.RLock()
@@ -352,7 +349,7 @@ func (f *FSM) Wait(ctx context.Context, index uint64) error {
 	}
 }
 
-// Err is a *StopError when the node has stopped applying, else nil.
+// Err returns a *StopError if the node has stopped applying entries, and nil otherwise.
 func (f *FSM) Err() error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -362,15 +359,15 @@ func (f *FSM) Err() error {
 	return f.mu.stop
 }
 
-// Stopped is closed when the node stops applying.
+// Stopped returns a channel that is closed when the node stops applying entries.
 func (f *FSM) Stopped() <-chan struct{} {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.mu.stopped
 }
 
-// Hash is SHA-256 over the state of every machine; equal on nodes that have
-// applied the same entries.
+// Hash returns the SHA-256 of the state of all sub-machines. It is equal on nodes that have applied
+// the same entries.
 func (f *FSM) Hash() ([sha256.Size]byte, error) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -392,8 +389,8 @@ func (f *FSM) Hash() ([sha256.Size]byte, error) {
 	return sum, nil
 }
 
-// As returns the value of a result as T. A refusal is its error; another type
-// is a bug and said so.
+// As returns the value of r as a T, or r.Err if that is set. A value of another type indicates a
+// bug and is reported as an error.
 func As[T any](r Result) (T, error) {
 	var zero T
 	if r.Err != nil {

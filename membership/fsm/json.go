@@ -5,9 +5,9 @@ import (
 	"io"
 )
 
-// WriteJSON is the body of Machine.Snapshot for a state that JSON gives one
-// form: structs, slices in a fixed order and string-keyed maps (sorted by
-// encoding/json).
+// WriteJSON implements Machine.Snapshot for a state with a deterministic JSON encoding. The state
+// may consist of structs, slices in a fixed order and maps with string keys, which encoding/json
+// sorts.
 func WriteJSON(w io.Writer, state any) error {
 	b, err := json.Marshal(state)
 	if err != nil {
@@ -17,7 +17,7 @@ func WriteJSON(w io.Writer, state any) error {
 	return err
 }
 
-// ReadJSON is the body of Machine.Restore: strict.
+// ReadJSON decodes a snapshot section for Machine.Restore, using DecodeStrict.
 func ReadJSON[T any](r io.Reader) (*T, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {

@@ -7,14 +7,15 @@ import (
 
 var unfit = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 
-// PlainName is a name as the cluster's things have them, made of one that cannot be: "my-disk" of
-// "my disk". It may be empty.
+// PlainName converts an arbitrary string to a valid name for a cluster object, for example "my
+// disk" to "my-disk". The result may be empty.
 func PlainName(name string) string {
 	s := strings.TrimLeft(unfit.ReplaceAllString(strings.TrimSpace(name), "-"), "-_.")
 	return strings.TrimRight(s[:min(len(s), 64)], "-")
 }
 
-// BadName refuses a name, and says which one the command could take; command is "clusteradm volume create".
+// BadName returns the error for an invalid name, and suggests a valid name if possible. command is
+// the command to suggest, for example "clusteradm volume create".
 func BadName(why, command, name string) *Error {
 	e := &Error{Kind: KindInvalid, Why: why}
 	if plain := PlainName(name); plain != "" && plain != name {

@@ -1,45 +1,46 @@
 package fsm
 
-// NodeEvent is what became of a node. Machines that keep something for nodes hear of it
-// inside the Apply that changes the member: so no state lies between the two.
+// NodeEvent describes a change in a node's membership. Sub-machines that keep per-node state
+// receive the event within the Apply that changes the member, so no intermediate state is ever
+// visible.
 type NodeEvent struct {
 	What        NodeChange
 	Node        string
-	Incarnation uint64 // that was lost or fenced
-	// Dead: no process of that incarnation lives. Otherwise a fence says only that the node
-	// reaches no storage.
+	Incarnation uint64 // the incarnation that was lost or fenced
+	// Dead means that no process of that incarnation is running. Otherwise a fence guarantees only
+	// that the node cannot reach storage.
 	Dead bool
-	// Initiators are the iSCSI names of a node that was fenced, as targets compare them.
+	// Initiators are the iSCSI names of a fenced node, in the form in which targets compare them.
 	Initiators []string
 }
 
 // NodeChange is a kind of NodeEvent.
 type NodeChange string
 
-// What becomes of nodes.
+// These are the kinds of NodeEvent.
 const (
 	NodeLost    NodeChange = "lost"    // evicted; its fence is open
 	NodeFenced  NodeChange = "fenced"  // its fence is closed
-	NodeRemoved NodeChange = "removed" // it is no member any more
+	NodeRemoved NodeChange = "removed" // no longer a member
 )
 
-// NodeWatcher is a machine that acts on what becomes of nodes. It gets every event, in the
-// order of the log; what it does must not depend on what other watchers did.
+// NodeWatcher is a sub-machine that reacts to node events. It receives every event in log order.
+// Its reaction must not depend on what other watchers have done.
 type NodeWatcher interface {
 	NodeChanged(index uint64, e NodeEvent)
 }
 
-// NodeUser is a machine that may still need a node.
+// NodeUser is a sub-machine that may still depend on a node.
 type NodeUser interface {
-	// NodeUse says why a node cannot leave the cluster, or be struck from its list, and what
-	// to do first; "" if it can.
+	// NodeUse returns why a node cannot leave or be removed from the cluster, and what to do first.
+	// why is "" if the step is allowed.
 	NodeUse(node string, c NodeStep) (why, next string)
 }
 
-// NodeStep is what is to be done with a node that is still used.
+// NodeStep is an operation on a node that may still be in use.
 type NodeStep string
 
-// What NodeUser is asked about.
+// These are the operations that a NodeUser can refuse.
 const (
 	NodeLeaves NodeStep = "leave"
 	NodeGoes   NodeStep = "remove"

@@ -1,12 +1,13 @@
-// A snapshot (docs/formats/fsm.md). All integers big-endian, crc is CRC-32C.
+// A snapshot has the following layout (docs/formats/fsm.md). All integers are big-endian, and crc
+// is CRC-32C.
 //
 //	header   "BHFSMSNP" | u32 format=1 | u32 sections | u64 applied | u32 crc of the 24 bytes before
 //	section  u8 machine | u8 0 | u16 0 | u32 version | u64 length | u32 crc of payload | u32 crc of the 20 bytes before | payload
 //	…        machines in ascending order
 //	trailer  "BHFSMEND" | u64 bytes before the trailer | u32 crc of the 16 bytes before
 //
-// The trailer tells a complete file from one whose writer died; the lengths are
-// checked against maxSection before memory is taken for them.
+// The trailer distinguishes a complete file from one whose writer crashed. Lengths are checked
+// against maxSection before memory is allocated.
 
 package fsm
 
@@ -29,8 +30,8 @@ const (
 	snapHdrLen  = 28
 	sectHdrLen  = 24
 	snapTailLen = 20
-	// maxSection bounds one machine's state: 16 hosts with thousands of LUNs
-	// are a few MiB.
+	// maxSection limits the size of one sub-machine's state. A cluster of 16 hosts with thousands
+	// of LUNs needs a few MiB.
 	maxSection = 1 << 30
 )
 
@@ -44,7 +45,7 @@ func section(m Machine) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// format is the cluster format in force; f.mu is held.
+// format returns the active cluster format. The caller must hold f.mu.
 func (f *FSM) format() uint32 {
 	if k, ok := f.machine(Config).(formats); ok {
 		return k.Format()
@@ -52,8 +53,9 @@ func (f *FSM) format() uint32 {
 	return 1
 }
 
-// sectionVersion is the version in which a machine's section is written: one that every
-// node reads that may be a member, since a snapshot is sent to whoever lacks much of the log.
+// sectionVersion returns the version in which a sub-machine's section is written. Every possible
+// member must be able to read it, because the snapshot is sent to any node that is far behind the
+// log.
 func sectionVersion(m Machine, format uint32) uint32 {
 	if s, ok := m.(Sectioned); ok {
 		return min(s.SectionVersion(format), m.Version())
@@ -61,7 +63,8 @@ func sectionVersion(m Machine, format uint32) uint32 {
 	return m.Version()
 }
 
-// Sections are the versions in which a cluster of that format has its machines in a snapshot.
+// Sections returns the section version of each sub-machine in a snapshot of the given cluster
+// format.
 func (f *FSM) Sections(format uint32) map[ID]uint32 {
 	out := map[ID]uint32{}
 	for _, m := range f.machines {
@@ -76,9 +79,9 @@ func appendCRC(b []byte, from int) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[from:], castagnoli))
 }
 
-// Snapshot implements raft.FSM. The state is small, so it is encoded here,
-// under the lock, and written later. A stopped FSM refuses: a snapshot would
-// let raft drop the entry that a newer binary can still apply.
+// Snapshot implements raft.FSM. The state is small, so it is encoded here under the lock and
+// written later. A stopped FSM returns an error, because a snapshot would let Raft discard the
+// entry that a newer binary can still apply.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	b, err := f.encodeSnapshot()
 	if err != nil {
@@ -87,7 +90,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot(b), nil
 }
 
-// Encode is the state as Restore reads it.
+// Encode returns the state in the format that Restore reads.
 func (f *FSM) Encode() ([]byte, error) { return f.encodeSnapshot() }
 
 func (f *FSM) encodeSnapshot() ([]byte, error) {
@@ -137,9 +140,9 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot.
 func (snapshot) Release() {}
 
-// Restore implements raft.FSM. It decodes everything before it changes
-// anything: on error the old state stays. A snapshot that this binary does not
-// understand is such an error, and raft then asks for another.
+// Restore implements raft.FSM. It decodes the whole snapshot before it changes anything, so the old
+// state is kept on error. A snapshot that this binary cannot interpret causes such an error, and
+// Raft then retries with another snapshot.
 func (f *FSM) Restore(rc io.ReadCloser) error {
 	err := f.restore(rc)
 	return errors.Join(err, rc.Close())
@@ -219,7 +222,7 @@ func (f *FSM) restore(r io.Reader) error {
 		f.mu.modified[m.ID()] = applied
 	}
 	f.mu.restores++
-	if f.mu.stop != nil { // the snapshot lies past the entry that stopped us
+	if f.mu.stop != nil { // the snapshot is past the entry that stopped the FSM
 		f.mu.stop = nil
 		f.mu.stopped = make(chan struct{})
 	}

@@ -1,6 +1,6 @@
-// Package machines puts the cluster's sub-machines together into the one FSM
-// and gives typed, consistent reads of them. It is what raftlog applies and
-// what node/ reads; a new sub-machine is registered here.
+// Package machines assembles the cluster's sub-machines into one FSM and provides typed, consistent
+// reads of them. raftlog applies entries to this FSM, and node/ reads from it. A new sub-machine
+// must be registered here.
 package machines
 
 import (
@@ -19,12 +19,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Format is the highest cluster format that this binary knows: members report
-// it, settings.Activate raises the cluster to it.
+// Format is the highest cluster format that this binary supports. Members report it, and
+// settings.Activate raises the cluster to it.
 //
-// What a format brings is used only when it is in force: a command (fsm.Kind.Since), a field
-// of an older one (Later), a section of a snapshot (fsm.Sectioned), a rule of Apply
-// (members.Machine.Format). Formats 1 and 2 are released and never change.
+// The features of a format are used only once the format is active. A feature can be a new command
+// (fsm.Kind.Since), a new field of an existing command (fsm.Kind.Later), a snapshot section
+// (fsm.Sectioned) or a rule in Apply (members.Machine.Format). Formats 1 and 2 are released and
+// must never change.
 const Format uint32 = 3
 
 // Cluster is the cluster's state: the FSM and its typed sub-machines.
@@ -33,8 +34,8 @@ type Cluster struct {
 	v View
 }
 
-// View is the sub-machines at one applied index. Its methods return copies;
-// the View itself is valid only inside the func that got it.
+// View gives access to the sub-machines at one applied index. Their read methods return copies. The
+// View itself is valid only inside the function that received it.
 type View struct {
 	Index    uint64
 	Members  *members.Machine
@@ -47,7 +48,7 @@ type View struct {
 	Access   *access.Machine
 }
 
-// New makes an empty cluster state.
+// New returns an empty cluster state.
 func New(log *zap.Logger) (*Cluster, error) {
 	fe := fencing.New()
 	me := members.New(fe)
@@ -59,7 +60,7 @@ func New(log *zap.Logger) (*Cluster, error) {
 	ac := access.New(st)
 	st.BindTenants(ac)
 	fe.Connect(me)
-	me.Connect(se, fe, st, re, lo, sv) // a machine that keeps something for nodes stands here
+	me.Connect(se, fe, st, re, lo, sv) // list every sub-machine with per-node state here
 	st.Bind(re)
 	re.Bind(st)
 	f, err := fsm.New(log, me, fe, st, re, lo, sv, se, ac)
@@ -69,8 +70,8 @@ func New(log *zap.Logger) (*Cluster, error) {
 	return &Cluster{FSM: f, v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se, Access: ac}}, nil
 }
 
-// Read runs fn on a state that stands still. fn must be short, must not call
-// c, and keeps only what the machines' readers return.
+// Read calls fn and prevents changes to the state until fn returns. fn must be short, must not call
+// c, and may keep only the values that the sub-machines' read methods return.
 func (c *Cluster) Read(fn func(View)) {
 	c.View(func(applied uint64) {
 		v := c.v
@@ -79,8 +80,8 @@ func (c *Cluster) Read(fn func(View)) {
 	})
 }
 
-// Formats is what the proposer's gate needs (fsm.FSM.Check): the format in
-// force and the lowest one that a voter reported.
+// Formats returns the active cluster format and the lowest format that any of the voters reported.
+// fsm.FSM.Check needs both.
 func (c *Cluster) Formats(voters []string) (active, lowest uint32) {
 	c.Read(func(v View) { active, lowest = v.Settings.Format(), v.Members.Formats(voters) })
 	return active, lowest

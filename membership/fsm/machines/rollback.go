@@ -22,7 +22,7 @@ type Rollback struct {
 	// RevokeReservations removes every persistent registration, and keeps reserved volumes closed
 	// to hosts that have not registered again.
 	RevokeReservations bool
-	// DetachDisks takes their disks from all hosts that are not nodes.
+	// DetachDisks detaches the disks of all hosts that are not nodes.
 	DetachDisks bool
 }
 
