@@ -9,13 +9,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// clockLimit is how far apart clocks may be. What nodes say of theirs is some seconds old.
+// clockLimit is the largest tolerated difference between clocks. It must allow for the times that
+// nodes report being a few seconds old.
 const clockLimit = time.Minute
 
 const setClock = "set it, and have it kept by a time service; timedatectl shows whether one runs"
 
-// ownClockProblem tells of a machine that booted in the past, as without a battery: nobody is let in
-// there, and it reaches no leader. Pure.
+// ownClockProblem reports that the local clock is set to the past, as after a boot without a clock
+// battery. Such a node accepts no peer and cannot reach a leader.
 func ownClockProblem(p Picture) (out problems) {
 	if k := p.Keys; !k.Early.IsZero() {
 		out.add(api.HealthFaulted, "the clock of node "+p.Node+" says "+k.Clock.UTC().Format(time.DateOnly),
@@ -24,7 +25,7 @@ func ownClockProblem(p Picture) (out problems) {
 	return out
 }
 
-// clockProblems names the nodes whose clocks are not where those of most are. Pure.
+// clockProblems reports the nodes whose clocks differ from those of the majority.
 func clockProblems(p Picture, nodes []api.Node) (out problems) {
 	says := map[string]time.Time{}
 	var names []string
@@ -72,7 +73,7 @@ func clockProblems(p Picture, nodes []api.Node) (out problems) {
 	return out
 }
 
-// longTime writes a time that may be years.
+// longTime formats a duration that may be as long as years.
 func longTime(d time.Duration) string {
 	if days := d.Round(24*time.Hour) / (24 * time.Hour); days >= 2 {
 		return fmt.Sprintf("%d days", days)

@@ -13,10 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// reportOf is what a node said of its copy of a volume, nil if it said nothing lately.
+// reportOf returns a node's report on its replica of a volume, or nil if there is no recent report.
 func (p *Picture) reportOf(node, id string) *link.VolumeReport {
 	if w := p.Storage.Workers[node]; w != nil && w.Incarnation == "" {
-		return nil // that was said before its storage worker ended
+		return nil // any report predates the exit of its storage worker
 	}
 	if l := p.Leases[node]; l.Left > 0 {
 		return l.Report(id)
@@ -24,7 +24,7 @@ func (p *Picture) reportOf(node, id string) *link.VolumeReport {
 	return nil
 }
 
-// copiesOf fills in what is known of the copies of a volume. Pure.
+// copiesOf fills in a with what is known about the replicas of a volume.
 func copiesOf(p Picture, v *storage.Volume, a *api.Volume) {
 	c := &v.Config
 	a.Want, a.Lineage = c.Want, c.Lineage
@@ -77,7 +77,7 @@ func copiesOf(p Picture, v *storage.Volume, a *api.Volume) {
 		}
 		a.Members = append(a.Members, x)
 	}
-	// Who takes over is the first in the in-sync set that can.
+	// The preferred node takes over if it can, and otherwise the first in-sync replica that can.
 	if heirs := p.heirs(c); slices.Contains(heirs, c.Preferred) {
 		a.Next = c.Preferred
 	} else if len(heirs) > 0 {
@@ -85,13 +85,13 @@ func copiesOf(p Picture, v *storage.Volume, a *api.Volume) {
 	}
 }
 
-// heirs are the nodes that could take a volume over from its primary.
+// heirs returns the nodes that could take a volume over from its primary.
 func (p *Picture) heirs(c *replica.Config) []string {
 	return slices.DeleteFunc(PlightOf(p, c).Able, func(n string) bool { return n == c.Primary })
 }
 
-// repaired is how many blocks of a node's copy another one mended: those that it fetched
-// itself, and those that it was given by whoever was the primary.
+// repaired returns how many blocks of a node's replica were repaired from other replicas. It counts
+// the blocks that the node fetched itself and those that any primary sent to it.
 func (p *Picture) repaired(c *replica.Config, node string) (blocks int64) {
 	for _, n := range c.Members() {
 		r := p.reportOf(n, c.UUID)
@@ -110,7 +110,7 @@ func (p *Picture) repaired(c *replica.Config, node string) (blocks int64) {
 	return blocks
 }
 
-// Compared is how far a comparison of copies is, nil if there was none.
+// Compared returns the progress of a comparison of replicas, or nil if there has been none.
 func Compared(v replica.Verify) *api.Scrub {
 	if v.State == "" {
 		return nil
@@ -118,8 +118,8 @@ func Compared(v replica.Verify) *api.Scrub {
 	return &api.Scrub{State: v.State, Began: v.Began, Ended: v.Ended, Done: v.Done, Size: v.Size, Damaged: uint64(v.Differ), Differ: uint64(v.Open), Rate: v.Rate, Error: v.Error}
 }
 
-// takingOver says what becomes of a volume whose primary cannot serve it, "" if no other copy
-// in sync is there.
+// takingOver returns the health and its cause for a volume whose primary cannot serve it. It
+// returns empty strings if no other in-sync replica is on a running node.
 func takingOver(p Picture, v *storage.Volume, why string) (api.Health, string) {
 	x, next := PlightOf(&p, &v.Config), p.heirs(&v.Config)
 	if len(next)+len(x.Waiting)+len(x.Shut) == 0 {
@@ -132,7 +132,7 @@ func takingOver(p Picture, v *storage.Volume, why string) (api.Health, string) {
 	return api.HealthFaulted, "its primary " + v.Config.Primary + " " + why
 }
 
-// barred says why the copies on nodes that run do not serve.
+// barred explains why the replicas on the given running nodes do not serve.
 func (p *Picture) barred(v *storage.Volume, nodes []string) (why string) {
 	for _, n := range nodes {
 		r := p.reportOf(n, v.Config.UUID)
@@ -145,7 +145,7 @@ func (p *Picture) barred(v *storage.Volume, nodes []string) (why string) {
 	return why
 }
 
-// redundancy is the health of a volume that is served.
+// redundancy returns the health of a volume that is being served, and its cause.
 func redundancy(p Picture, v *storage.Volume) (api.Health, string) {
 	c := &v.Config
 	var out []string
@@ -177,7 +177,7 @@ func redundancy(p Picture, v *storage.Volume) (api.Health, string) {
 	}
 	switch {
 	case v.Reaches():
-		return api.HealthOK, "" // how safe the disks are is not known here
+		return api.HealthOK, "" // the redundancy of the shared disks is not known here
 	case len(c.Members()) == 1:
 		return api.HealthDegraded, "not redundant: one copy"
 	case len(c.ISR) == 1:
@@ -188,13 +188,14 @@ func redundancy(p Picture, v *storage.Volume) (api.Health, string) {
 	return api.HealthOK, ""
 }
 
-// unreadable says that a copy cannot be brought up to date, because the one in sync has a damaged place.
+// unreadable explains that a replica cannot be resynchronized because the in-sync replica has a
+// damaged range.
 func unreadable(primary string, x *replica.Peer) string {
 	return fmt.Sprintf("%s cannot be brought up to date: %s does not read all of the %s at %d", x.Node, primary, Bytes(x.Unread), x.UnreadAt)
 }
 
-// troubleWith is what a node says keeps its copy of a volume from being used, "" if nothing
-// does.
+// troubleWith returns the error that a node reports for its unusable replica of a volume, or "" if
+// there is none.
 func (p *Picture) troubleWith(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && (r.State == "error" || r.State == "failed") {
 		return r.Error
@@ -202,8 +203,8 @@ func (p *Picture) troubleWith(node, id string) string {
 	return ""
 }
 
-// outOfSync is why a copy is not in sync, as far as more is known than that its node was
-// away.
+// outOfSync returns why a replica is out of sync, or "" if nothing is known except that its node
+// was away.
 func (p *Picture) outOfSync(c *replica.Config, node string) string {
 	if why := p.troubleWith(node, c.UUID); why != "" {
 		return why
@@ -216,7 +217,7 @@ func (p *Picture) outOfSync(c *replica.Config, node string) string {
 	return ""
 }
 
-// making says how far a new volume is.
+// making describes the progress of a volume that is being created.
 func (p *Picture) making(v *storage.Volume) string {
 	for _, n := range v.Config.ISR {
 		if why := p.troubleWith(n, v.Config.UUID); why != "" {
@@ -226,7 +227,7 @@ func (p *Picture) making(v *storage.Volume) string {
 	return "the store is being made on " + v.Config.Primary
 }
 
-// redundancyAdvice is what to do about a volume with several copies that lacks some.
+// redundancyAdvice returns the advice for a replicated volume that has lost some of its redundancy.
 func redundancyAdvice(p Picture, v *api.Volume) (act, cmd string) {
 	cmd = "clusteradm volume status " + v.Name
 	if r := p.reportOf(v.Primary, v.UUID); r != nil && r.Replica != nil &&

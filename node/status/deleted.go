@@ -5,7 +5,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Deleted are the volumes that can be taken back, the oldest deletion first.
+// Deleted returns the volumes that can be undeleted, oldest deletion first.
 func Deleted(p Picture) []api.DeletedVolume {
 	out := []api.DeletedVolume{}
 	for _, v := range p.Storage.ListDeleted() {

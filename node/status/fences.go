@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// Fences are the open ones, and what each waits for.
+// Fences returns the open fences and what each of them is waiting for.
 func Fences(p Picture) []api.Fence {
 	out := []api.Fence{}
 	for _, f := range p.Fences {
@@ -24,7 +24,7 @@ func fenceOf(f fencing.Open, why string) api.Fence {
 		Attempts: f.Attempts, Waiting: why}
 }
 
-// Evidence says in words what proves that a node is gone.
+// Evidence returns a description of a fence confirmation.
 func Evidence(e fencing.Evidence) string {
 	switch e.Method {
 	case fencing.Manual:
@@ -33,7 +33,7 @@ func Evidence(e fencing.Evidence) string {
 	return strings.TrimSuffix(string(e.Method)+": "+e.Output, ": ")
 }
 
-// FenceEvent is an entry of the history of fences.
+// FenceEvent converts an entry of the fence history to its API form.
 func FenceEvent(r fencing.Record) api.FenceEvent {
 	ev := map[fencing.Event]string{fencing.EventEvicted: "evict", fencing.EventStart: "start", fencing.EventEnd: "end",
 		fencing.EventFenced: "fenced", fencing.EventAdmit: "admit", fencing.EventHeld: "keep-out", fencing.EventLetIn: "let-in"}[r.Event]

@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
-// Format is the cluster format as status shows it.
+// Format returns the cluster format as status shows it.
 func Format(p Picture) api.Format {
 	f := api.Format{InForce: p.Format, Possible: machines.Format, Known: machines.Format}
 	for _, r := range p.Members.Members {
@@ -17,8 +17,8 @@ func Format(p Picture) api.Format {
 	return f
 }
 
-// tooOldFor is the problem of a member whose program was replaced by one from before the
-// cluster format in force: it stops at the first record that it does not know.
+// tooOldFor describes the problem of a member that was downgraded to a binary that does not support
+// the active cluster format. Such a node stops at the first log entry that it does not know.
 func tooOldFor(n api.Node, format uint32) (sev api.Health, what, cause, action, cmd string) {
 	return api.HealthDegraded, "the program of node " + n.Name + " is too old for this cluster",
 		fmt.Sprintf("it knows cluster formats up to %d, %d is in force", n.Format, format),

@@ -10,15 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// NextWithoutNode is WithoutNode for the first of the volumes that can be saved, so that no volume is
-// given up before the operator knows what else the removal takes.
+// NextWithoutNode calls WithoutNode for the first volume that can be saved, or for the first volume
+// if none can. That way no volume is given up before the operator knows what else the removal
+// requires.
 func NextWithoutNode(p *Picture, volumes []storage.Volume, node string) (action, command string) {
 	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
 	return WithoutNode(p, &volumes[max(i, 0)], node)
 }
 
-// WithoutNode returns the next step that makes a volume independent of a node that is gone for good:
-// what the step does, and its command. Every step that loses data asks for a confirmation. Pure.
+// WithoutNode returns the next step that makes a volume independent of a permanently lost node, as
+// a description and a command. Every step that loses data asks for confirmation.
 func WithoutNode(p *Picture, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
@@ -77,7 +78,8 @@ func giveUpCommand(p *Picture, v *storage.Volume) string {
 	return "clusteradm volume delete " + v.Name
 }
 
-// ifGoneForGood ends the advice for a volume whose data only a node that is down has.
+// ifGoneForGood returns the last part of the advice for a volume whose data exists only on a node
+// that is down.
 func ifGoneForGood(node string) string {
 	return "; if it is gone for good, run clusteradm node remove " + node + ", which names the commands that delete the volume"
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Keys is what this node says of the cluster's keys.
+// Keys is this node's view of the cluster's keys.
 type Keys struct {
-	Own    lease.Keys  // those that it has
-	Change keys.Change // the last change of them, as the log has it
-	// Stranger is a member whose certificate another authority has signed, "" for none.
+	Own    lease.Keys  // the keys that this node has
+	Change keys.Change // the last key rotation, from the cluster state
+	// Stranger is a member whose certificate was signed by another CA, or "" if there is none.
 	Stranger string
-	// Early is since when this node has had its certificate, where its clock says that this is still
-	// to come, and Clock what it says.
+	// Early is the time at which this node's certificate becomes valid. It is set only if the local
+	// clock is before that time. Clock is the local time.
 	Early, Clock time.Time
 }
 
-// certificateProblems names the nodes whose certificates end and are not renewed. Who leads knows
-// of all, the others of themselves.
+// certificateProblems reports the nodes whose certificates are expiring and have not been renewed.
+// The leader has this information for all nodes, and any other node only for itself.
 func certificateProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	for _, n := range nodes {
 		k := p.Leases[n.Name].Keys
@@ -42,7 +42,8 @@ func certificateProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	return out
 }
 
-// keyProblems tells of a change that waits for somebody who is away, and of who was left out of one.
+// keyProblems reports a key rotation that is waiting for absent nodes, and the nodes that were
+// excluded from a rotation.
 func keyProblems(p Picture) (out []api.Problem) {
 	c := p.Keys.Change
 	if p.Stale || p.Leases == nil || c.Number == 0 {
@@ -73,9 +74,9 @@ func keyProblems(p Picture) (out []api.Problem) {
 	return out
 }
 
-// leftOutProblem tells a node that it was left out of a change of the keys.
+// leftOutProblem reports that this node was excluded from a key rotation.
 func leftOutProblem(p Picture) []api.Problem {
-	// A node without a log cannot tell whose keys are newer; withoutLog advises it.
+	// A node without a Raft log cannot determine whose keys are newer. withoutLog covers that case.
 	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil
 	}

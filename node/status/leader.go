@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// hangProblems names the duties of the leader that get nowhere.
+// hangProblems reports the leader tasks that make no progress.
 func hangProblems(p Picture) (out []api.Problem) {
 	for _, h := range p.Hangs {
 		out = append(out, api.Problem{Severity: api.HealthDegraded,

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Lockspaces is what the cluster shows of its lockspaces, by name. Pure.
+// Lockspaces returns the status of the cluster's lockspaces, sorted by name.
 func Lockspaces(p Picture) []api.Lockspace {
 	s, out := p.Locks, []api.Lockspace{}
 	for _, name := range s.Names() {
@@ -47,8 +47,8 @@ func Lockspaces(p Picture) []api.Lockspace {
 	return out
 }
 
-// Filesystems are the shared filesystems: the lockspaces that some host's kernel has a
-// gfs2 for, by lock table. Pure.
+// Filesystems returns the shared filesystems, sorted by lock table. They correspond to the
+// lockspaces for which some host's kernel has a gfs2 filesystem.
 func Filesystems(p Picture) []api.Filesystem {
 	mounted := map[string]bool{}
 	for _, l := range p.Leases {

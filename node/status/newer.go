@@ -10,28 +10,28 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// Whoever has a volume go on with one of its copies by force has to know which copy is newer. That
-// follows from the record, and from what the copies say of themselves as long as they run.
+// An operator who force-promotes a replica needs to know which replica is the newest. This file
+// derives that from the volume's record and from the reports of the replicas that are running.
 
-// grade of a copy, by what it may lack.
+// grade classifies a replica by the data that it may be missing. A lower grade is better.
 type grade int
 
 const (
-	whole   grade = iota // in sync, and nothing says that it lost anything
-	cut                  // in sync, and it may have lost writes that were not flushed
-	unknown              // its disk was put back, or what it had to remember is lost
+	whole   grade = iota // in sync, with no sign of data loss
+	cut                  // in sync, but may have lost unflushed writes
+	unknown              // its disk was rolled back, or its metadata is lost
 	behind               // it left the in-sync set
 )
 
-// had is what is known of one copy.
+// had holds what is known about the data of one replica.
 type had struct {
 	grade grade
-	heard bool     // its node runs
-	upTo  core.LSN // of cut and unknown: it has everything until there
-	since uint64   // of behind: the epoch in which it left
-	mixed bool     // it was being brought up to date: some blocks are newer than others
-	fails bool     // its disk does, and it does not serve before that is mended
-	shut  bool     // its disk failed before it was opened, or is not there
+	heard bool     // its node is running and has reported on it
+	upTo  core.LSN // for cut and unknown: it has all writes up to here
+	since uint64   // for behind: the epoch in which it left the in-sync set
+	mixed bool     // a resync was interrupted, so it mixes old and new blocks
+	fails bool     // its disk is failing, so it cannot serve until repaired
+	shut  bool     // its disk is missing or failed before it was opened
 }
 
 func (p *Picture) had(c *replica.Config, node string) (h had) {
@@ -55,7 +55,7 @@ func (p *Picture) had(c *replica.Config, node string) (h had) {
 	return h
 }
 
-// mend says what has a copy serve again whose disk fails.
+// mend returns the advice that lets a replica on a failing disk serve again.
 func (h had) mend(node string) string {
 	if h.shut {
 		return "mount or mend the disk of " + node
@@ -63,11 +63,11 @@ func (h had) mend(node string) string {
 	return "mend the disk of " + node + " and restart clusterd there"
 }
 
-// newer tells whether a copy is known to have more than another one.
+// newer reports whether h is known to have more recent data than o.
 func (h had) newer(o had) bool {
 	switch {
 	case h.grade == unknown && o.grade != unknown, h.grade == behind && o.grade == unknown:
-		return false // nobody can tell
+		return false // the order cannot be determined
 	case h.grade != o.grade:
 		return h.grade < o.grade
 	case h.grade == behind:
@@ -78,7 +78,7 @@ func (h had) newer(o had) bool {
 	return h.grade != whole && h.upTo.Compare(o.upTo) > 0
 }
 
-// String says what a copy lacks, "" if it lacks nothing.
+// String describes the data that the replica is missing, or returns "" if it is complete.
 func (h had) String() string {
 	switch {
 	case h.mixed:
@@ -93,8 +93,8 @@ func (h had) String() string {
 	return ""
 }
 
-// Newer are the nodes whose copies are known to be newer than that on node, the best first, and of
-// them those that run. Pure.
+// Newer returns the nodes whose replicas are known to be newer than the replica on node, best
+// first. running is the subset of those nodes that are running.
 func Newer(p *Picture, c *replica.Config, node string) (all, running []string) {
 	mine := p.had(c, node)
 	known := map[string]had{}
@@ -124,7 +124,8 @@ func Newer(p *Picture, c *replica.Config, node string) (all, running []string) {
 	return all, running
 }
 
-// lacks fills in what the copies of a volume that is not served lack, for whoever has to choose.
+// lacks fills in the data that each replica of an unserved volume is missing, so that the operator
+// can choose between them.
 func lacks(p *Picture, c *replica.Config, a *api.Volume) {
 	if len(a.Members) < 2 {
 		return
@@ -136,8 +137,8 @@ func lacks(p *Picture, c *replica.Config, a *api.Volume) {
 	}
 }
 
-// Newest is the copy to go on with if the others do not come back: that on node, unless one that
-// runs is known to be newer. Pure.
+// Newest returns the node whose replica should be promoted if the others do not return. That is
+// node itself, unless a running replica is known to be newer.
 func Newest(p *Picture, c *replica.Config, node string) string {
 	if _, running := Newer(p, c, node); len(running) > 0 {
 		return running[0]
@@ -145,8 +146,10 @@ func Newest(p *Picture, c *replica.Config, node string) string {
 	return node
 }
 
-// RefuseUnheard refuses to go on with the copy on node while another in-sync one is on a node that runs, and has not said
-// yet what it has: its storage worker starts, or opens it. Only an operator who names that node loses what it has. Pure.
+// RefuseUnheard refuses to promote the replica on node while another in-sync replica is on a
+// running node but has not reported its state yet. That happens while the storage worker is
+// starting or opening the replica. The operator can discard that replica's data only by naming its
+// node in givenUp.
 func RefuseUnheard(p *Picture, name string, c *replica.Config, node string, givenUp []string) error {
 	for _, n := range c.ISR {
 		r := p.reportOf(n, c.UUID)
@@ -160,12 +163,13 @@ func RefuseUnheard(p *Picture, name string, c *replica.Config, node string, give
 	return nil
 }
 
-// RefuseOlder refuses to go on with the copy on node while one that runs is newer, unless the
-// operator gave that one up by name. Pure.
+// RefuseOlder refuses to promote the replica on node while a running replica is newer, unless the
+// operator has named the newer replica's node in givenUp.
 func RefuseOlder(p *Picture, name string, c *replica.Config, node string, givenUp []string) error {
 	for _, n := range c.ISR {
 		if r := p.reportOf(n, c.UUID); n != node && r != nil && r.Replica != nil && r.Replica.Role != core.Suspended {
-			return nil // it may serve: the record refuses, and says what helps
+			// That replica may serve, so the state machine refuses and gives advice.
+			return nil
 		}
 	}
 	look := "clusteradm volume status " + name
@@ -181,7 +185,7 @@ func RefuseOlder(p *Picture, name string, c *replica.Config, node string, givenU
 	}
 	better, next := strings.Join(running, " and "), forced(name, running[0])
 	if p.had(c, running[0]).fails {
-		next = look // what to mend
+		next = look // status shows what to repair
 	}
 	return api.Errorf(api.CodeRefused, next,
 		"the copy of volume %s on %s is newer than that on %s, which lacks %s. To lose what only the newer one has, add --give-up %s",

@@ -27,7 +27,7 @@ func roleNames(r members.Roles) []string {
 	return out
 }
 
-// Nodes are the members, by name.
+// Nodes returns the members, sorted by name.
 func Nodes(p Picture) []api.Node {
 	out := []api.Node{}
 	for _, r := range p.Members.List() {
@@ -57,7 +57,7 @@ func Nodes(p Picture) []api.Node {
 			n.State = api.NodeUnknown
 			if l, ok := p.Leases[r.Name]; ok && !p.Stale {
 				n.State, n.Control = api.NodeOnline, "up"
-				twin := len(p.Admission.Doubles[r.Name]) > 0 // the gossip of its copy is no news of the node
+				twin := len(p.Admission.Doubles[r.Name]) > 0 // gossip may be about the clone, not the node
 				if !l.Renewed || l.Left <= 0 || l.Suspect && !twin {
 					n.State, n.Control = api.NodeSuspect, "down"
 				}
@@ -92,14 +92,14 @@ func Nodes(p Picture) []api.Node {
 	return out
 }
 
-// Ill is what is wrong with a node that renews its lease.
+// Ill describes the problems of a node that still renews its lease.
 type Ill struct {
-	Behind  time.Duration // the log
-	Workers []Lasting     // that serve nothing, and their states
+	Behind  time.Duration // how long it has lagged behind the Raft log
+	Workers []Lasting     // workers that are not serving, with their states
 }
 
-// votes are the voters that can help the leader to a majority: they hear it and write down
-// what it sends. Nil where nobody can say.
+// votes returns the voters that can contribute to the leader's majority, because they receive its
+// heartbeats and can persist its entries. It returns nil if that is not known.
 func (p *Picture) votes() []string {
 	if p.Hears == nil {
 		return nil
@@ -110,10 +110,11 @@ func (p *Picture) votes() []string {
 	})
 }
 
-// noRoom is how little space for the log is none. Status warns long before.
+// noRoom is the free space below which the disk of the Raft log counts as full. Status warns long
+// before that.
 const noRoom = 1 << 20
 
-// illProblems names what is wrong with the nodes that are online. Pure.
+// illProblems reports the problems of the nodes that are online.
 func illProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	add := func(sev api.Health, what, cause, action string) {
 		out = append(out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action})
@@ -136,7 +137,7 @@ func illProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 		}
 		for _, w := range x.Workers {
 			if n.Workers[w.Name].Error != "" {
-				continue // which says why
+				continue // nodeProblems reports the worker's error instead
 			}
 			add(api.HealthFaulted,
 				fmt.Sprintf("the %s worker of %s has been %s for %v", w.Name, n.Name, w.Why, w.For.Round(time.Second)),
@@ -146,7 +147,7 @@ func illProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	return out
 }
 
-// unfenceCause is why a node has not let itself in yet.
+// unfenceCause returns why a node has not unfenced itself yet.
 func unfenceCause(u lease.Unfence) string {
 	if u.Error != "" {
 		return u.Error
@@ -154,7 +155,7 @@ func unfenceCause(u lease.Unfence) string {
 	return "the device was set up after the node had started"
 }
 
-// resetProblems tells that this machine is about to end.
+// resetProblems reports that the watchdog is about to reset this node.
 func resetProblems(p Picture) (out problems) {
 	if p.Resets > 0 {
 		out.add(api.HealthFaulted, fmt.Sprintf("%s resets itself within %v", p.Node, p.Resets.Round(time.Second)), "its node lease is over and the watchdog is not petted any more",
@@ -163,8 +164,8 @@ func resetProblems(p Picture) (out problems) {
 	return out
 }
 
-// moved is what helps a node that runs at an address at which nobody looks for it, as after
-// all machines have moved.
+// moved returns the advice for a node that may be running at an address that the other nodes do not
+// know, for example after all nodes have moved.
 func moved(n api.Node) string {
 	host, _, err := net.SplitHostPort(n.Raft)
 	if err != nil {
@@ -173,7 +174,7 @@ func moved(n api.Node) string {
 	return "; if it has moved from " + host + ": clusteradm node address " + n.Name + " HOST"
 }
 
-// nodeProblems says what is wrong with each node.
+// nodeProblems reports the problems of each node.
 func nodeProblems(p Picture, s *api.Status) (out problems) {
 	for _, n := range s.Nodes {
 		if n.Format < p.Format {

@@ -5,17 +5,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// Plight is how the in-sync copies of a volume are. What status advises and what a forced promotion
-// may do both follow from it, so that no command that is printed is refused.
+// Plight groups the in-sync replicas of a volume by state. Both the advice in status and the checks
+// of a forced promotion are derived from it, so that status never suggests a command that would be
+// refused.
 type Plight struct {
-	Dead    []string // no process that could serve runs there
-	Silent  []string // nobody knows
-	Shut    []string // their nodes run, and cannot open them
-	Waiting []string // they run, and say that they must not serve
-	Able    []string // they run, and may serve
+	Dead    []string // no process that could serve is running on the node
+	Silent  []string // the node has no lease, so its state is unknown
+	Shut    []string // the node is running but cannot open the replica
+	Waiting []string // the replica is running but suspended
+	Able    []string // the replica is running and may serve
 }
 
-// PlightOf sorts them. Of the picture it needs the storage and the leases. Pure.
+// PlightOf classifies the in-sync replicas of a volume. It uses only p.Storage and p.Leases.
 func PlightOf(p *Picture, c *replica.Config) (x Plight) {
 	for _, n := range c.ISR {
 		w, r := p.Storage.Workers[n], p.reportOf(n, c.UUID)
@@ -35,5 +36,5 @@ func PlightOf(p *Picture, c *replica.Config) (x Plight) {
 	return x
 }
 
-// Stuck tells whether copies are there, and none of them may serve.
+// Stuck reports whether some in-sync replicas are on running nodes but none of them may serve.
 func (x *Plight) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.Shut) > 0 }

@@ -11,10 +11,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// KernelLocks is what a Port is that no configuration names: that of the kernel's lock manager.
+// KernelLocks is the value of Port.What for the port of the kernel's lock manager, which has no
+// configuration key.
 const KernelLocks = "dlm"
 
-// portProblems names each port that nobody reaches who tries it, of nodes that live. Pure.
+// portProblems reports each port of an online node that other nodes cannot reach.
 func portProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	type said struct{ who, why string }
 	seen := map[lease.Port]said{}
@@ -28,7 +29,7 @@ func portProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 
 	for _, n := range nodes {
 		if n.State != api.NodeOnline {
-			continue // its loss is said already
+			continue // the loss of the node is already reported
 		}
 		for at, s := range seen {
 			if at.Node != n.Name || !opened(n, at) {
@@ -49,8 +50,8 @@ func portProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 	return out
 }
 
-// opened tells whether a node says that it listens at a port. A portal is closed while
-// there is no target, or fails, which is a problem of its own.
+// opened reports whether a node claims to be listening on a port. A portal is closed while there is
+// no target. It can also have failed, which is reported as a separate problem.
 func opened(n api.Node, at lease.Port) bool {
 	return at.What != "iscsi" || slices.ContainsFunc(n.Workers["storage"].Portals, func(x api.Portal) bool {
 		return x.Address == at.Address && x.State == "open"

@@ -8,7 +8,7 @@ import (
 // ProgramsNoun is the name under which nodes report Programs.
 const ProgramsNoun = "programs"
 
-// FormatWithPrograms is the cluster format since which nodes report Programs.
+// FormatWithPrograms is the first cluster format in which nodes report Programs.
 const FormatWithPrograms = 3
 
 // Programs is what a node reports while an upgrade has left workers of the old version running on it.
@@ -23,7 +23,8 @@ func programsOf(l lease.Seen) Programs {
 	return said
 }
 
-// TooOldWorker returns the first of the nodes whose storage worker does not know a cluster format, or "". Pure.
+// TooOldWorker returns the first of the nodes whose storage worker does not support the given
+// cluster format, or "".
 func TooOldWorker(p *Picture, nodes []string, format uint32) string {
 	for _, n := range nodes {
 		known := programsOf(p.Leases[n]).StorageFormat

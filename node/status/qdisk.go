@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// DiskText says in words what the disk tells of a node that has been silent on the
-// network for so long (0: not known), empty if it tells nothing. A machine that dies
-// stops both at once; one that wrote on for a third of the time has lost its network,
-// also where it is too busy to write often.
+// DiskText describes what the quorum disk shows about a node that has been silent on the network
+// for the given time (0 if unknown). It returns "" if the disk has no information. A node that dies
+// goes silent on the network and on the disk at once. A node that kept writing for a third of the
+// silent time has lost only its network, even if it is too busy to write often.
 func DiskText(s *api.QuorumDisk, silent time.Duration) string {
 	switch {
 	case s == nil || s.State == api.QDiskUnknown:

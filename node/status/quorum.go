@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Quorum is who votes, and whether that suffices. Pure.
+// Quorum returns the voters and whether they provide a quorum.
 func Quorum(p Picture, nodes []api.Node) api.Quorum {
 	q := api.Quorum{Quorate: !p.Stale && p.Raft.Leader != "", Leader: p.Raft.Leader, Voters: append([]string{}, p.Raft.Voters...),
 		Online: []string{}, Needed: len(p.Raft.Voters)/2 + 1, Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
@@ -28,7 +28,7 @@ func Quorum(p Picture, nodes []api.Node) api.Quorum {
 	return q
 }
 
-// SoonVoters are the nodes that may vote, are there, and have not got their vote yet.
+// SoonVoters returns the online nodes that have the voter role but have not been promoted yet.
 func SoonVoters(s *api.Status) []string {
 	var out []string
 	if s.Quorum.Wanted == 1 {
@@ -42,7 +42,7 @@ func SoonVoters(s *api.Status) []string {
 	return out
 }
 
-// noQuorumProblems says why nobody leads, and what helps.
+// noQuorumProblems reports why there is no leader and how to restore quorum.
 func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 	q := s.Quorum
 	if !q.Quorate {
@@ -68,8 +68,9 @@ func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 	return out
 }
 
-// withoutLog is for a member that does not even know who votes. Where another member has the log
-// it comes by itself; a cluster of which no node has it never begins to vote again.
+// withoutLog returns the advice for a member that has no Raft log and therefore does not know the
+// voters. If another member has the log, it is replicated automatically. If no node has it, the
+// cluster never holds another election.
 func withoutLog(p Picture) (cause, action, command string) {
 	cause = p.Node + " has no log of the cluster: it is new, data_dir/raft was lost, " +
 		"or it has moved its log to data_dir/raft-aside to follow a forced quorum or a restore"
@@ -89,7 +90,7 @@ func withoutLog(p Picture) (cause, action, command string) {
 		"clusteradm init --restore FILE"
 }
 
-// voteProblems says which losses the cluster does not survive.
+// voteProblems reports the losses of voters that the cluster would not survive.
 func voteProblems(s *api.Status) (out problems) {
 	q := s.Quorum
 	if !q.Quorate {

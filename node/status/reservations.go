@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Reservations are the reservations of the volumes that have any, by name. Pure.
+// Reservations returns the SCSI reservations of the volumes that have any, sorted by volume name.
 func Reservations(p Picture) []api.Reservation {
 	out := []api.Reservation{}
 	for id, r := range p.Reserved.Volumes {

@@ -2,8 +2,9 @@ package status
 
 import "github.com/blockhouse-san/blockhouse/api"
 
-// Sessions are the sessions of all nodes. Who was asked and answers knows best; of the
-// others there is what their last renewal said, which may be a second old.
+// Sessions returns the sessions of all nodes. For a node that responded to a direct query, it uses
+// the response in asked. For any other node it uses the sessions from the last lease renewal, which
+// may be a second old.
 func Sessions(renewed []api.Session, asked []api.NodeStats) []api.Session {
 	out, answered := []api.Session{}, map[string]bool{}
 	for _, n := range asked {

@@ -2,8 +2,8 @@ package status
 
 import "github.com/blockhouse-san/blockhouse/api"
 
-// sharedAdvice says what to do about a volume that another node can serve when nothing of its primary can
-// write to it any more; "" for other volumes. Pure.
+// sharedAdvice returns the advice for a volume on shared disks, which another node can serve once
+// the old primary can no longer write to it. It returns "" for other volumes.
 func sharedAdvice(p Picture, v *api.Volume) (action, command string) {
 	rec := p.Storage.Volumes[v.UUID]
 	if rec == nil || !rec.Reaches() {

@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// short tells whether a volume has fewer copies than before nodes were lost, and a node is there
-// that could take another one. Pure.
+// short reports whether a volume has fewer replicas than before nodes were lost, and a node is
+// available for another replica.
 func short(p *Picture, v *storage.Volume) bool {
 	if v == nil || v.Short == 0 {
 		return false
@@ -21,14 +21,15 @@ func short(p *Picture, v *storage.Volume) bool {
 	return false
 }
 
-// shortAdvice says how a volume gets as many copies as it had, "" if that is not what it lacks.
+// shortAdvice returns the advice that restores a volume's former number of replicas, or "" if a
+// missing replica is not its problem.
 func shortAdvice(p *Picture, v *api.Volume) (action, command string) {
 	if !short(p, p.Storage.Volumes[v.UUID]) {
 		return "", ""
 	}
 	for _, r := range v.Members {
 		if r.State != "primary" && r.State != "in-sync" || p.Leases[r.Node].Left <= 0 {
-			return "", "" // that comes first
+			return "", "" // the existing replicas must recover first
 		}
 	}
 	return "give it another copy", "clusteradm volume replica add " + v.Name

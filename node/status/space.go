@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Bytes writes a size for people.
+// Bytes formats a size in human-readable units.
 func Bytes(n int64) string {
 	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
 	k, f := 0, float64(n)
@@ -19,8 +19,9 @@ func Bytes(n int64) string {
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", f), ".0") + " " + units[k]
 }
 
-// fullDisk says that only the room of the node's log is left, or less; "" if there is more.
-// Stores stop shortly before that: the last write did not fit.
+// fullDisk returns a message if the data directory has little more than the space reserved for the
+// Raft log, and "" otherwise. The threshold has a margin, because backing stores stop shortly
+// before the reserve, at the first write that does not fit.
 func fullDisk(r lease.Room) string {
 	d := r.Data
 	if d.Size == 0 || d.Free >= file.Kept(d.Size)*5/4 {
@@ -29,7 +30,7 @@ func fullDisk(r lease.Room) string {
 	return fmt.Sprintf("%s has %s left of %s: the cluster's log needs them, and volumes there take no new blocks", d.Path, Bytes(d.Free), Bytes(d.Size))
 }
 
-// spaces is what status shows of a node's space, nil where nothing is known.
+// spaces returns a node's disk space as status shows it. An unknown value is nil.
 func spaces(r lease.Room) (volumes, data *api.Space) {
 	if r.Volumes.Size > 0 {
 		v := r.Volumes
@@ -42,7 +43,7 @@ func spaces(r lease.Room) (volumes, data *api.Space) {
 	return volumes, data
 }
 
-// roomProblems are what status says of a node whose disks are full.
+// roomProblems reports a node whose disks are full.
 func roomProblems(r lease.Room, node string) []api.Problem {
 	if why := fullDisk(r); why != "" {
 		return []api.Problem{{Severity: api.HealthDegraded, What: node + ": data_dir is full", Cause: why,

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Spells remembers since when each of several things has been wrong without a break:
-// status names what lasts, and not what passes. The zero value remembers nothing.
+// Spells tracks how long each of several named items has been failing without interruption, so that
+// status reports persistent failures but not transient ones. The zero value is an empty tracker.
 type Spells struct {
 	mu sync.Mutex
 	m  map[string]spell
@@ -21,14 +21,14 @@ type spell struct {
 	why   string
 }
 
-// Lasting is something that has been wrong for a while.
+// Lasting is a failure that has persisted for some time.
 type Lasting struct {
 	Name string
 	Why  string // the newest reason
 	For  time.Duration
 }
 
-// Bad notes that a thing is wrong now. It tells whether that is new.
+// Bad records that an item is failing now. It reports whether the failure is new.
 func (s *Spells) Bad(name, why string, now env.Boot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,14 +43,14 @@ func (s *Spells) Bad(name, why string, now env.Boot) bool {
 	return !known
 }
 
-// Good ends the spell of a thing.
+// Good records that an item is no longer failing.
 func (s *Spells) Good(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.m, name)
 }
 
-// Only forgets what is not among names.
+// Only forgets all items that are not in names.
 func (s *Spells) Only(names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *Spells) Only(names []string) {
 	}
 }
 
-// List gives what has been wrong for at least d, by name.
+// List returns the items that have been failing for at least d, sorted by name.
 func (s *Spells) List(now env.Boot, d time.Duration) (out []Lasting) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

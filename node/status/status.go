@@ -1,8 +1,8 @@
-// Package status computes what the cluster says of itself from one Picture. It is pure:
-// control takes the picture, and nothing here asks anybody.
+// Package status computes the cluster's status from a Picture, a point-in-time view that the
+// control process collects. All computations are pure, and the package queries nothing itself.
 //
-// One file a noun, which has its document and its problems. A noun that is a part.Part has both
-// beside its handlers.
+// Each kind of object has one file, which computes its API document and its problems. A feature
+// that is a part.Part keeps both next to its handlers instead.
 package status
 
 import (
@@ -18,16 +18,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Picture is everything that status is computed from, at one moment.
+// Picture is a point-in-time view of everything that the status is computed from.
 type Picture struct {
-	Node    string // who answers
+	Node    string // the responding node
 	Version string
 	Index   uint64
-	Stale   bool // no proof that a leader would say the same
+	Stale   bool // the view is not confirmed by a leader
 	Profile string
 	Members *members.State
 	Fences  []fencing.Open
-	// FenceWhy is what each waits for, by node; only the leader knows.
+	// FenceWhy holds what each open fence is waiting for, by node. It is set only on the leader.
 	FenceWhy map[string]string
 	History  []fencing.Record
 	Held     map[string]fencing.Held
@@ -35,33 +35,34 @@ type Picture struct {
 	Reserved *fsmpr.State
 	Locks    *lockspace.State
 	Raft     Raft
-	Life     uint64 // of the cluster
-	Format   uint32 // in force
-	Wanted   int    // voters
+	Life     uint64 // cluster incarnation
+	Format   uint32 // active cluster format
+	Wanted   int    // desired number of voters
 	Arbiter  *api.Arbiter
 	Race     string
-	// Tried is where this node looks for the others.
+	// Tried describes the addresses at which this node tries to reach the other nodes.
 	Tried string
-	// Admission is who is not let in, and why.
+	// Admission describes which nodes are refused admission, and why.
 	Admission Admission
 	Keys      Keys
-	// Apart tells of another cluster of the same nodes that went on; nil: there is none.
+	// Apart reports a split brain, in which another partition of the same nodes kept running. It is
+	// nil if there is none.
 	Apart *api.Problem
-	// Restored are the volumes, by uuid, of which nobody knows yet which copy is the truth.
+	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
-	// Disks are what the quorum disk tells of nodes, by name.
+	// Disks holds the state of each node on the quorum disk, by node name.
 	Disks map[string]*api.QuorumDisk
-	// Leases: what only the leader knows. Nil elsewhere.
+	// Leases holds the lease of each node. It is nil except on the leader.
 	Leases map[string]lease.Seen
-	Hangs  []Lasting // duties of the leader
+	Hangs  []Lasting // leader tasks that are stuck
 	Ills   map[string]Ill
-	// Hears are the voters that the leader's heartbeats reach.
+	// Hears lists the voters that the leader's heartbeats reach.
 	Hears []string
-	// Resets is how long it takes until this machine resets itself, 0 if it does not.
+	// Resets is the time left until this node resets itself, or 0 if no reset is pending.
 	Resets time.Duration
 }
 
-// Raft is what the log's own membership says.
+// Raft holds the Raft configuration and state.
 type Raft struct {
 	Leader    string
 	Voters    []string
@@ -70,7 +71,8 @@ type Raft struct {
 	Commit    uint64
 }
 
-// Of computes the status document. Pure. More are the problems of nouns that have a part of their own.
+// Of computes the status document. The functions in more supply the problems of features that have
+// their own part.Part.
 func Of(p Picture, more ...func(Picture) []api.Problem) api.Status {
 	s := api.Status{APIVersion: api.Version, Stale: p.Stale, Cluster: p.Members.Name, UUID: p.Members.UUID,
 		Node: p.Node, Version: p.Version, Epoch: p.Members.Epoch, View: p.Members.View, Index: p.Index,
@@ -101,26 +103,28 @@ func Of(p Picture, more ...func(Picture) []api.Problem) api.Status {
 	return s
 }
 
-// Admission is who is not let in. The part that lets nodes in says what to do about it.
+// Admission describes the nodes that are refused admission. The feature that admits nodes supplies
+// the advice.
 type Admission struct {
-	Refused  bool // this node, by the leader
+	Refused  bool // the leader refuses this node
 	Problems []api.Problem
-	// HeldOut tells of each node that comes and goes why it is not back yet.
+	// HeldOut explains, for each flapping node, why it has not been readmitted yet.
 	HeldOut map[string]api.Problem
-	// Doubles are the addresses of the machines that run in the name of one node.
+	// Doubles lists, by node name, the addresses of the machines that run under the same name.
 	Doubles map[string][]string
 }
 
-// problems are what is wrong, for people.
+// problems is a list of problems to show to the operator.
 type problems []api.Problem
 
 func (out *problems) add(sev api.Health, what, cause, action, cmd string) {
 	*out = append(*out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action, Command: cmd})
 }
 
-// problemsOf asks each noun for its problems. What explains the others comes first.
+// problemsOf collects the problems of all kinds of object. Root causes come before the problems
+// that they explain.
 func problemsOf(p Picture, s *api.Status) []api.Problem {
-	if p.Apart != nil { // the rest follows from it, and its advice would be wrong
+	if p.Apart != nil { // all other problems follow from it, and their advice would be wrong
 		return []api.Problem{*p.Apart}
 	}
 	out := []api.Problem{}

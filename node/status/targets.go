@@ -10,11 +10,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Targets are those of the cluster, by tid, with their LUNs.
+// Targets returns the cluster's targets with their LUNs, sorted by TID.
 func Targets(p Picture) []api.Target { return targetsOf(p, Volumes(p)) }
 
-// Target is one of Targets, by its IQN or what follows a colon or dot in it, and costs what
-// one costs.
+// Target returns one target without computing the others. name is the IQN, or a suffix of it that
+// follows a colon or dot.
 func Target(p Picture, name string) (api.Target, error) {
 	t, err := findTarget(p, name)
 	if err != nil {
@@ -28,7 +28,7 @@ func Target(p Picture, name string) (api.Target, error) {
 	}), nil
 }
 
-// LUN is one of a target's.
+// LUN returns one LUN of a target.
 func LUN(p Picture, target string, number int) (api.LUN, error) {
 	t, err := findTarget(p, target)
 	if err != nil {
@@ -45,7 +45,7 @@ func LUN(p Picture, target string, number int) (api.LUN, error) {
 	return lunOf(p, l, a), nil
 }
 
-// LUNs are those of all targets, in their order.
+// LUNs returns the LUNs of all targets, in the order of the targets.
 func LUNs(p Picture) []api.LUN { return lunsOf(Targets(p)) }
 
 func lunsOf(targets []api.Target) []api.LUN {
@@ -90,7 +90,7 @@ func targetsOf(p Picture, vols []api.Volume) []api.Target {
 	return out
 }
 
-// targets has what is alike for all targets.
+// targets holds the data that all target documents share.
 type targets struct {
 	p        Picture
 	portals  []string
@@ -114,7 +114,8 @@ func newTargets(p Picture) *targets {
 	return x
 }
 
-// target is one of them. Volume gives the document of a volume, the zero one if there is none.
+// target returns the document of one target. The function volume returns the document of a volume,
+// or the zero value if the volume does not exist.
 func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume) api.Target {
 	a := api.Target{IQN: t.IQN, TID: t.TID, Alias: t.Alias, LUNs: []api.LUN{}, Portals: slices.Clone(x.portals), Sessions: x.sessions[t.IQN],
 		ACL: api.ACL{Open: t.ACL.Open, Initiators: append([]string{}, t.ACL.Initiators...),

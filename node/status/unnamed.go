@@ -13,9 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// unnamedSessions names nodes from which somebody is logged in under another name than the node's
-// initiator has. A fence by the targets cuts off that one name: what came under another could go on
-// writing after the node was declared fenced.
+// unnamedSessions reports the nodes that have a session under an initiator name other than the
+// node's own. Target-level fencing revokes only the node's own name, so such a session could
+// continue to write after the node was declared fenced.
 func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) []api.Problem {
 	at := map[string]*api.Node{}
 	for i, n := range nodes {

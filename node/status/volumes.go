@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/backup"
 )
 
-// Volumes are those of the cluster, by name, with their copies.
+// Volumes returns the cluster's volumes with their replicas, sorted by name.
 func Volumes(p Picture) []api.Volume {
 	out := []api.Volume{}
 	luns := p.Storage.AllLUNs()
@@ -25,7 +25,7 @@ func Volumes(p Picture) []api.Volume {
 	return out
 }
 
-// Volume is one of Volumes, by its name or uuid, and costs what one costs.
+// Volume returns one volume, by name or UUID, without computing the others.
 func Volume(p Picture, name string) (api.Volume, error) {
 	v := p.Storage.FindVolume(name)
 	if v == nil {
@@ -39,9 +39,9 @@ func VolumeNotFound(name string) error {
 	return api.Errorf(api.CodeNotFound, "clusteradm volume list", "no volume is called %s", name)
 }
 
-// VolumesOf returns the API documents of the given volumes, in their order, as who may see them.
-// A tenant learns only of the LUN that attaches a volume to its hosts, because all other targets
-// belong to the cluster.
+// VolumesOf returns the API documents of the given volumes, in order, limited to what the principal
+// may see. A tenant sees only the LUN that attaches a volume to its hosts, because all other
+// targets belong to the cluster.
 func VolumesOf(p Picture, who api.Principal, volumes ...*storage.Volume) []api.Volume {
 	out := make([]api.Volume, 0, len(volumes))
 	lunsOf := p.Storage.LUNsOf
@@ -72,7 +72,7 @@ func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
 	}
 	copiesOf(p, v, &a)
 	if a.Health == api.HealthFaulted {
-		if waits, ok := p.Restored[a.UUID]; ok { // the ages of its replicas mean nothing yet
+		if waits, ok := p.Restored[a.UUID]; ok { // its replicas' data generations mean nothing yet
 			a.Cause = restoredCause(waits)
 			_, a.Command = restoredAdvice(&a, waits)
 		} else {
@@ -150,7 +150,7 @@ func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
 	return api.HealthFaulted, "the storage worker of " + v.Config.Primary + " is down"
 }
 
-// hung returns what a node reports of a volume whose commands do not end, or "".
+// hung returns the error that a node reports for a volume whose commands do not complete, or "".
 func (p *Picture) hung(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
 		return r.Error
@@ -158,7 +158,7 @@ func (p *Picture) hung(node, id string) string {
 	return ""
 }
 
-// Checksums is what the API says of the checksums of a copy.
+// Checksums converts the checksum statistics of a replica to their API form.
 func Checksums(c *integrity.Stats) *api.Checksums {
 	if c == nil {
 		return nil
@@ -170,7 +170,7 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 	return a
 }
 
-// volumeProblems says which volumes are not served, or would be lost with one more node.
+// volumeProblems reports the volumes that are not served or whose redundancy is reduced.
 func volumeProblems(p Picture, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
 		name := "volume " + v.Name
@@ -212,7 +212,7 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 	return out
 }
 
-// downAdvice says what to do about a volume that nobody serves. Pure.
+// downAdvice returns the advice for a volume that no node serves.
 func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 	const unserved = "not served"
 	if p.hung(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
@@ -247,7 +247,8 @@ func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
 	return "down", action, command
 }
 
-// restoredAdvice says how the truth about a restored volume is found.
+// restoredAdvice returns the advice for establishing the authoritative replica of a restored
+// volume.
 func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string) {
 	away, unreadable := waits.Waiting()
 	switch {
@@ -279,7 +280,7 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 	return action + ifGoneForGood(away[0]), "clusteradm volume status " + v.Name
 }
 
-// restoredCause says why a volume is not served after a rollback.
+// restoredCause returns why a volume is not served after a rollback.
 func restoredCause(waits backup.Verdict) string {
 	if waits.Discarded {
 		return "only the replica on " + waits.Best + " was found, and it lacks every write since an earlier forced quorum or restore"

@@ -8,9 +8,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// WayOut says what to do about a volume whose in-sync copies wait for each other, or for some that are
-// away; "" if one of them may serve. After a loss of power they find out which of them has the most; of
-// disks that were all put back none may serve by itself. Pure.
+// WayOut returns the advice for a volume whose in-sync replicas are waiting for each other or for
+// absent replicas. It returns "" if one of them may serve. After a power loss, the replicas
+// determine which of them has the newest data. If all disks were rolled back, no replica may serve
+// without an operator's decision.
 func WayOut(p *Picture, c *replica.Config, name string) (action, command string) {
 	x := PlightOf(p, c)
 	if !x.Stuck() || len(c.Members()) < 2 {
@@ -29,7 +30,8 @@ func WayOut(p *Picture, c *replica.Config, name string) (action, command string)
 	case len(away) > 0:
 		action = "bring " + strings.Join(away, " or ") + " back; if that is impossible, "
 	case h.fails && h.grade == whole:
-		// It goes on within seconds, unless its disk hangs, or does not even take its promise.
+		// The replica resumes within seconds, unless its disk hangs or cannot even store the epoch
+		// promise.
 	case h.grade != unknown:
 		action = "wait: the copies find out which of them has the most"
 		if slices.ContainsFunc(here, func(n string) bool { return p.had(c, n).grade == unknown }) {
@@ -54,18 +56,18 @@ func WayOut(p *Picture, c *replica.Config, name string) (action, command string)
 	return action, "clusteradm fence_manual " + x.Silent[0]
 }
 
-// forced is the command that makes the copy on node the truth.
+// forced returns the command that force-promotes the replica on node.
 func forced(name, node string) string {
 	return "clusteradm volume force-promote " + name + " --node " + node
 }
 
-// instead says how a volume goes on without the copies that have more, and whose disks fail.
+// instead returns the advice for continuing without the newer replicas whose disks are failing.
 func instead(p *Picture, c *replica.Config, name string) string {
 	best := left(p, c)
 	if best == "" {
 		return ""
 	}
-	if !c.InSync(best) { // the record takes it when nothing that runs could serve what is in sync
+	if !c.InSync(best) { // allowed only if no running node could serve an in-sync replica
 		off := strings.Join(c.ISR, " and ")
 		return "; if that is impossible, switch " + off + " off, say so with clusteradm fence_manual " + c.ISR[0] +
 			", and go on with the copy on " + best + ", which lacks writes: " + forced(name, best)
@@ -75,7 +77,8 @@ func instead(p *Picture, c *replica.Config, name string) string {
 		forced(name, best) + " --give-up " + strings.Join(lost, ",")
 }
 
-// left is the node with the newest copy that runs on a good disk, "" if there is none.
+// left returns the running node that has the newest replica on a healthy disk, or "" if there is
+// none.
 func left(p *Picture, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
 		h, o := p.had(c, n), c.Other(n)
@@ -89,7 +92,8 @@ func left(p *Picture, c *replica.Config) (best string) {
 	return best
 }
 
-// lastResort says with which copy to go on if the only one in sync never comes back, "" if there is none.
+// lastResort returns the advice on which replica to promote if the only in-sync replica never
+// returns, or "" if there is no candidate.
 func lastResort(p *Picture, c *replica.Config, name string) string {
 	best := left(p, c)
 	if best == "" {
