@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// ChooseAtLeast is like Choose, but needs only least of the n nodes to be online. The spots include
-// the nodes that are down. It returns the nodes that create their replica now, the primary first,
-// and the nodes that get their replica when they return. It uses a node that is down only if the
-// node is given, or if no node that is online is left.
+// ChooseAtLeast is like Choose, but requires only least of the n nodes to be online. spots must
+// include the nodes that are down. It returns the nodes that create their replica now, primary
+// first, and the nodes that get their replica when they return. It uses a node that is down only if
+// the node is in given, or if no online node is left.
 func ChooseAtLeast(spots []Spot, given []string, n, least int, size int64) (now, absent []string, err error) {
 	var down []Spot
 	present := slices.Clone(given)

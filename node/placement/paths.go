@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Stranded returns the hosts that have a volume attached, are logged in at the node from, and are logged in
-// at none of the nodes to. Their I/O would hang if the volume moved from the first node to the others.
+// Stranded returns the hosts that have the volume attached and have a session with the node from,
+// but not with any of the nodes in to. Their I/O would hang if the volume moved to those nodes.
 func Stranded(v *storage.Volume, spots []Spot, from string, to ...string) (hosts []string) {
 	if v.Disk == nil {
 		return nil
@@ -28,7 +28,8 @@ func Stranded(v *storage.Volume, spots []Spot, from string, to ...string) (hosts
 	return hosts
 }
 
-// LastPathOf returns the attached hosts that are logged in at node and at no other node with an in-sync replica.
+// LastPathOf returns the attached hosts that have a session with node but not with any other node
+// that has an in-sync replica.
 func LastPathOf(v *storage.Volume, spots []Spot, node string) []string {
 	return Stranded(v, spots, node, othersInSync(v, node)...)
 }
@@ -37,8 +38,9 @@ func othersInSync(v *storage.Volume, node string) []string {
 	return slices.DeleteFunc(slices.Clone(v.Config.ISR), func(n string) bool { return n == node })
 }
 
-// RefuseLastPath returns an error if removing the replica on node would leave an attached host without a path.
-// It accepts the last in-sync replica, which the state machine refuses for a better reason.
+// RefuseLastPath returns an error if removing the replica on node would leave an attached host
+// without a path. It returns nil for the last in-sync replica, because the state machine refuses
+// that removal with a more relevant error.
 func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
 	hosts := LastPathOf(v, spots, node)
 	if len(hosts) == 0 || len(othersInSync(v, node)) == 0 {
@@ -48,7 +50,7 @@ func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
 		"remove the replica of volume %s on %s: it is the last path of %s", v.Name, node, strings.Join(hosts, ", "))
 }
 
-// BlockingHosts returns the attached hosts for which the replacement of the replica on old is waiting. It
+// BlockingHosts returns the attached hosts that hold up the replacement of the replica on old. It
 // returns nil until the new replica is in sync.
 func BlockingHosts(v *storage.Volume, spots []Spot, old string) []string {
 	by := v.Replacing[old]

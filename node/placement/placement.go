@@ -1,5 +1,5 @@
-// Package placement decides where copies and primaries of volumes go. It is pure: the
-// leader reads the state, and carries out what comes back.
+// Package placement decides which nodes hold the replicas and the primary of each volume. It is
+// pure. The leader passes in the cluster state and carries out the resulting decisions.
 package placement
 
 import (
@@ -18,19 +18,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// Spot is a storage node as placement sees it.
+// Spot holds the properties of a storage node that placement needs.
 type Spot struct {
 	Node      string
-	Online    bool  // holds its lease, serves storage, and stays
-	Starting  bool  // will be online: its lease runs, its storage worker does not yet
-	Space     int64 // free bytes where copies lie; 0: not known
-	Largest   int64 // file that can lie there; 0: not known
-	Bytes     int64 // of the copies that it has
+	Online    bool  // holds its lease, serves storage and is not leaving
+	Starting  bool  // has a lease, but its storage worker is not running yet
+	Space     int64 // free bytes for replicas; 0 if unknown
+	Largest   int64 // maximum file size; 0 if unknown
+	Bytes     int64 // total size of its replicas
 	Primaries int
 	Sessions  []api.Session // iSCSI sessions that the node has reported under its current lease
 }
 
-// Spots lists the storage nodes, by name.
+// Spots returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
 func Spots(nodes map[string]Spot, vols map[string]*storage.Volume) []Spot {
 	out := maps.Clone(nodes)
 	for _, v := range vols {
@@ -47,10 +47,10 @@ func Spots(nodes map[string]Spot, vols map[string]*storage.Volume) []Spot {
 	return slices.SortedFunc(maps.Values(out), func(a, b Spot) int { return strings.Compare(a.Node, b.Node) })
 }
 
-// Choose picks the nodes of n copies of size bytes, the primary first. Those given come
-// first and in their order; the others are online, have room if any has, and then the
-// fewest bytes. Where no node was given the primary is the one that serves the fewest
-// volumes.
+// Choose selects the nodes for n replicas of size bytes and returns them, primary first. The nodes
+// in given come first, in their order. The others are chosen from the online nodes, preferring
+// those with enough free space and then those that store the fewest bytes. If no node is given, the
+// primary is the chosen node that serves the fewest volumes.
 func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 	for i, g := range given {
 		k := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == g })
@@ -99,16 +99,16 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 	return out, nil
 }
 
-// roughly is a size of which the three highest bits count: nodes with about the same room are
-// taken in their order, whoever reported last.
+// roughly rounds n down to its three most significant bits, so that nodes with similar free space
+// keep their order regardless of which one reported last.
 func roughly(n int64) int64 {
 	low := max(bits.Len64(uint64(max(n, 0)))-3, 0)
 	return n >> low << low
 }
 
-// Heir is to whom a volume's primary may be moved: the in-sync member that is online and
-// serves the fewest volumes, "" if there is none. It prefers members to which every attached
-// host has a path.
+// Heir returns the node that a volume's primary should move to, or "" if there is none. It chooses
+// the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
+// which every attached host has a path.
 func Heir(v *storage.Volume, spots []Spot) string {
 	if to := reachableHeir(v, spots); to != "" {
 		return to
@@ -135,33 +135,35 @@ func heirAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool)
 	return best.Node
 }
 
-// Times of tending volumes.
+// These durations control the automatic maintenance of volumes.
 const (
-	// wishTime is how long a primary serves before the wish that made it the primary is
-	// forgotten: a failover within that time would bring the volume back.
+	// wishTime is how long a preferred primary serves before the preference is cleared. If a
+	// failover happens within that time, the volume moves back afterwards.
 	wishTime = time.Second
-	// Settle is how long a volume stands as it is before it is moved, and how long a
-	// node may be away before nobody waits for it as the primary any more.
+	// Settle is how long a volume must stay unchanged before it is moved. It is also how long a
+	// preferred primary may be absent before the preference is cleared.
 	Settle = 5 * time.Second
-	// balanceAfter is how long nothing may have changed before primaries are moved for
-	// the sake of balance: each move is a pause for its initiators.
+	// balanceAfter is how long the cluster must stay unchanged before primaries are rebalanced,
+	// because each move pauses the I/O of the volume's initiators.
 	balanceAfter = 2 * time.Minute
 )
 
-// Tender remembers since when things are as they are. A new leader begins anew.
+// Tender plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
+// been unchanged. A new leader starts with an empty Tender.
 type Tender struct {
 	epochs map[string]uint64
-	since  map[string]env.Boot // of that epoch, by volume
-	quiet  env.Boot            // since when no volume and no node changed
+	since  map[string]env.Boot // when that epoch was first seen, by volume
+	quiet  env.Boot            // time of the last change to any volume or node
 	online string
 
-	// Waits: something is to be done for a volume after a while, although nothing changes.
+	// Waits is set if an action will become due for some volume after a delay, even if the state
+	// does not change.
 	Waits bool
 }
 
-// Next is what is to be done for volumes that nobody asks for by a command: members
-// that were replaced go, wishes that are fulfilled or cannot be are forgotten, and
-// primaries spread over the nodes. At most one thing for a volume.
+// Next returns the maintenance commands that are due, at most one per volume. They remove replicas
+// that have been replaced, clear primary preferences that are fulfilled or cannot be fulfilled, and
+// balance the primaries across the nodes.
 func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spot) (out []fsm.Command) {
 	if t.epochs == nil {
 		*t = Tender{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
@@ -221,8 +223,8 @@ func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command
 	return nil
 }
 
-// balance moves one primary from the node that serves the most volumes to one that
-// serves at least two fewer; one fewer would move back and forth.
+// balance moves one primary from a busy node to a node that serves at least two fewer volumes,
+// choosing the largest difference. With a difference of one, the primary would move back and forth.
 func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 	at := map[string]Spot{}
 	for _, s := range spots {
@@ -234,7 +236,7 @@ func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 		v := vols[id]
 		to := reachableHeir(v, spots)
 		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
-			continue // a resync is not disturbed
+			continue // do not disturb a resync
 		}
 		if d := at[v.Config.Primary].Primaries - at[to].Primaries; d > most {
 			most, best = d, storage.VolumePrefer{UUID: id, Node: to}
@@ -246,7 +248,8 @@ func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 	return best
 }
 
-// TooLarge refuses a copy of size bytes on the nodes whose folder cannot hold the file.
+// TooLarge returns an error if a replica of size bytes exceeds the maximum file size on any of the
+// nodes.
 func TooLarge(spots []Spot, nodes []string, size int64) error {
 	var least *Spot
 	for i, s := range spots {
@@ -262,8 +265,9 @@ func TooLarge(spots []Spot, nodes []string, size int64) error {
 		WithReason(api.ReasonTooLarge)
 }
 
-// ThinWarning says that a volume that grows from one size to another may come to need more
-// than one of its nodes has left. Room is taken as it is written, so that is allowed.
+// ThinWarning returns a warning if growing a volume between the given sizes may need more space
+// than one of its nodes has left, and "" otherwise. Such growth is allowed, because volumes are
+// thinly provisioned.
 func ThinWarning(spots []Spot, nodes []string, from, to int64) string {
 	var least *Spot
 	for i, s := range spots {
