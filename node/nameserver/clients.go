@@ -19,14 +19,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// clients is what the leader remembers of who has registered. The next one begins anew, and gives
-// everybody the whole time again.
+// clients is the leader's in-memory state about registered clients. A new leader starts with empty
+// state, so every client gets a full registration period again.
 type clients struct {
 	term  uint64
-	told  *isns.DB            // that its subscribers know of
-	next  *isns.DB            // that they are told of once all nodes know it
-	index uint64              // of the log, for that
-	heard map[string]env.Boot // by entity
+	told  *isns.DB            // the database that subscribers were last notified of
+	next  *isns.DB            // the database to announce once all nodes have it
+	index uint64              // Raft index that nodes must reach to have next
+	heard map[string]env.Boot // time of last contact, by entity
 	asked map[asked]question
 	mail  map[isns.Listener]*mail
 }
@@ -36,7 +36,7 @@ func newClients(term uint64, told *isns.DB) clients {
 		mail: map[isns.Listener]*mail{}}
 }
 
-// asked is a portal that wants to be asked whether it is there.
+// asked identifies a portal that has requested Entity Status Inquiries (ESIs).
 type asked struct {
 	entity string
 	ip     netip.Addr
@@ -45,21 +45,23 @@ type asked struct {
 
 type question struct {
 	next    env.Boot
-	silent  int  // times that it did not answer
-	answers bool // it has, before
+	silent  int  // consecutive inquiries without a response
+	answers bool // the portal has responded before
 }
 
-// moment is what was known at a time.
+// moment is the database at a point in time.
 type moment struct {
 	at env.Boot
 	db *isns.DB
 }
 
-// ago is how long before its election a leader begins with telling what has changed: the one before
-// may not have come to it. To be told twice harms nobody.
+// ago is how far before its election a new leader starts when it notifies clients of changes,
+// because the previous leader may not have sent those notifications. A duplicate notification is
+// harmless.
 const ago = 30 * time.Second
 
-// remember keeps what was known a while ago, on every node, for it may lead next.
+// remember keeps recent versions of the database. It runs on every node, because any node may
+// become the next leader.
 func (s *server) remember(ctx context.Context) {
 	for s.Clock.Sleep(ctx, ago/6) == nil {
 		if !s.CaughtUp() || !s.settings().On {
@@ -75,7 +77,7 @@ func (s *server) remember(ctx context.Context) {
 	}
 }
 
-// before is what was known a while ago, or now if nothing else is remembered.
+// before returns the oldest remembered database, or now if there is no recent one.
 func (s *server) before(now *isns.DB) *isns.DB {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,12 +88,12 @@ func (s *server) before(now *isns.DB) *isns.DB {
 }
 
 const (
-	tries    = 3               // until a portal that is silent goes
-	answerIn = 3 * time.Second // of a client that was called
-	atATime  = 16              // clients that are called
+	tries    = 3               // unanswered inquiries before a portal is deregistered
+	answerIn = 3 * time.Second // timeout for contacting a client
+	atATime  = 16              // clients contacted concurrently
 )
 
-// tend takes out who has fallen silent, and tells what has changed.
+// tend deregisters unresponsive clients and notifies subscribers of changes.
 func (s *server) tend(ctx context.Context) {
 	c := &s.clients
 	if !s.settings().On {
@@ -135,8 +137,9 @@ func (s *server) tend(ctx context.Context) {
 	}
 }
 
-// everywhere tells whether all nodes that answer have come to an index of the log. Who is told of a
-// change asks for it at once, and any of them: tgtd would go on with an old answer.
+// everywhere reports whether all nodes that serve iSNS have applied the Raft log up to index. A
+// notified client immediately queries any of these nodes, and tgtd would keep using a stale
+// response.
 func (s *server) everywhere(index uint64) bool {
 	for _, seen := range s.Table.Leases() {
 		if w, _ := lease.Said[word](seen, noun); w.Open && seen.Left > 0 && seen.Applied < index {
@@ -146,9 +149,9 @@ func (s *server) everywhere(index uint64) bool {
 	return true
 }
 
-// expired are the entities of which nothing was heard for twice as long as they were told that their
-// registration lasts: tgtd speaks ten seconds before the end and never registers again, so it would
-// be out for good when one word of it is lost.
+// expired returns the entities that have not been in contact for twice their registration period.
+// The period is doubled because tgtd refreshes its registration only ten seconds before it expires
+// and never registers again. A single lost message would otherwise deregister it permanently.
 func (c *clients) expired(now env.Boot, db *isns.DB) (out []*isns.Entity) {
 	for id, e := range db.Entities {
 		if _, ok := c.heard[id]; !ok {
@@ -180,7 +183,8 @@ func (s *server) drop(ctx context.Context, id string, ip netip.Addr, port uint32
 	s.Log.Info("a client is out of the name service", crowd.Text("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
 }
 
-// ask calls the portals whose turn it is, and gives those that were silent too often.
+// ask sends the ESIs that are due, and returns those of the portals that have failed to respond too
+// often.
 func (c *clients) ask(round context.Context, clock env.Clock, db *isns.DB) (silent []isns.Question) {
 	now, all, due := clock.Now(), map[asked]bool{}, map[isns.Listener][]isns.Question{}
 	for _, q := range db.Questions(clock.Wall()) {
@@ -199,7 +203,7 @@ func (c *clients) ask(round context.Context, clock env.Clock, db *isns.DB) (sile
 		for _, q := range list {
 			err := l.say(q.Message)
 			if round.Err() != nil {
-				return // nobody waited for the answer
+				return // the round was canceled, so the result does not count
 			}
 			mu.Lock()
 			k := asked{q.Entity, q.IP, q.Port}
@@ -221,8 +225,9 @@ func (c *clients) ask(round context.Context, clock env.Clock, db *isns.DB) (sile
 	return silent
 }
 
-// mail is what a subscriber was not told yet. Some ask only when they are told: tgtd does not admit
-// a host of which it has not heard.
+// mail holds the notifications that have not been delivered to a subscriber yet. They are retried
+// because some clients query only when notified. tgtd, for example, rejects a host that it has not
+// learned about.
 type mail struct {
 	letters []*wire.Message
 	failed  int
@@ -231,12 +236,12 @@ type mail struct {
 
 const (
 	maxLetters  = 64
-	mostFailed  = 10              // then the subscriber finds out when it asks
-	afterFailed = 5 * time.Second // more with each time
+	mostFailed  = 10              // failures after which the notifications are dropped
+	afterFailed = 5 * time.Second // added to the retry delay for each failure
 )
 
-// deliver tells subscribers what is new, and what they were not told before. It gives those that are
-// not told any more.
+// deliver sends new and previously undelivered notifications to the subscribers. It returns the
+// subscribers whose notifications it has given up on.
 func (c *clients) deliver(round context.Context, clock env.Clock, news []isns.Notice) (lost []isns.Listener) {
 	for _, n := range news {
 		m := c.mail[n.To]
@@ -276,7 +281,7 @@ func (c *clients) deliver(round context.Context, clock env.Clock, news []isns.No
 	return lost
 }
 
-// line is a connection to a client, made for its first message.
+// line is a connection to a client that is opened when the first message is sent.
 type line struct {
 	ctx context.Context
 	to  isns.Listener
@@ -284,7 +289,7 @@ type line struct {
 	err error
 }
 
-// say waits for the answer. A refusal is one.
+// say sends m and waits for the response. An error status counts as a response.
 func (l *line) say(m *wire.Message) error {
 	if l.c == nil && l.err == nil {
 		l.c, l.err = l.to.Dial(l.ctx)
@@ -298,8 +303,9 @@ func (l *line) say(m *wire.Message) error {
 	return l.err
 }
 
-// each calls f for all clients, some at a time, and returns when it is done. A client has one
-// connection, over which it hears everything: tgtd mixes up two, and hangs.
+// each calls f for all clients, a limited number at a time, and returns when all calls have
+// finished. All messages to a client share one connection, because tgtd confuses two connections
+// and hangs.
 func each[T any](ctx context.Context, all map[isns.Listener]T, f func(*line, T)) {
 	var wg sync.WaitGroup
 	room := make(chan struct{}, atATime)

@@ -25,13 +25,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// The leader registers the cluster's targets at the name server of somebody else, if there is one.
-// Nothing waits for that server.
+// If an external iSNS server is configured, the leader registers the cluster's targets with it. No
+// cluster operation waits for that server.
 
-// keyElsewhere is the setting that says where; its value is a registration.
+// keyElsewhere is the key of the setting that names the external server. Its value is a
+// registration.
 const keyElsewhere = "isns.elsewhere"
 
-// registration is where the cluster registers.
+// registration configures the external server with which the cluster registers.
 type registration struct {
 	On      bool   `json:"on,omitempty"`
 	Address string `json:"address,omitempty"`
@@ -45,9 +46,9 @@ func (r registration) server() string {
 	return net.JoinHostPort(r.Address, strconv.Itoa(r.Port))
 }
 
-// elsewhere is what the leader has said there.
+// elsewhere is the leader's state of the registration with the external server.
 type elsewhere struct {
-	server, source, id string // that know of us, and as what
+	server, source, id string // server, source name and entity ID last registered
 	said               []byte
 	next               env.Boot
 
@@ -58,7 +59,7 @@ type elsewhere struct {
 func (s *server) registration() (r registration, version uint64) {
 	s.Cluster().Read(func(v machines.View) {
 		x, _ := v.Settings.Get(keyElsewhere)
-		_ = json.Unmarshal([]byte(x.Value), &r) // without a value it is off
+		_ = json.Unmarshal([]byte(x.Value), &r) // a missing value means disabled
 		version = x.Version
 	})
 	if r.Port == 0 {
@@ -67,8 +68,8 @@ func (s *server) registration() (r registration, version uint64) {
 	return r, version
 }
 
-// announce keeps the other server up to date. Its registration lasts as long as that server says, and
-// ends by itself if the cluster is gone.
+// announce keeps the registration with the external server up to date. That server sets the
+// registration period, so the registration expires automatically if the cluster is gone.
 func (s *server) announce(ctx context.Context) {
 	x := &s.elsewhere
 	r, _ := s.registration()
@@ -113,7 +114,8 @@ func (s *server) announce(ctx context.Context) {
 	x.server, x.source, x.id, x.said, x.next = to, m.Source(), id, said, now+env.Boot(lasts/3)
 }
 
-// entityID is what the cluster is called at other name servers, which may have two of its name.
+// entityID returns the cluster's entity identifier for external servers. It includes part of the
+// UUID, because a server may know two clusters with the same name.
 func (s *server) entityID() (id string) {
 	s.Cluster().Read(func(v machines.View) {
 		name, uuid, _, _ := v.Members.Cluster()
@@ -122,7 +124,7 @@ func (s *server) entityID() (id string) {
 	return id
 }
 
-// explain says what a refusal of a server means.
+// explain adds an explanation to an error status from the external server.
 func explain(err error) error {
 	switch {
 	case errors.Is(err, wire.InvalidRegistration):
@@ -145,7 +147,7 @@ func (x *elsewhere) failed() error {
 	return x.err
 }
 
-// ours tells whether a node of the cluster takes logins at an address.
+// ours reports whether addr is the address of one of the cluster's portals.
 func (s *server) ours(addr string) bool {
 	return slices.ContainsFunc(s.own().Portals,
 		func(p isns.Part) bool { return p.Object.Get(wire.PortalIP).Addr().String() == addr })

@@ -1,17 +1,17 @@
-// Package nameserver has the storage nodes answer iSNS: it tells hosts where the cluster's targets
-// are, and keeps what others register in the cluster's settings.
+// Package nameserver runs an iSNS server on the storage nodes. The server lets hosts discover the
+// cluster's targets, and stores the registrations of clients in the cluster's settings.
 //
-//	nameserver.go  who answers what
-//	port.go        where nodes listen
+//	nameserver.go  request handling and forwarding to the leader
+//	port.go        the addresses on which nodes listen
 //	refusals.go    the logging of refused requests
-//	records.go     what is known, from the log and into it
-//	clients.go     the leader: who has fallen silent, who is told what
-//	elsewhere.go   and registers the cluster's targets at another server
+//	records.go     loading the database from the cluster state, and storing changes
+//	clients.go     the leader's expiry, status inquiries and change notifications
+//	elsewhere.go   the leader's registration with an external server
 //	conflicts.go   clients that registered the cluster's own names or portals
-//	routes.go      what operators see and change
+//	routes.go      the API for operators
 //
-// Any node answers questions, from its copy of the log. What changes something is done by the
-// leader, one after the other.
+// Any node answers queries from its local cluster state. The leader executes all changes, one at a
+// time.
 package nameserver
 
 import (
@@ -45,37 +45,37 @@ type server struct {
 	mu struct {
 		sync.Mutex
 		db    *isns.DB
-		at    [3]uint64           // of which changes db is
-		port  word                // what is said of our own port
-		heard map[string]env.Boot // when entities last said something to this node
+		at    [3]uint64           // the result of changed when db was built
+		port  word                // state of the local port, for lease renewals
+		heard map[string]env.Boot // when each entity last contacted this node
 		pace  map[netip.Addr]*pace
-		past  []moment // the last half minute, the oldest first
+		past  []moment // databases of the last 30 seconds, oldest first
 	}
-	changing sync.Mutex // one after the other, on the leader
+	changing sync.Mutex // serializes changes on the leader
 	refusals refusalLog
 
-	clients   clients   // of the leader's duty
-	elsewhere elsewhere // of another one
+	clients   clients   // state of the leader task tend
+	elsewhere elsewhere // state of the leader task announce
 }
 
-// noun is the name under which nodes say a word.
+// noun is the key under which nodes report their iSNS state.
 const noun = "isns"
 
-// word is what a node says of the name service with each renewal of its lease.
+// word is the iSNS state that a node reports with each lease renewal.
 type word struct {
 	Open      bool     `json:"open,omitempty"`
 	Error     string   `json:"error,omitempty"`
-	Elsewhere string   `json:"elsewhere,omitempty"` // why the leader cannot register at another server
-	Heard     []string `json:"heard,omitempty"`     // keys of entities that said something a moment ago (short)
+	Elsewhere string   `json:"elsewhere,omitempty"` // why registration with the external server fails
+	Heard     []string `json:"heard,omitempty"`     // recently active entities, as returned by short
 }
 
-// lately is for how long a node tells the leader that an entity said something.
+// lately is how long a node keeps reporting an entity's last contact to the leader.
 const lately = 3 * time.Second
 
-// short stands for an entity where many are told again and again.
+// short returns an abbreviated key for an entity, to keep the frequent lease renewals small.
 func short(id string) string { return entityKey(id)[len(keyEntity):][:12] }
 
-// New is what the name service is to the control process.
+// New returns the iSNS feature of the control process.
 func New(n part.Needs) part.Part {
 	s := &server{Needs: n}
 	s.mu.heard, s.mu.pace = map[string]env.Boot{}, map[netip.Addr]*pace{}
@@ -91,8 +91,8 @@ func New(n part.Needs) part.Part {
 	}
 }
 
-// aside is a duty that waits for machines of others: that may take a while, and nothing is wrong
-// with this one then.
+// aside wraps a leader task that waits for external machines so that it runs in the background, one
+// run at a time. Such a task may take long without indicating a problem on this node.
 func (s *server) aside(limit time.Duration, run func(context.Context)) func(context.Context) {
 	var busy atomic.Bool
 	return func(context.Context) {
@@ -132,7 +132,7 @@ func (s *server) says() any {
 	return w
 }
 
-// answer answers a request that came to this node.
+// answer handles a request that this node received.
 func (s *server) answer(ctx context.Context, m *wire.Message, from, to netip.Addr) *wire.Message {
 	db := s.picture()
 	if id := db.Registrant(m, from); id != "" {
@@ -163,11 +163,11 @@ func (s *server) answer(ctx context.Context, m *wire.Message, from, to netip.Add
 	return a
 }
 
-// pathCall is where the leader does what another node was asked for.
+// pathCall is the route on which other nodes forward requests to the leader.
 const pathCall = "/v1/cluster/isns"
 
 type call struct {
-	Message []byte     `json:"message"` // as it travels
+	Message []byte     `json:"message"` // in wire format
 	From    netip.Addr `json:"from"`
 	To      netip.Addr `json:"to,omitzero"`
 }
@@ -177,7 +177,7 @@ type called struct {
 	Cause   string `json:"cause,omitempty"` // Cause explains a refusal.
 }
 
-// onLeader has the leader process a request. It returns the response and the cause of a refusal.
+// onLeader passes a request to the leader. It returns the response and the cause of a refusal.
 func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.Addr) (*wire.Message, string, error) {
 	p, us := s.Leader()
 	if us {
@@ -230,7 +230,8 @@ func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, string
 	return a, cause, nil
 }
 
-// pace is how fast a host may change things: each change stands in the log of the cluster.
+// pace is the token bucket that limits a host's rate of changes, because each change is written to
+// the Raft log.
 type pace struct {
 	left float64
 	at   env.Boot
@@ -272,7 +273,7 @@ func (s *server) wait(ctx context.Context, from netip.Addr) error {
 	return s.Clock.Sleep(ctx, late)
 }
 
-// config is the cluster's setting.
+// config is the cluster's iSNS configuration.
 type config struct {
 	On      bool              `json:"on,omitempty"`
 	Control []api.ISNSControl `json:"control,omitempty"`
@@ -291,7 +292,8 @@ func configOf(v machines.View) (c config) {
 	return c
 }
 
-// changed says of which changes the records are that a picture is made of.
+// changed returns the indexes of the last changes to the sub-machines that the database is built
+// from.
 func (s *server) changed() [3]uint64 {
 	c := s.Cluster()
 	return [3]uint64{c.Modified(fsm.Config), c.Modified(fsm.Storage), c.Modified(fsm.Members)}

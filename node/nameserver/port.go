@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// serve keeps the port open while the cluster wants it.
+// serve keeps the iSNS port open while iSNS is enabled.
 func (s *server) serve(ctx context.Context) {
 	if !s.Config.Roles.Storage {
 		return
@@ -32,7 +32,7 @@ func (s *server) serve(ctx context.Context) {
 			s.tell(word{})
 			select {
 			case <-next:
-			case <-time.After(time.Second): // that it has caught up is no change of the log
+			case <-time.After(time.Second): // catching up does not signal a change
 			case <-ctx.Done():
 			}
 			continue
@@ -50,7 +50,7 @@ func (s *server) tell(w word) {
 	s.mu.port = w
 }
 
-// open answers until the cluster does not want it any more.
+// open serves iSNS until it is disabled or the listen addresses change.
 func (s *server) open(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -96,8 +96,8 @@ func (s *server) open(ctx context.Context) error {
 	return nil
 }
 
-// early has a port opened at an address that the machine does not have yet: it may come from another
-// node, or from a network that starts later.
+// early allows a socket to bind to an address that the node does not have yet. The address may move
+// here from another node, or belong to a network that starts later.
 func early(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
@@ -105,8 +105,8 @@ func early(_, _ string, c syscall.RawConn) error {
 	}), err)
 }
 
-// places are where this node answers: where it takes logins, and at the addresses that follow the
-// volumes from node to node.
+// places returns the addresses on which this node serves iSNS. They are the addresses of its iSCSI
+// portals and the takeover addresses that follow volumes from node to node.
 func (s *server) places() []string {
 	at := slices.Clone(s.Config.Listen.ISCSI)
 	s.Cluster().Read(func(v machines.View) {
@@ -124,8 +124,8 @@ func (s *server) places() []string {
 	return addresses(at)
 }
 
-// addresses are where a node answers that takes logins at these portals. One that stands for all
-// addresses leaves no room for others.
+// addresses returns the iSNS listen addresses for the given iSCSI portals. A wildcard address
+// replaces the addresses that it covers, because they cannot be bound as well.
 func addresses(portals []string) (out []string) {
 	port := strconv.Itoa(wire.Port)
 	for _, p := range portals {

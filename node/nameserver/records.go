@@ -24,13 +24,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Keys of the cluster's settings. Each value is JSON: config, isns.Last, isns.Entity, isns.Domain
-// and isns.Set.
+// These are keys in the cluster's settings. Their values are, in this order, config, isns.Last,
+// isns.Entity, isns.Domain and isns.Set, encoded as JSON.
 const (
 	keyConfig = "isns"
 	keyLast   = "isns.last"
-	keyEntity = "isns.entity." // and a hash of its identifier, which may be longer than a key
-	keyDomain = "isns.domain." // and its number
+	// keyEntity is followed by a hash of the identifier, which may be too long for a key.
+	keyEntity = "isns.entity."
+	keyDomain = "isns.domain." // followed by the domain's ID
 	keySet    = "isns.set."
 )
 
@@ -39,14 +40,14 @@ const (
 var quota = isns.Quota{SourceEntities: 128, SourceBytes: 1 << 20, EntityBytes: 4 << 20, ReservedBytes: 4 << 10,
 	DomainBytes: 4 << 20}
 
-// period is how long a registration lasts, in seconds, unless its client says something.
+// period is how long a registration lasts, in seconds, unless the client refreshes it.
 const period = 600
 
 func entityKey(id string) string {
 	return keyEntity + fmt.Sprintf("%x", sha256.Sum256([]byte(strings.ToLower(id))))[:32]
 }
 
-// picture is what the name service knows. It is made anew when the records have changed.
+// picture returns the iSNS database. It rebuilds the database when the cluster state has changed.
 func (s *server) picture() *isns.DB {
 	at := s.changed()
 	s.mu.Lock()
@@ -76,7 +77,7 @@ func (s *server) picture() *isns.DB {
 	return db
 }
 
-// load takes a record up.
+// load adds one stored record to db.
 func load(db *isns.DB, key, value string) error {
 	switch {
 	case key == keyLast:
@@ -103,7 +104,7 @@ func load(db *isns.DB, key, value string) error {
 	return nil
 }
 
-// control tells whether a node is one of the control nodes.
+// control reports whether the iSCSI node with this name and address is an iSNS control node.
 func (c config) control(name string, from netip.Addr) bool {
 	return slices.ContainsFunc(c.Control, func(x api.ISNSControl) bool {
 		p, err := netip.ParsePrefix(x.From)
@@ -111,8 +112,8 @@ func (c config) control(name string, from netip.Addr) bool {
 	})
 }
 
-// allows is who may log in to which target. A disk that hosts attach is theirs alone, and its access
-// list says so.
+// allows returns a function that reports whether an initiator may log in to a target. Attached
+// disks need no special case, because their access lists admit only the attached hosts.
 func allows(st *storage.State) func(target, initiator string, from netip.Addr) bool {
 	return func(target, initiator string, from netip.Addr) bool {
 		t := st.Targets[target]
@@ -120,7 +121,7 @@ func allows(st *storage.State) func(target, initiator string, from netip.Addr) b
 	}
 }
 
-// ownEntity is the cluster as a name server sees it: its targets, and the portals of its nodes.
+// ownEntity returns the cluster as an iSNS entity, with its targets and the portals of its nodes.
 func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.Entity {
 	e := &isns.Entity{Object: isns.Object{wire.Str(wire.EntityID, "isns:"+cluster), wire.Num(wire.EntityProtocol, wire.ProtocolISCSI),
 		wire.Num(wire.EntityIndex, number("", nil))}}
@@ -156,7 +157,7 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 		e.Nodes = append(e.Nodes, isns.Part{Object: append(o, wire.Num(wire.NodeIndex, number(t.IQN, taken)), wire.Str(wire.NodeAuth, auth))})
 	}
 
-	// A target is reached at the nodes that have a copy of one of its volumes.
+	// A target is reachable through the nodes that have a replica of one of its volumes.
 	e.Reach = func(node, portal isns.Object) (uint32, bool) {
 		r, ok := of[netip.AddrPortFrom(portal.Get(wire.PortalIP).Addr(), uint16(portal.Get(wire.PortalPort).Num())).String()]
 		t := st.Targets[node.Get(wire.NodeName).Str()]
@@ -168,8 +169,8 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 	return e
 }
 
-// number is the index of an object of the cluster's own: above those that are given to others, and
-// the same as long as it is called so.
+// number returns the iSNS index of one of the cluster's own objects. The index is derived from the
+// name, so it is stable, and it is above the range that is assigned to clients.
 func number(name string, taken map[uint32]bool) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
@@ -182,11 +183,11 @@ func number(name string, taken map[uint32]bool) uint32 {
 	return n
 }
 
-// keep commits what has changed from old to db.
+// keep commits the differences between old and db to the cluster state.
 func (s *server) keep(ctx context.Context, old, db *isns.DB) error {
 	type write struct {
 		key   string
-		value any // nil: the record goes
+		value any // nil deletes the record
 	}
 	var writes []write
 	if old.Last != db.Last {

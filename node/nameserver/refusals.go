@@ -30,7 +30,7 @@ type refusalSource struct {
 	registration bool
 }
 
-// admit reports whether a refusal is logged: once a minute for each source.
+// admit reports whether a refusal should be logged. It allows one per minute for each source.
 func (l *refusalLog) admit(source refusalSource, now env.Boot) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,7 +26,7 @@ import (
 )
 
 func (s *server) routes(mux *web.Router) {
-	mux.Handle("POST "+pathCall, web.Handler(s.called)) // of the leader, who is asked himself
+	mux.Handle("POST "+pathCall, web.Handler(s.called)) // other nodes call the leader directly
 	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
 		return list("ISNSServerList", servers(s.Picture(r.Context()), s.settings().On)), nil
 	})
@@ -43,7 +43,7 @@ func (s *server) routes(mux *web.Router) {
 
 func list[T any](kind string, items []T) api.List[T] { return web.List(kind, api.Status{}, items) }
 
-// servers are the nodes that answer, or should.
+// servers returns the nodes that serve iSNS, or should, with their state.
 func servers(p status.Picture, on bool) []api.ISNSServer {
 	out := []api.ISNSServer{}
 	for _, r := range p.Members.List() {
@@ -94,7 +94,7 @@ func (s *server) problems(p status.Picture) (out []api.Problem) {
 	return out
 }
 
-// set changes the cluster's setting.
+// set changes the cluster's iSNS configuration.
 func (s *server) set(r *http.Request) (any, error) {
 	q, err := web.Decode[api.ISNSSet](r)
 	if err != nil {
@@ -147,8 +147,8 @@ func (s *server) set(r *http.Request) (any, error) {
 	return web.Done(res, err, did)
 }
 
-// settle waits until the ports are as the cluster wants them, at most two seconds: who was told that
-// it is done shall find it done.
+// settle waits up to two seconds for the ports to reach the desired state, so that the change is in
+// effect when the caller gets the response.
 func (s *server) settle(ctx context.Context, on bool) {
 	for end := s.Clock.Now() + env.Boot(2*time.Second); s.Clock.Now() < end; {
 		if !slices.ContainsFunc(servers(s.Picture(ctx), true), func(x api.ISNSServer) bool {
@@ -159,7 +159,7 @@ func (s *server) settle(ctx context.Context, on bool) {
 	}
 }
 
-// tidy checks a control node, and writes an address as a network.
+// tidy validates and normalizes a control node. It converts a single address to a network prefix.
 func tidy(x *api.ISNSControl) error {
 	const next = "clusteradm isns control --help"
 	if err := iscsi.CheckName(x.Name); err != nil {
@@ -178,7 +178,7 @@ func tidy(x *api.ISNSControl) error {
 	return nil
 }
 
-// registered are the clients, by their identifiers.
+// registered returns the registered clients, sorted by identifier.
 func (s *server) registered() []api.ISNSClient {
 	db := s.picture()
 	out := []api.ISNSClient{}
@@ -211,7 +211,7 @@ func (s *server) registered() []api.ISNSClient {
 	return out
 }
 
-// admin does what an operator asks for, as a message of a control node.
+// admin executes an operator's request as a message from a control node.
 func (s *server) admin(ctx context.Context, f wire.Function, attrs ...wire.Attr) error {
 	m := &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, "operator")}, attrs...)}
 	a, _, err := s.change(ctx, isns.Call{Message: m, Admin: true, Now: s.Clock.Wall()})
@@ -256,7 +256,7 @@ func (s *server) domains() []api.ISNSDomain {
 	return out
 }
 
-// domain finds one by name.
+// domain returns the message key for the named domain, and whether the domain exists.
 func (s *server) domain(name string) (key []wire.Attr, there bool) {
 	for _, d := range s.picture().Domains {
 		if strings.EqualFold(d.Name, name) {
@@ -266,7 +266,8 @@ func (s *server) domain(name string) (key []wire.Attr, there bool) {
 	return []wire.Attr{wire.Ask(wire.Delimiter)}, false
 }
 
-// memberAttrs are the names of members. A short name of a target of the cluster will do.
+// memberAttrs converts the names of domain members to attributes. It also accepts the short name of
+// one of the cluster's targets.
 func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 	for _, n := range names {
 		if iscsi.CheckName(n) != nil {
@@ -287,14 +288,14 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 	return out, nil
 }
 
-// own is the cluster as the name service shows it.
+// own returns the cluster's own iSNS entity.
 func (s *server) own() *isns.Entity {
 	for _, e := range s.picture().Entities {
 		if e.Own() {
 			return e
 		}
 	}
-	return &isns.Entity{} // there always is one
+	return &isns.Entity{} // not reached, because picture always adds the entity
 }
 
 func (s *server) domainSet(r *http.Request) (any, error) {
