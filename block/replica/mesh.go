@@ -20,36 +20,37 @@ import (
 )
 
 const (
-	// silence ends a connection whose peer's kernel does not answer. A peer whose process
-	// stands still is core's to notice, by its beacons.
+	// silence is how long the peer's kernel may fail to respond before the connection is closed.
+	// Package core detects a stalled peer process by its missing beacons.
 	silence = 1500 * time.Millisecond
-	// handshake is the time for TLS and greetings: a busy machine needs some.
+	// handshake is the timeout for the TLS handshake and the hello exchange. It allows for a busy
+	// node.
 	handshake = 5 * time.Second
 	redial    = 200 * time.Millisecond
 )
 
-// MeshOptions of NewMesh.
+// MeshOptions configures NewMesh.
 type MeshOptions struct {
 	Cluster     string // uuid; streams of another cluster are refused
 	Node        string
 	Incarnation string       // of this worker process
 	Listen      net.Listener // plain TCP; the mesh closes it
-	// Server and Client are the two sides of mutual TLS. Both verify the peer: Client is
-	// given the name of the node that must answer (pki.Files.StrictServerTLS, ClientTLS).
+	// Server and Client are the two sides of mutual TLS, and both must verify the peer. Client
+	// receives the name of the expected node (see pki.Files.StrictServerTLS and ClientTLS).
 	Server *tls.Config
 	Client func(node string) *tls.Config
-	// Peer is the name of the node whose certificate was verified.
+	// Peer returns the name of the node whose certificate was verified.
 	Peer func(tls.ConnectionState) (node string, err error)
-	// Addr is where the mesh of a node listens; false: not known now.
+	// Addr returns the address on which a node's mesh listens, or false if it is currently unknown.
 	Addr func(node string) (addr string, ok bool)
-	// Answer answers what another member asks about a volume (Mesh.Ask); nil: nothing is.
+	// Answer handles another node's request about a volume (see Mesh.Ask). If it is nil, requests
+	// are refused.
 	Answer func(ctx context.Context, node, volume string, ask []byte) ([]byte, error)
 	Log    *zap.Logger // nil = none
 }
 
-// Mesh carries the streams of this process's volumes to other storage workers: one
-// connection for each volume and peer. Of two nodes the one whose name comes first
-// dials.
+// Mesh carries the replication streams between this process's volumes and other storage workers,
+// with one connection for each volume and peer. Of two nodes, the one whose name sorts first dials.
 type Mesh struct {
 	o    MeshOptions
 	run  context.Context
@@ -67,15 +68,15 @@ type Mesh struct {
 	}
 }
 
-// route is what is known of the way to a node. While it is down, one volume tries it
-// for all.
+// route tracks whether a node is reachable. While the node is unreachable, only one volume at a
+// time tries to connect, on behalf of all volumes.
 type route struct {
 	try  chan struct{} // holds one token
 	mu   sync.Mutex
-	down chan struct{} // closed when it is open again; nil: it is open
+	down chan struct{} // closed when the node is reachable again; nil while it is
 }
 
-// tried notes whether the node could be reached.
+// tried records whether the node was reachable.
 func (r *route) tried(open bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +89,7 @@ func (r *route) tried(open bool) {
 	}
 }
 
-// NewMesh begins to accept.
+// NewMesh returns a mesh that accepts connections on o.Listen.
 func NewMesh(o MeshOptions) *Mesh {
 	if o.Log == nil {
 		o.Log = zap.NewNop()
@@ -102,8 +103,8 @@ func NewMesh(o MeshOptions) *Mesh {
 	return m
 }
 
-// wholeRecords has a write of up to 16 KiB be one TLS record from the beginning: the
-// library's short records are for browsers.
+// wholeRecords returns a copy of c that sends a write of up to 16 KiB as one TLS record from the
+// start of a connection. The library's short initial records are an optimization for browsers.
 func wholeRecords(c *tls.Config) *tls.Config {
 	c = c.Clone()
 	c.DynamicRecordSizingDisabled = true
@@ -219,7 +220,7 @@ func (m *Mesh) greet(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
 	return nil, nil, nil, errors.Join(errors.New(why), wire.WriteHello(c, a))
 }
 
-// askLimit bounds a question and its answer.
+// askLimit is the timeout for a request and its response.
 const askLimit = 30 * time.Second
 
 func (m *Mesh) answer(c *tls.Conn, h *wire.Hello) error {
@@ -235,11 +236,12 @@ func (m *Mesh) answer(c *tls.Conn, h *wire.Hello) error {
 	return wire.WriteHello(c, a)
 }
 
-// ErrNotAsked is an Ask that did not reach the other node.
+// ErrNotAsked is returned by Ask if the request did not reach the other node.
 var ErrNotAsked = errors.New("the other node was not reached")
 
-// Ask puts a question, in JSON, about a volume to the worker of another member, on a
-// connection of its own. Any error but ErrNotAsked leaves open what became of it.
+// Ask sends a JSON request about a volume to the storage worker of another node, on a separate
+// connection, and returns the response. After any error other than ErrNotAsked, the outcome of the
+// request is unknown.
 func (m *Mesh) Ask(ctx context.Context, node, volume string, ask []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
@@ -270,8 +272,8 @@ func (m *Mesh) hello(volume string) *wire.Hello {
 	return &wire.Hello{Version: wire.Version, Cluster: m.o.Cluster, Volume: volume, Node: m.o.Node, Incarnation: m.o.Incarnation}
 }
 
-// tune sets what a stream needs of TCP: no waiting for more to send (Go's default), and
-// an end when the peer's kernel is silent.
+// tune configures TCP for a stream, so that the connection fails when the peer's kernel stops
+// responding. Streams also need TCP_NODELAY, which is Go's default.
 func tune(c net.Conn) (*push, error) {
 	t, ok := c.(*net.TCPConn)
 	if !ok {
@@ -298,7 +300,8 @@ func (m *Mesh) route(node string) *route {
 	return r
 }
 
-// connect opens a connection to the mesh of a node. It has a deadline.
+// connect opens a connection to the mesh of a node. The returned connection still has the handshake
+// deadline.
 func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	addr, ok := m.o.Addr(node)
 	if !ok {
@@ -323,7 +326,7 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	return c, nil
 }
 
-// dial opens a stream of a volume to a node, or gives the reason why not.
+// dial opens a volume's stream to a node, and returns the connection and the peer's hello.
 func (m *Mesh) dial(ctx context.Context, node, volume string) (*tls.Conn, *wire.Hello, error) {
 	c, err := m.connect(ctx, node)
 	if err != nil {
@@ -349,7 +352,7 @@ func (m *Mesh) dial(ctx context.Context, node, volume string) (*tls.Conn, *wire.
 	return c, h, nil
 }
 
-// Close ends every stream. The volumes are closed before.
+// Close closes every stream. The volumes must be closed first.
 func (m *Mesh) Close() error {
 	m.mu.Lock()
 	m.mu.closed = true
@@ -361,14 +364,14 @@ func (m *Mesh) Close() error {
 	return err
 }
 
-// knows tells whether a node has, or shall have, a copy.
+// knows reports whether a node has, or is due to get, a replica of the volume.
 func (v *Volume) knows(node string) bool {
 	v.inbox.Lock()
 	defer v.inbox.Unlock()
 	return slices.Contains(v.inbox.cfg.Members(), node)
 }
 
-// dial keeps a stream to every other member whose name comes after this node's.
+// dial maintains a stream to every other replica whose node name sorts after this node's.
 func (v *Volume) dial(cfg *Config) {
 	if v.o.Mesh == nil {
 		return
@@ -394,7 +397,7 @@ func (v *Volume) dial(cfg *Config) {
 	}
 }
 
-// reach keeps the stream to a node.
+// reach maintains the stream to a node, and reconnects until ctx ends.
 func (v *Volume) reach(ctx context.Context, node string) {
 	m := v.o.Mesh
 	r := m.route(node)
@@ -435,9 +438,9 @@ func (v *Volume) reach(ctx context.Context, node string) {
 	}
 }
 
-// join makes a connection the stream to a node and serves it until it ends. An older
-// one ends first, with all that was read from it. answer, if any, is sent before
-// anything else.
+// join makes a connection the stream to a node and serves it until it closes. It first closes any
+// older stream to the node and waits until everything read from that stream has been handled. If
+// answer is not nil, it is sent before any other message.
 func (v *Volume) join(node, incarnation string, c *tls.Conn, r *bufio.Reader, answer *wire.Hello) {
 	s := newStream(v, node, c, r)
 	if !v.install(s, incarnation, answer) {
