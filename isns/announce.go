@@ -6,8 +6,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Announcement registers an entity of our own at another server, in the place of what that knew of
-// it; nil if it has no node that could speak for it.
+// Announcement returns the message that registers e, one of the server's own entities, with another
+// server. The message replaces any previous registration. Announcement returns nil if e has no
+// portal, or no node to use as the message's source.
 func (e *Entity) Announcement(id string) *wire.Message {
 	if len(e.Nodes) == 0 || len(e.Portals) == 0 {
 		return nil
@@ -23,7 +24,8 @@ func (e *Entity) Announcement(id string) *wire.Message {
 				attrs = append(attrs, a)
 			}
 		}
-		// Each tag stands before the portals that it is for; those without one do not lead to the node.
+		// Each portal group tag precedes the portals that it applies to. Portals with an empty tag
+		// do not lead to the node.
 		tags := map[uint32][]Object{}
 		var none []Object
 		for _, p := range e.Portals {
@@ -54,7 +56,7 @@ func (e *Entity) Announcement(id string) *wire.Message {
 	return &wire.Message{Function: wire.DevAttrReg, Replace: true, Attrs: attrs}
 }
 
-// Withdrawal takes back what an announcement of source has registered.
+// Withdrawal returns the message that deregisters the entity that source announced.
 func Withdrawal(source, id string) *wire.Message {
 	return &wire.Message{Function: wire.DevDereg, Attrs: []wire.Attr{wire.Str(wire.NodeName, source), wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, id)}}
 }

@@ -12,23 +12,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Call is a request.
+// Call is an iSNS request together with its origin.
 type Call struct {
 	Message *wire.Message
-	From    netip.Addr // where it came from
-	To      netip.Addr // the server's address that it came to
-	Admin   bool       // an operator made it, who may see and change everything
+	From    netip.Addr // the client's address
+	To      netip.Addr // the server address on which it arrived
+	Admin   bool       // made by an operator, who may see and change everything
 	Now     time.Time
 }
 
-// caller is who made a call.
+// caller is a call with the identity and rights of its sender.
 type caller struct {
 	Call
-	name string // of its source, normalized
-	may  bool   // see and change everything
+	name string // normalized name of the message's source
+	may  bool   // may see and change everything
 }
 
-// Changes tells whether a function may change what is known.
+// Changes reports whether a function may modify the database.
 func Changes(f wire.Function) bool {
 	switch f {
 	case wire.DevAttrReg, wire.DevDereg, wire.SCNReg, wire.SCNDereg, wire.DDReg, wire.DDDereg, wire.DDSReg, wire.DDSDereg:
@@ -37,14 +37,15 @@ func Changes(f wire.Function) bool {
 	return false
 }
 
-// Do answers a call, and gives the picture after it: db itself if nothing has changed.
+// Do handles a call and returns the response and the resulting database, which is db itself if
+// nothing changed.
 func (db *DB) Do(c Call) (*wire.Message, *DB) {
 	answer, next, _ := db.Explain(c)
 	return answer, next
 }
 
-// Explain is Do that also returns why the call was refused, which the response cannot carry. The
-// cause is empty if the call succeeded.
+// Explain is like Do, but also returns why the call was refused, which the response cannot carry.
+// The cause is empty if the call succeeded.
 func (db *DB) Explain(c Call) (response *wire.Message, after *DB, cause string) {
 	m := c.Message
 	who := &caller{Call: c, name: iscsi.NormalizeName(m.Source())}
@@ -94,8 +95,9 @@ func statusOf(err error) wire.Status {
 	return wire.Internal
 }
 
-// owns tells whether a caller may change an entity: a node of it, or who registered it, and from
-// where that came or the entity has a portal. The name alone is no proof.
+// owns reports whether the caller may change an entity. An unprivileged caller must be a node of
+// the entity or the source that registered it. Because a name can be forged, the call must also
+// come from the address that registered the entity or from the address of one of its portals.
 func (c *caller) owns(e *Entity) bool {
 	if e.Own() {
 		return false
@@ -117,8 +119,9 @@ func (c *caller) owns(e *Entity) bool {
 	return false
 }
 
-// meant is the message with the portals that its sender means. tgtd takes logins at all its
-// addresses unless it is told one, and then registers the address of the server that it talks to.
+// meant returns the message with the portal addresses that the sender intended. Unless it is
+// configured with an address, tgtd listens on all addresses and registers the iSNS server's address
+// as its portal. meant replaces that address, and an unspecified address, with the sender's.
 func (c *caller) meant() *wire.Message {
 	m := c.Message
 	if m.Function != wire.DevAttrReg && m.Function != wire.DevDereg || !c.From.IsValid() {
@@ -137,8 +140,9 @@ func (c *caller) meant() *wire.Message {
 	return &out
 }
 
-// Registrant is the entity that the source of a message belongs to, if the message came from
-// there: its registration lasts longer. Empty if there is none.
+// Registrant returns the key of the entity that the message's source belongs to, provided that the
+// message came from one of that entity's addresses. Such a message refreshes the registration.
+// Registrant returns "" if there is no such entity.
 func (db *DB) Registrant(m *wire.Message, from netip.Addr) string {
 	c := &caller{Call: Call{From: from}, name: iscsi.NormalizeName(m.Source())}
 	for key, e := range db.Entities {
@@ -149,7 +153,8 @@ func (db *DB) Registrant(m *wire.Message, from netip.Addr) string {
 	return ""
 }
 
-// Drop takes an entity away, or one of its portals if that is given: it has not answered.
+// Drop returns the database without an unresponsive entity, or without only one of its portals if
+// ip is valid.
 func (db *DB) Drop(id string, ip netip.Addr, port uint32) *DB {
 	next := db.clone()
 	e := next.Entities[strings.ToLower(id)]
@@ -166,7 +171,7 @@ func (db *DB) Drop(id string, ip netip.Addr, port uint32) *DB {
 	}
 	e = next.without(e, -1, i)
 	if e != nil && !slices.ContainsFunc(e.asked(), func(i int) bool { return e.here(&e.Portals[i]) }) {
-		delete(next.Entities, strings.ToLower(id)) // none is left whose answers could be relied on
+		delete(next.Entities, strings.ToLower(id)) // no remaining portal can be monitored reliably
 	}
 	return next
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// maxAnswer is the most that a client reads, in bytes.
+// maxAnswer is the maximum size of a response that a client reads, in bytes.
 const maxAnswer = 64 << 20
 
-// Client is a connection to a server, for one request at a time; or that of a server to a client,
-// for a question.
+// Client is a connection that carries one request at a time. Clients use it to reach a server, and
+// a server uses it to send inquiries and notifications to a client.
 type Client struct {
 	conn net.Conn
 	in   io.Reader
 	last uint16
 }
 
-// Dial connects. An address without a port has that of the standard.
+// Dial connects to a server. If addr has no port, the standard iSNS port is used.
 func Dial(ctx context.Context, addr string) (*Client, error) {
 	if _, _, err := net.SplitHostPort(addr); err != nil {
 		addr = net.JoinHostPort(addr, strconv.Itoa(wire.Port))
@@ -38,14 +38,14 @@ func Dial(ctx context.Context, addr string) (*Client, error) {
 	return NewClient(c), nil
 }
 
-// NewClient makes one of a connection that is open.
+// NewClient returns a Client for an open connection.
 func NewClient(conn net.Conn) *Client { return &Client{conn: conn, in: conn} }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Do sends a request and waits for its answer. A refusal is an error that is a wire.Status. After
-// any other error the connection is of no more use.
+// Do sends a request and waits for the response. If the peer refuses the request, the error wraps a
+// wire.Status. After any other error the connection is unusable.
 func (c *Client) Do(ctx context.Context, m *wire.Message) (*wire.Message, error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -76,7 +76,7 @@ func (c *Client) Do(ctx context.Context, m *wire.Message) (*wire.Message, error)
 	}
 }
 
-// Ask makes one request over a connection of its own.
+// Ask sends one request over a new connection and returns the response.
 func Ask(ctx context.Context, addr string, m *wire.Message) (*wire.Message, error) {
 	c, err := Dial(ctx, addr)
 	if err != nil {
@@ -86,14 +86,14 @@ func Ask(ctx context.Context, addr string, m *wire.Message) (*wire.Message, erro
 	return c.Do(ctx, m)
 }
 
-// Found is a target at a portal.
+// Found is a discovered target with one of its portals.
 type Found struct {
 	Target string
 	Portal netip.AddrPort
-	Tag    uint32 // of the portal group
+	Tag    uint32 // portal group tag
 }
 
-// Targets are those that a server shows to an initiator, with all their portals.
+// Targets returns the targets that a server shows to an initiator, with all their portals.
 func Targets(ctx context.Context, addr, initiator string) ([]Found, error) {
 	r, err := Ask(ctx, addr, &wire.Message{Function: wire.DevAttrQry, Attrs: []wire.Attr{
 		wire.Str(wire.NodeName, initiator), wire.Num(wire.NodeType, wire.TypeTarget), wire.Ask(wire.Delimiter),

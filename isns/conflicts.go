@@ -61,7 +61,8 @@ func (db *DB) conflicts(e *Entity, p Part) bool {
 // listed reports whether a node or portal of e is part of what the server publishes.
 func (db *DB) listed(e *Entity, p Part) bool { return !p.Gone && !db.conflicts(e, p) }
 
-// Conflict lists the nodes and portals of a registered entity that the server's own hide.
+// Conflict lists the nodes and portals of a registered entity that are hidden by the server's own
+// nodes and portals.
 type Conflict struct {
 	Entity  *Entity
 	Names   []string

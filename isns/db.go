@@ -1,21 +1,21 @@
-// Package isns is the Internet Storage Name Service (RFC 4171), which tells hosts where their
-// targets are.
+// Package isns implements the Internet Storage Name Service (RFC 4171), which hosts use to discover
+// their targets.
 //
-//	db.go        what is known: entities (machines, arrays, clusters) with their nodes and portals, and domains
-//	call.go      a request, and who may do what
-//	register.go  DevAttrReg, DevDereg, SCNReg
-//	query.go     DevAttrQry, DevGetNext
-//	domains.go   discovery domains and their sets: who sees whom
-//	notice.go    what nodes are told when something changes
-//	quota.go     how much each client may store
-//	conflicts.go registrations of the server's own names and portals
-//	serve.go     the server's connections, and what strangers may cost it
-//	client.go    requests to a server, and questions of a server to its clients
+//	db.go         the database: entities (machines, arrays, clusters), their nodes and portals, and domains
+//	call.go       request dispatch and authorization
+//	register.go   DevAttrReg, DevDereg, SCNReg
+//	query.go      DevAttrQry, DevGetNext
+//	domains.go    discovery domains and domain sets, which control visibility
+//	notice.go     state change notifications and status inquiries
+//	quota.go      how much each client may store
+//	conflicts.go  registrations of the server's own names and portals
+//	serve.go      the server's connections, and the limits for unauthenticated clients
+//	client.go     requests to a server, and a server's requests to its clients
 //
-// DB.Do answers a request over a picture of what is known and gives the next picture. It is pure:
-// a cluster keeps the records in its log and has any node answer.
+// DB.Do handles a request against an immutable database and returns the next database. It is pure,
+// so a cluster can store the records in its Raft log and let any node respond.
 //
-// Storage row: it imports iscsi and isns/wire, and nothing of the cluster.
+// The package imports iscsi and isns/wire, and no cluster package.
 package isns
 
 import (
@@ -29,10 +29,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Object is attributes in the order in which they came.
+// Object is a list of attributes in the order in which they were received.
 type Object []wire.Attr
 
-// Get is an attribute of the object, without a value if it has none.
+// Get returns an attribute of the object. The attribute has no value if the object does not have
+// it.
 func (o Object) Get(t wire.Tag) wire.Attr {
 	for _, a := range o {
 		if a.Tag == t {
@@ -42,7 +43,7 @@ func (o Object) Get(t wire.Tag) wire.Attr {
 	return wire.Ask(t)
 }
 
-// with is the object with an attribute changed; one without a value is taken away.
+// with returns a copy of the object in which a is set. An attribute without a value is removed.
 func (o Object) with(a wire.Attr) Object {
 	o = slices.Clone(o)
 	i := slices.IndexFunc(o, func(x wire.Attr) bool { return x.Tag == a.Tag })
@@ -60,21 +61,22 @@ func (o Object) with(a wire.Attr) Object {
 // Part is a node or a portal of an entity.
 type Part struct {
 	Object Object `json:"object"`
-	// Gone is one that was taken away while others still refer to it: it keeps its index and its
-	// portal groups for when it comes again.
+	// Gone marks a deregistered part that other parts still refer to. It keeps its index and its
+	// portal groups in case it is registered again.
 	Gone bool `json:"gone,omitempty"`
 }
 
-// Link is a portal group: that a node is reached through a portal, by their indexes.
+// Link is a portal group. It connects a node to a portal, both identified by their indexes.
 type Link struct {
 	Node   uint32 `json:"node"`
 	Portal uint32 `json:"portal"`
 	Tag    uint32 `json:"tag"`
-	None   bool   `json:"none,omitempty"` // it is not reached there
+	None   bool   `json:"none,omitempty"` // the node is not reachable through the portal
 	Index  uint32 `json:"index"`
 }
 
-// Entity is a machine, an array or a cluster. Its record is never changed, only replaced.
+// Entity is an iSNS network entity, such as a machine, an array or a cluster. A stored Entity is
+// never modified, only replaced.
 type Entity struct {
 	Object  Object `json:"object"`
 	Nodes   []Part `json:"nodes,omitempty"`
@@ -82,17 +84,18 @@ type Entity struct {
 	Links   []Link `json:"links,omitempty"`
 
 	Source string     `json:"source"` // iSCSI name that registered it
-	From   netip.Addr `json:"from"`   // and where that came from
+	From   netip.Addr `json:"from"`   // address that the registration came from
 
-	// Reach says for an entity that nobody has registered whether a node of it is reached through
-	// a portal, and with which tag. Such an entity is the server's own, and nobody changes it.
+	// Reach is set only for the server's own entity, which is not registered by a client and cannot
+	// be changed by one. It reports whether a node is reachable through a portal, and with which
+	// portal group tag.
 	Reach func(node, portal Object) (tag uint32, ok bool) `json:"-"`
 }
 
-// ID is the entity's identifier.
+// ID returns the entity's identifier.
 func (e *Entity) ID() string { return e.Object.Get(wire.EntityID).Str() }
 
-// Own tells whether it is the server's own.
+// Own reports whether e is the server's own entity.
 func (e *Entity) Own() bool { return e.Reach != nil }
 
 func (e *Entity) clone() *Entity {
@@ -101,19 +104,20 @@ func (e *Entity) clone() *Entity {
 	return &c
 }
 
-// node is the place of a node by name, -1 if there is none.
+// node returns the position of the named node in e.Nodes, or -1.
 func (e *Entity) node(name string) int {
 	return slices.IndexFunc(e.Nodes, func(p Part) bool { return p.Object.Get(wire.NodeName).Str() == name })
 }
 
-// portal is the place of a portal by address and port.
+// portal returns the position of the portal with this address and port in e.Portals, or -1.
 func (e *Entity) portal(ip, port wire.Attr) int {
 	return slices.IndexFunc(e.Portals, func(p Part) bool {
 		return p.Object.Get(wire.PortalIP).Addr() == ip.Addr() && p.Object.Get(wire.PortalPort).Num() == port.Num()
 	})
 }
 
-// group is the portal group of a node and a portal, nil if the one is not reached through the other.
+// group returns the portal group of a node and a portal, or nil if the node is not reachable
+// through the portal.
 func (e *Entity) group(node, portal Object) Object {
 	var tag, index uint32
 	if e.Reach != nil {
@@ -122,7 +126,7 @@ func (e *Entity) group(node, portal Object) Object {
 			return nil
 		}
 		tag = t
-		// Nobody asks for these by number; it has to be one that differs.
+		// Clients do not look these groups up by index, so the index only has to be distinct.
 		index = 1<<31 | node.Get(wire.NodeIndex).Num()<<12&(1<<31-1) ^ portal.Get(wire.PortalIndex).Num()&(1<<31-1)
 	} else {
 		i := slices.IndexFunc(e.Links, func(l Link) bool {
@@ -138,15 +142,15 @@ func (e *Entity) group(node, portal Object) Object {
 		wire.Num(wire.GroupTag, tag), wire.Num(wire.GroupIndex, index)}
 }
 
-// Member of a domain: a node by its name, or a portal.
+// Member is a member of a discovery domain, either a named node or a portal.
 type Member struct {
 	Node  string     `json:"node,omitempty"`
 	IP    netip.Addr `json:"ip,omitzero"`
 	Port  uint32     `json:"port,omitempty"`
-	Index uint32     `json:"index"` // that it has, or will have when it registers
+	Index uint32     `json:"index"` // its index, or the one it will get when it registers
 }
 
-// Domain is a discovery domain: its members see each other.
+// Domain is a discovery domain. Its members can discover each other.
 type Domain struct {
 	ID       uint32   `json:"id"`
 	Name     string   `json:"name"`
@@ -154,7 +158,8 @@ type Domain struct {
 	Members  []Member `json:"members,omitempty"`
 }
 
-// Set of domains. Those that are in sets count only if one of these is on.
+// Set is a discovery domain set. A domain that belongs to sets is active only if one of them is
+// enabled.
 type Set struct {
 	ID      uint32   `json:"id"`
 	Name    string   `json:"name"`
@@ -162,23 +167,24 @@ type Set struct {
 	Domains []uint32 `json:"domains,omitempty"`
 }
 
-// Last are the numbers that were given last. None is given twice.
+// Last holds the most recently assigned numbers. A number is never reused.
 type Last struct {
 	Index  uint32 `json:"index"`
-	Entity uint32 `json:"entity"` // in identifiers
+	Entity uint32 `json:"entity"` // used in generated entity identifiers
 }
 
-// Rules are what a server is set to.
+// Rules is the configuration of a server.
 type Rules struct {
-	// Allows tells whether an initiator may log in to a target of the server's own: without a domain
-	// it sees those. nil: it sees all.
+	// Allows reports whether an initiator may log in to one of the server's own targets. An
+	// initiator that is in no domain discovers only those targets. If Allows is nil, it discovers
+	// all of them.
 	Allows func(target, initiator string, from netip.Addr) bool
-	// Control tells whether a node may see and change everything.
+	// Control reports whether a node is a control node, which may see and change everything.
 	Control func(name string, from netip.Addr) bool
-	// Hidden: who is in no domain sees nobody else that has registered.
+	// Hidden prevents a node that is in no domain from discovering other registered clients.
 	Hidden bool
 	Period uint32 // seconds for which a registration lasts
-	Prefix string // of identifiers that the server makes
+	Prefix string // prefix of generated entity identifiers
 	MinESI uint32 // seconds
 	Quota  Quota
 	// Reserved lists normalized names that belong to the server although its own entity does not
@@ -186,7 +192,7 @@ type Rules struct {
 	Reserved []string
 }
 
-// DB is a picture of what is known. It is never changed, only replaced.
+// DB is a version of the iSNS database. It is never modified, only replaced.
 type DB struct {
 	Rules
 	Entities map[string]*Entity // by identifier
@@ -198,7 +204,7 @@ type DB struct {
 	own   *ownParts           // own is computed on first use.
 }
 
-// New makes an empty picture.
+// New returns an empty database.
 func New(r Rules) *DB {
 	r.Prefix = cmp.Or(r.Prefix, "isns:")
 	return &DB{Rules: r, Entities: map[string]*Entity{}, Domains: map[uint32]*Domain{}, Sets: map[uint32]*Set{}}
@@ -211,7 +217,7 @@ func (db *DB) clone() *DB {
 	return &c
 }
 
-// List is the entities by their indexes.
+// List returns the entities, sorted by index.
 func (db *DB) List() []*Entity {
 	return slices.SortedFunc(maps.Values(db.Entities), func(a, b *Entity) int {
 		return cmp.Compare(a.Object.Get(wire.EntityIndex).Num(), b.Object.Get(wire.EntityIndex).Num())
@@ -223,7 +229,7 @@ func (db *DB) index() uint32 {
 	return db.Last.Index
 }
 
-// ofNode is the entity that has a node, nil if none.
+// ofNode returns the entity that contains the named node, or nil.
 func (db *DB) ofNode(name string) *Entity {
 	for _, e := range db.Entities {
 		if i := e.node(name); i >= 0 && db.listed(e, e.Nodes[i]) {
@@ -233,8 +239,8 @@ func (db *DB) ofNode(name string) *Entity {
 	return nil
 }
 
-// without is the picture after a part of an entity was taken away; an entity without nodes and
-// portals goes too.
+// without removes a node or a portal from an entity, stores the result and returns it. An entity
+// that has no nodes and no portals left is removed too.
 func (db *DB) without(e *Entity, node, portal int) *Entity {
 	c := e.clone()
 	if node >= 0 {
@@ -246,7 +252,7 @@ func (db *DB) without(e *Entity, node, portal int) *Entity {
 	return db.put(c)
 }
 
-// gone is the part after it was taken away.
+// gone returns the deregistered form of a part, which keeps only its key and index.
 func (p Part) gone() Part {
 	out := Part{Gone: true}
 	for _, a := range p.Object {
@@ -258,10 +264,11 @@ func (p Part) gone() Part {
 	return out
 }
 
-// maxGone is how many parts that were taken away an entity remembers.
+// maxGone is the number of deregistered nodes, and of deregistered portals, that an entity retains.
 const maxGone = 8
 
-// put places an entity, without what nothing refers to any more. It gives nil if nothing is left.
+// put stores an entity after pruning the parts and links that are no longer referenced. If no
+// registered node or portal is left, it removes the entity and returns nil.
 func (db *DB) put(e *Entity) *Entity {
 	there := func(p Part) bool { return !p.Gone }
 	key := strings.ToLower(e.ID())
@@ -294,5 +301,5 @@ func (db *DB) put(e *Entity) *Entity {
 	return e
 }
 
-// name is an iSCSI name as it is compared.
+// name returns the normalized iSCSI name in an attribute.
 func name(a wire.Attr) string { return iscsi.NormalizeName(a.Str()) }

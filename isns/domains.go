@@ -10,17 +10,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Who sees whom. A node that is in a domain sees the nodes that share one with it, and no others.
-// Who is in none sees those of the server's own targets that it may log in to, and what others have
-// registered. Nodes of one entity see each other.
+// This file decides which nodes can discover each other. A node that is in a domain discovers only
+// the nodes that share a domain with it. A node that is in no domain discovers the registrations of
+// other clients, and those of the server's own targets that it may log in to. Nodes of the same
+// entity always discover each other.
 
-// What operators may make, since it stands in a log.
+// These limit the domains that operators can create, because domains are stored in the Raft log.
 const (
 	maxDomains = 1024
 	maxMembers = 1024
 )
 
-// active tells whether a domain counts.
+// active reports whether a domain is in effect, because it is in an enabled set or in no set at
+// all.
 func (db *DB) active(id uint32) bool {
 	in := false
 	for _, s := range db.Sets {
@@ -34,7 +36,7 @@ func (db *DB) active(id uint32) bool {
 	return !in
 }
 
-// zone is the domains that count for a node, by its name.
+// zone returns the active domains of the named node.
 func (db *DB) zone(node string) []uint32 {
 	if db.zones == nil {
 		db.zones = map[string][]uint32{}
@@ -52,14 +54,14 @@ func (db *DB) zone(node string) []uint32 {
 	return db.zones[node]
 }
 
-// Prepare makes what several calls at a time may share.
+// Prepare fills the lazily computed caches, so that concurrent calls can share db.
 func (db *DB) Prepare() *DB {
 	db.zone("")
 	db.ownParts()
 	return db
 }
 
-// shared are the domains in which two nodes are.
+// shared returns the active domains that contain both nodes.
 func (db *DB) shared(a, b string) (out []uint32) {
 	for _, id := range db.zone(a) {
 		if slices.Contains(db.zone(b), id) {
@@ -69,7 +71,7 @@ func (db *DB) shared(a, b string) (out []uint32) {
 	return out
 }
 
-// sees tells whether a caller sees a node of an entity.
+// sees reports whether the caller may discover a node of an entity.
 func (db *DB) sees(c *caller, e *Entity, node Object) bool {
 	n := node.Get(wire.NodeName).Str()
 	switch {
@@ -83,8 +85,8 @@ func (db *DB) sees(c *caller, e *Entity, node Object) bool {
 	return !db.Hidden
 }
 
-// through tells whether a caller sees a portal of a node that it sees: a domain that names portals
-// of an entity shows no others.
+// through reports whether the caller may discover a portal of a node that it can discover. A domain
+// that lists portals of an entity hides that entity's other portals.
 func (db *DB) through(c *caller, e *Entity, node, portal Object) bool {
 	if c.may {
 		return true
@@ -110,7 +112,7 @@ func (db *DB) through(c *caller, e *Entity, node, portal Object) bool {
 	return false
 }
 
-// reserved is the index that a domain keeps for a member, 0 if none does.
+// reserved returns the index that a domain has reserved for a matching member, or 0.
 func (db *DB) reserved(is func(*Member) bool) uint32 {
 	for _, d := range db.Domains {
 		for _, m := range d.Members {
@@ -122,7 +124,7 @@ func (db *DB) reserved(is func(*Member) bool) uint32 {
 	return 0
 }
 
-// object is a domain in attributes.
+// object returns the domain as a list of attributes.
 func (d *Domain) object() Object {
 	o := Object{wire.Num(wire.DomainID, d.ID), wire.Str(wire.DomainName, d.Name), wire.Num(wire.DomainFeatures, d.Features)}
 	for _, m := range d.Members {
@@ -147,7 +149,8 @@ func (s *Set) object() Object {
 	return o
 }
 
-// members are those that attributes name. Those by index have to be there.
+// members returns the domain members that attrs name. A member that is given by index is resolved
+// only if it is registered.
 func (db *DB) members(attrs []wire.Attr) (out []Member, err error) {
 	var ip netip.Addr
 	for _, a := range attrs {
@@ -193,8 +196,8 @@ func (db *DB) members(attrs []wire.Attr) (out []Member, err error) {
 
 func (m *Member) is(x Member) bool { return m.Node == x.Node && m.IP == x.IP && m.Port == x.Port }
 
-// numbered is the domain or set that a message is about: its number, and whether it is there.
-// Without a key it is a new one, whose number the attributes may say.
+// numbered returns the ID of the domain or set that a message refers to, and whether it exists. A
+// message without a key refers to a new domain or set, whose ID may be given in the attributes.
 func numbered[T any](c *caller, tag wire.Tag, all map[uint32]T) (id uint32, attrs []wire.Attr, there bool, err error) {
 	key, attrs := c.Message.Parts()
 	if !c.may {
@@ -223,7 +226,7 @@ func numbered[T any](c *caller, tag wire.Tag, all map[uint32]T) (id uint32, attr
 	return id, attrs, false, nil
 }
 
-// domain is DDReg (section 5.6.5.9).
+// domain implements DDReg (section 5.6.5.9).
 func (db *DB) domain(c *caller) ([]wire.Attr, error) {
 	key, _ := c.Message.Parts()
 	id, attrs, there, err := numbered(c, wire.DomainID, db.Domains)
@@ -237,7 +240,7 @@ func (db *DB) domain(c *caller) ([]wire.Attr, error) {
 	if there {
 		d = *db.Domains[id]
 	} else {
-		db.index() // domains and what is in them are numbered alike
+		db.index() // a new domain consumes an index, like its members
 	}
 	for _, a := range attrs {
 		switch {
@@ -276,7 +279,8 @@ func (db *DB) domain(c *caller) ([]wire.Attr, error) {
 	return append(append(slices.Clone(key), wire.Ask(wire.Delimiter)), d.object()...), nil
 }
 
-// domainGone is DDDereg: members that are named go, or else the domain.
+// domainGone implements DDDereg. It removes the named members, or the whole domain if none are
+// named.
 func (db *DB) domainGone(c *caller) ([]wire.Attr, error) {
 	id, attrs, there, err := numbered(c, wire.DomainID, db.Domains)
 	if err != nil || !there {
@@ -305,7 +309,7 @@ func (db *DB) domainGone(c *caller) ([]wire.Attr, error) {
 	return nil, nil
 }
 
-// set is DDSReg (section 5.6.5.11). Domains that it names and that are not there are made.
+// set implements DDSReg (section 5.6.5.11). It creates any named domain that does not exist.
 func (db *DB) set(c *caller) ([]wire.Attr, error) {
 	key, _ := c.Message.Parts()
 	id, attrs, there, err := numbered(c, wire.SetID, db.Sets)
@@ -345,7 +349,8 @@ func (db *DB) set(c *caller) ([]wire.Attr, error) {
 	return append(append(slices.Clone(key), wire.Ask(wire.Delimiter)), s.object()...), nil
 }
 
-// setGone is DDSDereg: domains that are named go out of the set, or else it goes.
+// setGone implements DDSDereg. It removes the named domains from the set, or deletes the set if
+// none are named.
 func (db *DB) setGone(c *caller) ([]wire.Attr, error) {
 	id, attrs, there, err := numbered(c, wire.SetID, db.Sets)
 	if err != nil || !there {

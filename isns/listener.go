@@ -10,19 +10,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Listener is where a registrant hears what the server has to say: that something has changed
-// (SCN), and whether it is still there (ESI).
+// Listener is the address at which a registered client receives State Change Notifications (SCN)
+// and Entity Status Inquiries (ESI).
 type Listener struct {
 	netip.AddrPort
 	UDP bool
 }
 
-// listener is the place that the port of a portal names, false if it names none.
+// listener returns the Listener for the SCN or ESI port of a portal, or false if the port is not
+// valid.
 //
-// The address is always the one that the registration came from, never one that it claims. Who
-// registers has proved only that he receives what is sent there: to any other address he could make
-// every server of the cluster send, to machines that he cannot reach himself. Clients do not mind:
-// tgtd and isnsdd listen at all their addresses, whichever portal they name.
+// The address is always the one that the registration came from, never one that the registration
+// claims. The client has proved only that it receives packets at its source address. With any other
+// address, it could make every server of the cluster send packets to machines that it cannot reach
+// itself. Real clients are not affected, because tgtd and isnsdd listen on all their addresses
+// regardless of the portal that they register.
 func (e *Entity) listener(port uint32) (Listener, bool) {
 	if port&0xffff == 0 || port >= 2*wire.UDP || !e.From.IsValid() {
 		return Listener{}, false
@@ -30,11 +32,11 @@ func (e *Entity) listener(port uint32) (Listener, bool) {
 	return Listener{netip.AddrPortFrom(e.From, uint16(port)), port&wire.UDP != 0}, true
 }
 
-// here tells whether a portal has the address that its entity came from.
+// here reports whether a portal has the address from which its entity was registered.
 func (e *Entity) here(p *Part) bool { return p.Object.Get(wire.PortalIP).Addr() == e.From }
 
-// listens is where an entity hears of changes, false if nowhere: one place is enough (section
-// 6.3.7).
+// listens returns the address at which an entity receives SCNs, or false if it has none. One
+// address is sufficient (section 6.3.7).
 func (e *Entity) listens() (l Listener, ok bool) {
 	for i := range e.Portals {
 		p := &e.Portals[i]
@@ -47,7 +49,7 @@ func (e *Entity) listens() (l Listener, ok bool) {
 	return l, ok
 }
 
-// asked are the places of the portals that want to be asked whether they are there.
+// asked returns the positions in e.Portals of the portals that have requested ESIs.
 func (e *Entity) asked() (out []int) {
 	for i, p := range e.Portals {
 		if _, ok := e.listener(p.Object.Get(wire.ESIPort).Num()); ok && !p.Gone {
@@ -57,8 +59,9 @@ func (e *Entity) asked() (out []int) {
 	return out
 }
 
-// most is how many bytes of attributes it takes at a time: by UDP what travels in one frame, and else
-// what fits into a PDU, since tgtd reads no message in two.
+// most returns the maximum size in bytes of the attributes in one message. A UDP message must fit
+// in one frame. A TCP message must fit in one PDU, because tgtd cannot read a message that is
+// split.
 func (l Listener) most() int {
 	if l.UDP {
 		return 1400
@@ -66,7 +69,7 @@ func (l Listener) most() int {
 	return 32 << 10
 }
 
-// Dial connects to it.
+// Dial connects to the listener.
 func (l Listener) Dial(ctx context.Context) (*Client, error) {
 	network := "tcp"
 	if l.UDP {
@@ -78,7 +81,7 @@ func (l Listener) Dial(ctx context.Context) (*Client, error) {
 	}
 	c := NewClient(conn)
 	if l.UDP {
-		c.in = bufio.NewReaderSize(conn, 1<<16) // takes a datagram whole
+		c.in = bufio.NewReaderSize(conn, 1<<16) // large enough for a whole datagram
 	}
 	return c, nil
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// Notice is an SCN: what a node asked to be told of.
+// Notice is a State Change Notification (SCN) for a node that has subscribed to changes.
 type Notice struct {
 	To      Listener
 	Message *wire.Message
 }
 
-// Notices are those due after old became db. They follow from the two pictures alone, so that it
-// does not matter who changed what.
+// Notices returns the notifications that are due after the database changed from old to db. They
+// are derived only from the two databases, so the origin of a change does not matter.
 func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 	type change struct {
 		e    *Entity
@@ -101,20 +101,20 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 	return out
 }
 
-// Question is an ESI: whether a portal is still there.
+// Question is an Entity Status Inquiry (ESI), which checks that a portal is still alive.
 type Question struct {
 	Entity string // identifier
 	IP     netip.Addr
 	Port   uint32
-	// Here: the portal has the address that is asked. Silence about another one may only mean that
-	// its client listens there alone.
+	// Here is set if the inquiry goes to the portal's own address. For any other portal, a missing
+	// response may only mean that the client listens on the portal's address alone.
 	Here    bool
 	To      Listener
 	Every   time.Duration
 	Message *wire.Message
 }
 
-// Questions are those of all portals that want to be asked.
+// Questions returns an inquiry for each portal that has requested ESIs.
 func (db *DB) Questions(now time.Time) (out []Question) {
 	for _, e := range db.List() {
 		if e.Own() {

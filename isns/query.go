@@ -9,13 +9,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// wish is what a query wants of one kind of object; no tags: everything.
+// wish lists the attributes that a query requests for one kind of object. An empty list requests
+// all attributes.
 type wish struct {
 	kind wire.Kind
 	tags []wire.Tag
 }
 
-// wishes are those of a message, in its order.
+// wishes groups the requested attributes of a message by kind of object, in message order.
 func wishes(attrs []wire.Attr) (out []wish) {
 	for _, a := range attrs {
 		s, ok := a.Tag.Spec()
@@ -32,12 +33,12 @@ func wishes(attrs []wire.Attr) (out []wish) {
 	return out
 }
 
-// pick is what a wish takes of an object.
+// pick appends the requested attributes of o to out.
 func (w *wish) pick(out []wire.Attr, o Object) []wire.Attr {
 	switch {
 	case len(w.tags) == 0:
 		return append(out, o...)
-	case w.kind == wire.Domain || w.kind == wire.Set: // members come again and again
+	case w.kind == wire.Domain || w.kind == wire.Set: // member attributes can repeat
 		for _, a := range o {
 			if slices.Contains(w.tags, a.Tag) {
 				out = append(out, a)
@@ -53,7 +54,8 @@ func (w *wish) pick(out []wire.Attr, o Object) []wire.Attr {
 	return out
 }
 
-// matches tells whether an object has what a key says. A key without a value means any.
+// matches reports whether an object has all attributes of a key. A key attribute without a value
+// matches anything.
 func (o Object) matches(key []wire.Attr) bool {
 	for _, k := range key {
 		if len(k.Value) == 0 {
@@ -79,7 +81,7 @@ func alike(a, k wire.Attr) bool {
 	return bytes.Equal(a.Value, k.Value)
 }
 
-// kindOf is the kind of object that a key is of.
+// kindOf returns the kind of object that a key refers to.
 func kindOf(key []wire.Attr) (wire.Kind, error) {
 	kind := wire.Entity
 	for i, a := range key {
@@ -95,7 +97,7 @@ func kindOf(key []wire.Attr) (wire.Kind, error) {
 	return kind, nil
 }
 
-// found is an object with those that belong to it.
+// found is a matching object together with its related objects.
 type found struct {
 	e              *Entity
 	nodes, portals []Object
@@ -103,7 +105,7 @@ type found struct {
 	sets           []*Set
 }
 
-// look gives every object of a kind that a caller sees and that a key matches.
+// look calls yield for every object of a kind that matches key and is visible to the caller.
 func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object, found)) {
 	switch kind {
 	case wire.Domain:
@@ -134,10 +136,10 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 			continue
 		}
 
-		// Each portal with the nodes that are reached through it.
+		// Collect each portal with the nodes that are reachable through it.
 		var portals []Object
 		behind := map[int][]Object{}
-		by := map[int][]Object{} // and each node with its portals
+		by := map[int][]Object{} // the portals of each node
 		for _, p := range e.Portals {
 			if !db.listed(e, p) || kind == wire.Portal && !p.Object.matches(key) {
 				continue
@@ -175,17 +177,19 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 	}
 }
 
-// member tells whether a caller may know of a domain, and so of who is in it: not of one that is off.
+// member reports whether the caller may see a domain and its members. An inactive domain is visible
+// only to privileged callers.
 func (db *DB) member(c *caller, d *Domain) bool {
 	return c.may || slices.Contains(db.zone(c.name), d.ID)
 }
 
-// named are the attributes whose value stands for one object. Who asks for one that is not there is
-// told so; who searches finds nothing.
+// named lists the attributes whose value identifies a single object. A query for such an object
+// fails with NoSuchEntry if the object does not exist, whereas any other search returns an empty
+// result.
 var named = []wire.Tag{wire.EntityID, wire.EntityIndex, wire.PortalPort, wire.PortalIndex, wire.NodeName, wire.NodeIndex, wire.GroupIndex,
 	wire.DomainID, wire.SetID}
 
-// query is DevAttrQry (section 5.6.5.2).
+// query implements DevAttrQry (section 5.6.5.2).
 func (db *DB) query(c *caller) ([]wire.Attr, error) {
 	key, attrs := c.Message.Parts()
 	kind, err := kindOf(key)
@@ -213,7 +217,7 @@ func (db *DB) query(c *caller) ([]wire.Attr, error) {
 	return out, nil
 }
 
-// add appends what a wish takes of an object that was found, and of those that belong to it.
+// add appends the attributes that w requests from a matching object and its related objects.
 func (db *DB) add(out []wire.Attr, c *caller, w *wish, f *found) []wire.Attr {
 	switch {
 	case w.kind == wire.Entity && f.e != nil:
@@ -253,7 +257,8 @@ func (db *DB) add(out []wire.Attr, c *caller, w *wish, f *found) []wire.Attr {
 	return out
 }
 
-// next is DevGetNext (section 5.6.5.3): objects are ordered by the key that the caller uses.
+// next implements DevGetNext (section 5.6.5.3). Objects are ordered by the key that the caller
+// uses.
 func (db *DB) next(c *caller) ([]wire.Attr, error) {
 	key, attrs := c.Message.Parts()
 	if len(key) == 0 {

@@ -52,7 +52,7 @@ func (e *Entity) size() int {
 	return n
 }
 
-// usage is what a database stores.
+// usage is the amount of data in a database.
 type usage struct {
 	entities, bytes          map[netip.Addr]int // by source
 	entityBytes, domainBytes int

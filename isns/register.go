@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// What an entity may have. Its record stands in a log, and nobody has proved who he is.
+// These limit the size and number of entities, because their records are stored in the Raft log and
+// clients are not authenticated.
 const (
 	maxNodes    = 256
 	maxPortals  = 256
@@ -17,37 +18,37 @@ const (
 	maxEntities = 512
 )
 
-// registration is a DevAttrReg under way. Its attributes are a list in which the key of an object
-// stands before its others.
+// registration is the state of a DevAttrReg that is being processed. In the message's attribute
+// list, the key of each object precedes the object's other attributes.
 type registration struct {
 	db *DB
 	c  *caller
 	e  *Entity // a copy
 
-	kind   wire.Kind // of the object that attributes belong to now
-	at     int       // its place, of a node or portal
-	ip     wire.Attr // of a portal whose port comes next
-	named  bool      // the entity was
+	kind   wire.Kind // kind of the object that is being read
+	at     int       // its position in e.Nodes or e.Portals
+	ip     wire.Attr // address of a portal whose port comes next
+	named  bool      // an entity identifier attribute was read
 	given  []given
 	groups []group
-	tag    *wire.Attr // of the portal groups that follow the object
-	made   Object     // all nodes and portals of the message, as they are now
+	tag    *wire.Attr // tag of the portal groups that follow the object
+	made   Object     // final attributes of the message's nodes and portals
 
 	current  group // current has the node name and tag of the portal group that is being read.
 	untagged int   // untagged is the index of the first of groups that the next tag applies to.
 }
 
-// given is an object of the message. It gets its index last, behind its attributes.
+// given is a node or portal in the message. Its index is added last, after its other attributes.
 type given struct {
 	kind  wire.Kind
 	at    int
-	index uint32 // 0: it has one
+	index uint32 // 0 if it already has an index
 }
 
 // group is a portal group that the message names.
 type group struct{ node, ip, port, tag wire.Attr }
 
-// register is DevAttrReg (section 5.6.5.1).
+// register implements DevAttrReg (section 5.6.5.1).
 func (db *DB) register(c *caller) ([]wire.Attr, error) {
 	key, attrs := c.Message.Parts()
 	old, id, err := db.subject(c, key, attrs)
@@ -87,18 +88,19 @@ func (db *DB) register(c *caller) ([]wire.Attr, error) {
 		return nil, err
 	}
 	if old != nil && same(old, r.e) {
-		db.Entities[strings.ToLower(id)] = old // only the time is another one
+		db.Entities[strings.ToLower(id)] = old // only the timestamp differs, so keep the old record
 	}
 	return r.answer(key, index != 0), nil
 }
 
-// subject is the entity that a registration is about, nil if it makes one, with the identifier
-// that it then has. Some clients say it only among the attributes.
+// subject returns the entity that a registration refers to, and its identifier. The entity is nil
+// if the registration creates a new one. Some clients send the identifier only in the attributes
+// and not in the key.
 func (db *DB) subject(c *caller, key, attrs []wire.Attr) (e *Entity, id string, err error) {
 	named := func(a wire.Attr) bool { return a.Tag == wire.EntityID && a.Str() != "" }
 	switch {
 	case (len(key) == 0 || key[0].Tag == wire.EntityID && len(key[0].Value) == 0) && !slices.ContainsFunc(attrs, named):
-		// Clients that do not know what they are called mean the entity that they have.
+		// A client that sends no identifier refers to its existing entity, if it has one.
 		if e = db.Entities[db.Registrant(c.Message, c.From)]; e == nil {
 			return nil, "", nil
 		}
@@ -123,7 +125,7 @@ func (db *DB) subject(c *caller, key, attrs []wire.Attr) (e *Entity, id string, 
 // there is none.
 func (db *DB) find(key []wire.Attr) (e *Entity, node, portal int) { return db.findFunc(key, db.listed) }
 
-// findFunc is find for the nodes and portals that accept reports true for.
+// findFunc is like find, but considers the nodes and portals for which accept returns true.
 func (db *DB) findFunc(key []wire.Attr, accept func(*Entity, Part) bool) (e *Entity, node, portal int) {
 	if len(key) == 0 || len(key[0].Value) == 0 {
 		return nil, -1, -1
@@ -152,7 +154,7 @@ func (db *DB) findFunc(key []wire.Attr, accept func(*Entity, Part) bool) (e *Ent
 	return nil, -1, -1
 }
 
-// remove takes the node or portal away that a message replaces.
+// remove deregisters the node or portal that the message replaces.
 func (r *registration) remove(key []wire.Attr) {
 	if _, node, portal := r.db.find(key); node >= 0 {
 		r.e.Nodes[node] = r.e.Nodes[node].gone()
@@ -161,11 +163,11 @@ func (r *registration) remove(key []wire.Attr) {
 	}
 }
 
-// take goes on with the next attribute.
+// take processes the next attribute.
 func (r *registration) take(a wire.Attr) error {
 	s, known := a.Tag.Spec()
 	if !known || s.Made {
-		return nil // nobody would ask for it, or the server knows better
+		return nil // ignore unknown and server-assigned attributes
 	}
 	switch a.Tag {
 	case wire.EntityID:
@@ -209,7 +211,7 @@ func (r *registration) take(a wire.Attr) error {
 	return nil
 }
 
-// node begins one. What belongs to somebody else stays there.
+// node starts reading a node. It refuses a node that belongs to another client.
 func (r *registration) node(a wire.Attr) error {
 	n := name(a)
 	if n == "" {
@@ -242,7 +244,7 @@ func (r *registration) node(a wire.Attr) error {
 	return nil
 }
 
-// portal is node for portals; their address came before.
+// portal is like node for a portal. The portal's address was the preceding attribute.
 func (r *registration) portal(port wire.Attr) error {
 	ip := r.ip
 	if r.ip = (wire.Attr{}); len(ip.Value) == 0 || len(port.Value) == 0 {
@@ -306,7 +308,7 @@ func (r *registration) group(a wire.Attr) error {
 	return nil
 }
 
-// finish completes the entity and puts it in its place.
+// finish completes the entity and stores it in the database.
 func (r *registration) finish(index uint32) error {
 	if nodes, portals := len(r.e.Nodes), len(r.e.Portals); nodes > maxNodes || portals > maxPortals || nodes*portals > maxLinks {
 		return refuse(wire.Busy, "the entity has %d nodes and %d portals: the limits are %d nodes, %d portals and %d combinations",
@@ -345,13 +347,14 @@ func (r *registration) finish(index uint32) error {
 			r.made = append(r.made, r.e.Portals[g.at].Object...)
 		}
 	}
-	if r.e = r.db.put(r.e); r.e == nil { // without a node or portal it is none
+	if r.e = r.db.put(r.e); r.e == nil { // an entity needs at least one node or portal
 		return refuse(wire.InvalidRegistration, "the entity has no node and no portal")
 	}
 	return nil
 }
 
-// link joins each node with each portal, with the tag that was said, or 1.
+// link connects each node to each portal, with the portal group tag from the message or the default
+// of 1.
 func (r *registration) link() {
 	known := map[[2]uint32]int{}
 	for i, l := range r.e.Links {
@@ -378,14 +381,14 @@ func (g *group) is(node, portal Object) bool {
 	return name(g.node) == node.Get(wire.NodeName).Str() && g.ip.Addr() == portal.Get(wire.PortalIP).Addr() && g.port.Num() == portal.Get(wire.PortalPort).Num()
 }
 
-// same compares two records of an entity, but not their times.
+// same reports whether two records of an entity are equal apart from their timestamps.
 func same(a, b *Entity) bool {
 	x, y := *a, *b
 	x.Object, y.Object = a.Object.with(wire.Ask(wire.Timestamp)), b.Object.with(wire.Ask(wire.Timestamp))
 	return reflect.DeepEqual(&x, &y)
 }
 
-// answer says what was registered.
+// answer returns the attributes of the response, which list what was registered.
 func (r *registration) answer(key []wire.Attr, fresh bool) []wire.Attr {
 	id := r.e.Object.Get(wire.EntityID)
 	if len(key) == 0 || len(key[0].Value) == 0 {
@@ -398,10 +401,11 @@ func (r *registration) answer(key []wire.Attr, fresh bool) []wire.Attr {
 	return append(out, r.made...)
 }
 
-// deregister is DevDereg (section 5.6.5.4). What is not there is no error.
+// deregister implements DevDereg (section 5.6.5.4). Deregistering an object that does not exist is
+// not an error.
 func (db *DB) deregister(c *caller) ([]wire.Attr, error) {
 	before, attrs := c.Message.Parts()
-	attrs = append(slices.Clone(before), attrs...) // a delimiter is not due here
+	attrs = append(slices.Clone(before), attrs...) // the delimiter is optional here
 	for len(attrs) > 0 {
 		n := 1
 		if attrs[0].Tag == wire.PortalIP && len(attrs) > 1 {
@@ -422,7 +426,7 @@ func (db *DB) deregister(c *caller) ([]wire.Attr, error) {
 				e, node, portal = db.find(key)
 			}
 		default:
-			continue // Windows also says what the object is like
+			continue // Windows also sends the object's other attributes
 		}
 		switch {
 		case e == nil:
@@ -437,7 +441,7 @@ func (db *DB) deregister(c *caller) ([]wire.Attr, error) {
 	return nil, nil
 }
 
-// listen is SCNReg and SCNDereg: which changes a node wants to be told.
+// listen implements SCNReg and SCNDereg, which set the changes that a node is notified of.
 func (db *DB) listen(c *caller) ([]wire.Attr, error) {
 	key, attrs := c.Message.Parts()
 	e, node, _ := db.find(key)

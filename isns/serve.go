@@ -12,19 +12,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// What callers may cost. None of them has proved who it is.
+// These limit the resources that clients can use, because clients are not authenticated.
 const (
 	maxRequest = 64 << 10         // bytes
-	patience   = 10 * time.Second // for the rest of a request that has begun, and for taking the answer
+	patience   = 10 * time.Second // for the rest of a started request, and for the response
 	idle       = 15 * time.Minute // between two requests
 	maxConns   = 1024
 	maxOfOne   = 128 // connections of one host
 )
 
-// Server answers requests that come over TCP.
+// Server serves iSNS requests over TCP.
 type Server struct {
-	// Answer gives the answer to a request that came from one address to another; nil ends the
-	// connection.
+	// Answer returns the response to a request. from is the client's address and to is the
+	// server's. A nil response closes the connection.
 	Answer func(ctx context.Context, m *wire.Message, from, to netip.Addr) *wire.Message
 	// Undecodable, if set, is called for each request that is refused because it cannot be decoded.
 	Undecodable func(from netip.Addr, err *wire.FormatError)
@@ -34,7 +34,7 @@ type Server struct {
 	wg    sync.WaitGroup
 }
 
-// Serve takes connections until ctx ends, and returns when all are gone.
+// Serve accepts connections until ctx ends, and returns when all connections are closed.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.wg.Wait()
@@ -51,7 +51,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
-		case err != nil: // there are too many files open, or the caller is gone already
+		case err != nil: // too many open files, or the client has already gone
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-ctx.Done():
@@ -77,7 +77,8 @@ func address(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap().WithZone("")
 }
 
-// add counts a connection. If there are too many, the oldest of who has the most ends.
+// add counts a connection. If a limit is exceeded, it closes the oldest connection of the source
+// that has the most.
 func (s *Server) add(c net.Conn, from netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +94,7 @@ func (s *Server) remove(c net.Conn) {
 	_ = c.Close()
 }
 
-// hurry gives the rest of a message less time than its first byte.
+// hurry shortens the read deadline once the first byte of a message has arrived.
 type hurry struct {
 	net.Conn
 	began bool
@@ -110,8 +111,8 @@ func (h *hurry) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// talk answers the requests of a connection in their order. A client may send more than one before
-// it reads.
+// talk handles the requests of a connection in order. A client may send several requests before it
+// reads a response.
 func (s *Server) talk(ctx context.Context, c net.Conn, from netip.Addr) {
 	for {
 		if c.SetReadDeadline(time.Now().Add(idle)) != nil {
@@ -129,7 +130,7 @@ func (s *Server) talk(ctx context.Context, c net.Conn, from netip.Addr) {
 		case err != nil:
 			return
 		case m.Response:
-			continue // to nothing that was asked here
+			continue // ignore an unsolicited response
 		default:
 			answer = s.Answer(ctx, m, from, address(c.LocalAddr()))
 		}

@@ -11,12 +11,13 @@ import (
 	"unicode/utf8"
 )
 
-// Tag numbers an attribute (section 6.1).
+// Tag identifies an attribute (section 6.1).
 type Tag uint32
 
-// The attributes of iSCSI. Those of Fibre Channel have no user here.
+// These are the attributes for iSCSI. The Fibre Channel attributes are omitted because they are not
+// used.
 const (
-	Delimiter Tag = 0 // between a message's key and what it is about
+	Delimiter Tag = 0 // separates the message key from the operating attributes
 
 	EntityID         Tag = 1
 	EntityProtocol   Tag = 2
@@ -68,10 +69,10 @@ const (
 	DomainNextID   Tag = 2079
 )
 
-// Kind of an object that attributes belong to.
+// Kind is the type of object that an attribute belongs to.
 type Kind uint8
 
-// The kinds. A group joins a node and a portal.
+// These are the kinds of object. Group is a portal group, which connects a node and a portal.
 const (
 	NoKind Kind = iota
 	Entity
@@ -82,10 +83,10 @@ const (
 	Domain
 )
 
-// Form is how a value is written.
+// Form is the encoding of an attribute's value.
 type Form uint8
 
-// The forms.
+// These are the encodings.
 const (
 	Number  Form = iota + 1 // 4 bytes
 	Long                    // 8 bytes
@@ -93,14 +94,14 @@ const (
 	Text                    // ends with a zero byte
 )
 
-// Spec is what the standard says of an attribute.
+// Spec describes an attribute as the standard defines it.
 type Spec struct {
 	Tag  Tag
 	Name string
 	Of   Kind
 	Form Form
-	Most int  // bytes of a text, its zero included
-	Made bool // by the server alone
+	Most int  // maximum length of a text in bytes, including the NUL
+	Made bool // assigned only by the server
 }
 
 // specs are ordered by tag.
@@ -155,7 +156,7 @@ var specs = []Spec{
 	{DomainNextID, "next domain", Domain, Number, 0, true},
 }
 
-// Spec finds out about an attribute; false if it is not known here.
+// Spec returns the description of an attribute, or false if the tag is unknown.
 func (t Tag) Spec() (Spec, bool) {
 	i, ok := slices.BinarySearchFunc(specs, t, func(s Spec, t Tag) int { return int(s.Tag) - int(t) })
 	if !ok {
@@ -171,7 +172,7 @@ func (t Tag) String() string {
 	return "attribute " + strconv.FormatUint(uint64(t), 10)
 }
 
-// Tags are those of a kind, in their order.
+// Tags returns the tags of a kind of object, in ascending order.
 func (k Kind) Tags() (out []Tag) {
 	for _, s := range specs {
 		if s.Of == k {
@@ -181,32 +182,32 @@ func (k Kind) Tags() (out []Tag) {
 	return out
 }
 
-// Attr is an attribute with its value as it travels. One without a value asks for it, or stands
-// for "any".
+// Attr is an attribute with its value in wire format. An attribute without a value requests that
+// attribute, or acts as a wildcard in a key.
 type Attr struct {
 	Tag   Tag
 	Value []byte
 }
 
-// Ask has no value.
+// Ask returns an attribute without a value.
 func Ask(t Tag) Attr { return Attr{Tag: t} }
 
-// Num is an attribute with a number.
+// Num returns an attribute with a numeric value.
 func Num(t Tag, v uint32) Attr { return Attr{t, binary.BigEndian.AppendUint32(nil, v)} }
 
-// Str is an attribute with a text.
+// Str returns an attribute with a text value.
 func Str(t Tag, s string) Attr { return Attr{t, append([]byte(s), make([]byte, 4-len(s)%4)...)} }
 
-// Addr is an attribute with an address.
+// Addr returns an attribute with an IP address.
 func Addr(t Tag, a netip.Addr) Attr {
 	b := a.As16()
 	return Attr{t, b[:]}
 }
 
-// Time is an attribute with a time, in seconds since 1970.
+// Time returns an attribute with a time, in seconds since 1970.
 func Time(t Tag, seconds uint64) Attr { return Attr{t, binary.BigEndian.AppendUint64(nil, seconds)} }
 
-// Num is the value as a number, 0 if it is none.
+// Num returns the value as a number, or 0 if it is not a number.
 func (a Attr) Num() uint32 {
 	if len(a.Value) != 4 {
 		return 0
@@ -214,14 +215,14 @@ func (a Attr) Num() uint32 {
 	return binary.BigEndian.Uint32(a.Value)
 }
 
-// Str is the value as a text.
+// Str returns the value as a string.
 func (a Attr) Str() string {
 	s, _, _ := strings.Cut(string(a.Value), "\x00")
 	return s
 }
 
-// Addr is the value as an address, the zero value if it is none. open-isns writes 127.0.0.1 also as
-// ::127.0.0.1, which stands for no address of today.
+// Addr returns the value as an IP address, or the zero value if it is not an address. It treats the
+// obsolete IPv4-compatible form as IPv4, because open-isns may encode 127.0.0.1 as ::127.0.0.1.
 func (a Attr) Addr() netip.Addr {
 	if len(a.Value) == 16 && [12]byte(a.Value[:12]) == [12]byte{} && a.Value[12] != 0 {
 		return netip.AddrFrom4([4]byte(a.Value[12:]))
@@ -230,7 +231,7 @@ func (a Attr) Addr() netip.Addr {
 	return x.Unmap()
 }
 
-// Check tells what is wrong with a value. An attribute that is not known here may have any.
+// Check returns an error if the value is invalid. An unknown attribute may have any value.
 func (a Attr) Check() error {
 	s, ok := a.Tag.Spec()
 	if !ok || len(a.Value) == 0 {
@@ -255,7 +256,7 @@ func (a Attr) Check() error {
 	return nil
 }
 
-// String is for people.
+// String returns a human-readable form of the attribute.
 func (a Attr) String() string {
 	if len(a.Value) == 0 {
 		return a.Tag.String()
@@ -272,17 +273,18 @@ func (a Attr) String() string {
 	return fmt.Sprintf("%s %x", a.Tag, a.Value)
 }
 
-// UDP marks the number of a port that is not one of TCP.
+// UDP is the bit that marks a port number as UDP instead of TCP.
 const UDP = 1 << 16
 
-// Types of a node, as bits.
+// These are the bits of a node's type.
 const (
 	TypeTarget    = 1
 	TypeInitiator = 2
 	TypeControl   = 4
 )
 
-// Bits of the SCN bitmap: what a node wants to hear of, and what has happened (section 6.4.4).
+// These are the bits of the SCN bitmap (section 6.4.4). They select the events that a node
+// subscribes to, and identify the event in a notification.
 const (
 	MemberAdded    = 1
 	MemberRemoved  = 2
@@ -290,9 +292,9 @@ const (
 	ObjectAdded    = 8
 	ObjectRemoved  = 16
 	Management     = 32
-	OnlyTargets    = 64 // and itself
+	OnlyTargets    = 64 // and the subscriber itself
 	OnlyInitiators = 128
 )
 
-// ProtocolISCSI is the protocol of an entity that speaks iSCSI.
+// ProtocolISCSI is the EntityProtocol value for iSCSI.
 const ProtocolISCSI = 2

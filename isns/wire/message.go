@@ -1,5 +1,5 @@
-// Package wire is the bytes of iSNS, the Internet Storage Name Service (RFC 4171). A message
-// travels in one PDU, or in several with the same function and transaction:
+// Package wire implements the wire format of iSNS, the Internet Storage Name Service (RFC 4171). A
+// message consists of one PDU, or of several PDUs with the same function and transaction:
 //
 //	0         2          4         6        8             10         12
 //	+---------+----------+---------+--------+-------------+----------+-----------+
@@ -7,10 +7,11 @@
 //	| 1       |          | payload |        |             | from 0   |           |
 //	+---------+----------+---------+--------+-------------+----------+-----------+
 //
-// The payloads together are attributes: tag and length, 4 bytes each, and the value, filled up to
-// 4 bytes. Before those of a response stands its status. All integers are big-endian.
+// The concatenated payloads form a list of attributes. Each attribute has a 4-byte tag, a 4-byte
+// length and a value that is padded to a multiple of 4 bytes. In a response, the status precedes
+// the attributes. All integers are big-endian.
 //
-// It opens no connection; everyone may import it.
+// The package opens no connections.
 package wire
 
 import (
@@ -22,13 +23,13 @@ import (
 	"strconv"
 )
 
-// Port on which servers listen.
+// Port is the standard port of iSNS servers.
 const Port = 3205
 
-// Function of a message.
+// Function is the function ID of a message.
 type Function uint16
 
-// The functions.
+// These are the iSNS functions.
 const (
 	DevAttrReg Function = iota + 1
 	DevAttrQry
@@ -56,10 +57,10 @@ func (f Function) String() string {
 	return "function " + strconv.Itoa(int(f))
 }
 
-// Status of a response. Others than OK are errors.
+// Status is the status code of a response. Every value other than OK is an error.
 type Status uint32
 
-// The statuses (section 5.4).
+// These are the status codes (section 5.4).
 const (
 	OK                  Status = 0
 	Unknown             Status = 1
@@ -76,7 +77,7 @@ const (
 	InvalidUpdate       Status = 14
 	NotSupported        Status = 15
 	SCNRejected         Status = 17
-	NotImplemented      Status = 18 // an attribute
+	NotImplemented      Status = 18 // attribute not implemented
 	NoESI               Status = 21
 	InvalidDereg        Status = 22
 )
@@ -99,14 +100,14 @@ func (s Status) Error() string {
 type Message struct {
 	Function    Function
 	Response    bool
-	Server      bool // it comes from a server
-	Replace     bool // of DevAttrReg: what is there goes
+	Server      bool // sent by a server
+	Replace     bool // for DevAttrReg: replace the existing registration
 	Transaction uint16
 	Status      Status // of a response
 	Attrs       []Attr
 }
 
-// Source is who makes a request, by its first attribute: the name of an iSCSI node.
+// Source returns the iSCSI name of the node that sent a request, which is its first attribute.
 func (m *Message) Source() string {
 	if len(m.Attrs) > 0 && m.Attrs[0].Tag == NodeName {
 		return m.Attrs[0].Str()
@@ -114,8 +115,8 @@ func (m *Message) Source() string {
 	return ""
 }
 
-// Parts are what a request is about, and what it says or asks of that: the attributes behind the
-// source, before and behind the delimiter. Those of a response begin with the first one.
+// Parts splits the attributes at the delimiter into the message key and the operating attributes.
+// It skips the source attribute of a request. A response has no source attribute.
 func (m *Message) Parts() (key, rest []Attr) {
 	all := m.Attrs
 	if !m.Response && len(all) > 0 && all[0].Tag != Delimiter {
@@ -134,15 +135,15 @@ const (
 
 	flagClient  = 0x8000
 	flagServer  = 0x4000
-	flagSigned  = 0x2000 // a block for multicasts follows
+	flagSigned  = 0x2000 // an authentication block follows, as for multicasts
 	flagReplace = 0x1000
 	flagLast    = 0x0800
 	flagFirst   = 0x0400
 
-	response = 0x8000 // of a function
+	response = 0x8000 // set in the function ID of a response
 )
 
-// Size is how many bytes attributes take.
+// Size returns the encoded size of attrs in bytes.
 func Size(attrs []Attr) (n int) {
 	for _, a := range attrs {
 		n += 8 + (len(a.Value)+3)&^3
@@ -191,10 +192,10 @@ func (m *Message) Append(b []byte) []byte {
 	}
 }
 
-// FormatError says why a message cannot be understood. The next one can still be read.
+// FormatError describes a message that cannot be decoded. The next message can still be read.
 type FormatError struct {
 	Message *Message // without attributes
-	Status  Status   // the answer
+	Status  Status   // status to respond with
 	Why     error
 }
 
@@ -204,8 +205,9 @@ func (e *FormatError) Error() string {
 
 func (e *FormatError) Unwrap() []error { return []error{e.Status, e.Why} }
 
-// Read takes a message with at most that many bytes off r. After an error that is no FormatError
-// nothing more can be read. The end of r between two messages is io.EOF.
+// Read reads one message from r, with a payload of no more than most bytes. After any error other
+// than a FormatError, no further messages can be read. Read returns io.EOF if r ends between two
+// messages.
 func Read(r io.Reader, most int) (*Message, error) {
 	var m *Message
 	var payload []byte
@@ -265,7 +267,7 @@ func (m *Message) parse(p []byte) error {
 		return &FormatError{Message: &head, Status: Malformed, Why: fmt.Errorf(format, a...)}
 	}
 	if m.Function == Heartbeat {
-		return nil // its payload has a form of its own
+		return nil // its payload is not a list of attributes
 	}
 	if m.Response {
 		if len(p) < 4 {
