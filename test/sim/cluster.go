@@ -27,21 +27,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Options of a simulated cluster.
+// Options configures a simulated cluster.
 type Options struct {
 	Nodes   int
-	Targets int // of them serve a volume each
+	Targets int // number of nodes that each serve one volume
 	Voters  int
 	Seed    uint64
 	For     time.Duration
-	// Pauses: machines may be held by a hypervisor. Then time proves nothing about a
-	// silent target (fence.assume_no_pause is off).
+	// Pauses allows a hypervisor to pause nodes. Elapsed time then does not prove that a silent
+	// target has stopped (fence.assume_no_pause is off).
 	Pauses bool
-	Faults []Fault // nil: made from the seed
+	Faults []Fault // generated from the seed if nil
 	Loud   bool
 }
 
-// The times of the normal profile.
+// These are the timings of the normal profile.
 const (
 	ttl     = 2 * time.Second
 	renew   = ttl / 10
@@ -49,31 +49,32 @@ const (
 	silence = ttl + orphan + time.Second
 )
 
-// cluster is everything there is.
+// cluster is the complete state of a simulation.
 type cluster struct {
 	*world
 	opt   Options
 	nodes []*node
 	log   [][]byte
-	truth *machines.Cluster // every committed entry is applied
-	views []*view           // by number of entries: what all copies have there
-	lead  int               // who leads, -1 nobody
+	truth *machines.Cluster // reference state, with every committed entry applied
+	views []*view           // cached views, by number of applied entries
+	lead  int               // index of the leader, or -1
 	term  int
-	// proven is when somebody last proved to lead.
+	// proven is when a node last proved its leadership.
 	proven time.Duration
 
-	stuck    map[int]bool // disks
+	stuck    map[int]bool // nodes whose disk is stuck
 	ledSince time.Duration
 
-	// What the truth says, kept at hand because each write is judged by it; by node.
+	// These fields cache facts from the reference state, because every write is checked against
+	// them. The slices are indexed by node.
 	epoch  uint64
-	member []string // kernel that is a member, "" none
+	member []string // boot ID of the admitted kernel, or ""
 	deaths [][]*death
 
 	writes, landed, fences, evictions, admissions, attempts int
 }
 
-// view is what is often read of the state after so many entries.
+// view caches frequently read parts of the state after a given number of entries.
 type view struct {
 	members *members.State
 	stamp   link.Stamp // of the state
@@ -90,24 +91,25 @@ type node struct {
 	name string
 	clk  *clock
 	boot string
-	// rebooting is the boot in which its watchdog was left to bite.
+	// rebooting is the boot ID under which the node decided to let its watchdog reset it.
 	rebooting string
 
 	up   bool // the machine has power
-	held bool // by its hypervisor, or by SIGSTOP: nothing runs
-	// paused: a hypervisor held it once, so that its clock may be behind for good.
+	held bool // paused by its hypervisor or by SIGSTOP, so nothing runs
+	// paused is set once a hypervisor has paused the node, because its clock may then be
+	// permanently behind.
 	paused  bool
-	hurt    time.Duration // until when something was done to it
-	leaves  bool          // it is on its way out, and the leader admits nobody meanwhile
-	doubled bool          // a copy of its disk was booted once
-	out     bool          // it has left the cluster in order
+	hurt    time.Duration // end of the last fault that affected it
+	leaves  bool          // it is leaving, and does not request admission meanwhile
+	doubled bool          // a clone of its disk has been booted
+	out     bool          // it has left the cluster cleanly
 
-	// Control.
-	control  bool // runs
+	// The state of the control process.
+	control  bool // the process is running
 	ctl      uint64
-	gen      int               // of the control process: callbacks of a dead one do nothing
-	state    *machines.Cluster // its copy
-	applied  int               // entries of the log in it
+	gen      int               // process generation; callbacks of older ones do nothing
+	state    *machines.Cluster // its local cluster state
+	applied  int               // number of log entries applied to state
 	caughtUp bool
 	inc      uint64
 	lease    env.Boot
@@ -116,40 +118,41 @@ type node struct {
 	asking   bool
 	table    *detect.Table
 	drive    *drive.Leader
-	reigns   int           // the term in which it found out that it leads
-	lags     time.Duration // until then nothing of the log comes through
+	reigns   int           // the term in which it learned that it is the leader
+	lags     time.Duration // it receives no log entries until then
 	began    map[uint64]bool
-	// stalled: the leader's own work does not get its turn, while Raft beside it does.
+	// stalled is set while the leader's own loop is not scheduled but Raft keeps running.
 	stalled bool
-	backlog []func() // renewals that lie in its sockets
-	unread  []int    // whose
+	backlog []func() // renewals waiting in its sockets
+	unread  []int    // the senders of those renewals
 
-	// The voter: its term, which it keeps, and when it obeyed whom (raftlog.Node.Contact).
+	// The state of the voter: its persistent term, and when it last accepted which leader (see
+	// raftlog.Node.Contact).
 	vote          int
 	obeyedIn      int
 	obeyed, older env.Boot
 
-	// The storage worker.
+	// The state of the storage worker.
 	work    bool
 	workGen int
 	guard   link.Guard
-	view    *view // what control told it last
+	view    *view // the last view received from control
 	stamp   link.Stamp
 	gate    *worker.NodeGate
 	vols    map[string]*volume
 	sess    map[int]*session // by initiator node
 	acking  map[string]uint64
-	victims []worker.Victim // of cutsFor
-	undone  []worker.Victim // whose writes are still in a disk
+	victims []worker.Victim // the victims in the view cutsFor
+	undone  []worker.Victim // victims whose writes are still in flight
 	cutsFor *view
-	inbox   []func()          // what came while the machine was held
-	disk    map[string]uint64 // promises of cuts, which a restart finds again
-	acked   uint64            // highest epoch of a cut that the log has from it
+	inbox   []func()          // messages received while the node was paused
+	disk    map[string]uint64 // durable fencing promises, which survive a restart
+	acked   uint64            // highest epoch of a cut ack that it has committed
 
-	// The host's kernel and its initiator.
+	// The state of the host's kernel and its initiator.
 	hostGen int
 	paths   []*path // by target
-	quiet   bool    // nothing of the storage is left in it, and nothing begins
+	quiet   bool    // the kernel has no storage I/O left and starts none
 }
 
 type volume struct {
@@ -158,14 +161,14 @@ type volume struct {
 	inflight []*job
 }
 
-// session is a target's, of one initiator.
+// session is the target's side of a session with one initiator.
 type session struct {
 	inc  target.Incarnation
 	boot string // of the initiator's kernel
 }
 
-// path is an initiator's way to a target. Like dm-multipath it keeps what was not
-// answered, and sends it again in the next session.
+// path is an initiator's path to a target. Like dm-multipath, it keeps unanswered writes and
+// resends them in the next session.
 type path struct {
 	s      *session // nil: not logged in
 	asked  time.Duration
@@ -173,7 +176,7 @@ type path struct {
 	queued []*write
 }
 
-// write is one that a kernel was asked for.
+// write is a write request that was submitted to a host's kernel.
 type write struct {
 	host int
 	boot string
@@ -183,11 +186,11 @@ type write struct {
 // job is a write in a target's backend.
 type job struct {
 	w     *write
-	epoch uint64 // that the target obeyed when it took it
+	epoch uint64 // the target's epoch when it accepted the write
 	done  bool
 }
 
-// sum is the hash of the join token's secret; any will do.
+// sum is the hash of the join token's secret. Its value does not matter.
 var sum = fmt.Sprintf("%x", sha256.Sum256([]byte("s")))
 
 func identityOf(i int) storage.Identity {
@@ -207,7 +210,7 @@ var volIDs = func() (out [64]string) {
 
 func volID(i int) string { return volIDs[i] }
 
-// newCluster makes a cluster in which everybody is a member and every volume is served.
+// newCluster returns a cluster in which every node is a member and every volume is served.
 func newCluster(o Options) *cluster {
 	c := &cluster{world: newWorld(o.Seed), opt: o, lead: -1, stuck: map[int]bool{}, member: make([]string, o.Nodes), deaths: make([][]*death, o.Nodes)}
 	c.loud = o.Loud
@@ -215,7 +218,7 @@ func newCluster(o Options) *cluster {
 	for i := range o.Nodes {
 		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i+1), up: true, boot: fmt.Sprintf("boot-%d-0", i+1), disk: map[string]uint64{}}
 		n.clk = &clock{w: c.world, rate: 1 + (c.r.Float64()-0.5)*0.04, base: env.Boot(c.between(time.Second, time.Hour))}
-		if o.Seed%4 >= 2 { // nobody keeps the time of day here
+		if o.Seed%4 >= 2 { // these seeds simulate unsynchronized wall clocks
 			n.clk.skew = c.between(-10*time.Minute, 10*time.Minute)
 		}
 		c.nodes = append(c.nodes, n)
@@ -234,7 +237,7 @@ func newCluster(o Options) *cluster {
 			Name: fmt.Sprintf("v%d", i+1), Identity: identityOf(i), Config: replica.Config{UUID: volID(i), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: c.nodes[i].name, ISR: []string{c.nodes[i].name}}}})
 		c.must(storage.VolumeReady{UUID: volID(i), Epoch: 1})
 	}
-	if o.Seed%2 == 1 { // power switches for everybody
+	if o.Seed%2 == 1 { // every node has a power fence device
 		c.must(fencing.DeviceSet{Device: fencing.Device{Name: "pdu", Agent: "fence_sim", Actions: []string{"off", "on", "reboot"}, Timeout: 20 * time.Second}})
 		for _, n := range c.nodes {
 			c.must(fencing.WaysSet{Ways: fencing.Ways{Node: n.name, Ways: []fencing.Way{{Name: "power", Uses: []fencing.Use{{Device: "pdu", Plug: n.name}}}}}})
@@ -268,7 +271,7 @@ func mustCluster() *machines.Cluster {
 	return m
 }
 
-// commit puts a command into the log, where it is applied to the truth at once.
+// commit appends a command to the log and immediately applies it to the reference state.
 func (c *cluster) commit(cmd fsm.Command) fsm.Result {
 	e, err := fsm.Encode(cmd)
 	if err != nil {
@@ -284,14 +287,14 @@ func (c *cluster) commit(cmd fsm.Command) fsm.Result {
 	return res
 }
 
-// must is commit of what cannot be refused.
+// must commits a command and panics if it is refused.
 func (c *cluster) must(cmd fsm.Command) {
 	if r := c.commit(cmd); r.Err != nil {
 		panic(fmt.Sprintf("%T: %v", cmd, r.Err))
 	}
 }
 
-// voters are the nodes that vote and have not left.
+// voters returns the voting nodes that have not left.
 func (c *cluster) voters() (out []*node) {
 	for _, n := range c.nodes[:min(c.opt.Voters, len(c.nodes))] {
 		if !n.out {
@@ -301,7 +304,7 @@ func (c *cluster) voters() (out []*node) {
 	return out
 }
 
-// quorate tells whether a node runs and reaches a majority of running voters.
+// quorate reports whether a node is running and can reach a majority of running voters.
 func (c *cluster) quorate(i int) bool {
 	n, all := 0, 0
 	for _, p := range c.nodes[:min(c.opt.Voters, len(c.nodes))] {
@@ -316,8 +319,8 @@ func (c *cluster) quorate(i int) bool {
 	return n > all/2 && c.nodes[i].control && c.nodes[i].up && !c.nodes[i].held && !c.nodes[i].out
 }
 
-// followers is a majority that hears p, itself among them, and as small as may be:
-// whatever the others would add may be missing.
+// followers returns a random, minimal majority of voters that p can reach, including p. It is
+// minimal because the cluster must not depend on any further voter.
 func (c *cluster) followers(p *node) []*node {
 	out := []*node{p}
 	vs := c.voters()
@@ -330,7 +333,7 @@ func (c *cluster) followers(p *node) []*node {
 	return out
 }
 
-// leads proves that p leads, as raftlog's VerifyLeader does: a majority obeys it now.
+// leads verifies p's leadership as raftlog's VerifyLeader does, by having a majority accept p now.
 func (p *node) leads() bool {
 	c := p.c
 	if c.lead != p.i || !c.quorate(p.i) {
@@ -343,7 +346,7 @@ func (p *node) leads() bool {
 	return true
 }
 
-// obey and contact are raftlog's memory of who obeyed whom.
+// obey and contact model raftlog's record of when this node accepted which leader.
 func (n *node) obey(term int) {
 	n.vote = max(n.vote, term)
 	if term > n.obeyedIn {
@@ -359,8 +362,8 @@ func (n *node) contact() (term int, last env.Boot) {
 	return n.vote, n.obeyed
 }
 
-// elect makes one of the voters the leader when there is none, or another one at
-// will. The old one does not know.
+// elect makes a voter the leader if there is none, and occasionally replaces a healthy leader. The
+// old leader is not informed.
 func (c *cluster) elect() {
 	if c.lead >= 0 && c.quorate(c.lead) && !c.chance(0.02) {
 		c.after(c.between(100*time.Millisecond, time.Second), c.elect)
@@ -385,8 +388,8 @@ func (c *cluster) elect() {
 	c.after(c.between(200*time.Millisecond, time.Second), c.elect)
 }
 
-// propose is what a node that believes to lead does. It fails for one that was
-// deposed, and sometimes although it was committed.
+// propose submits a command on a node that considers itself the leader. It fails on a deposed
+// leader, and sometimes reports failure even though the command was committed.
 func (n *node) propose(cmd fsm.Command) (fsm.Result, bool) {
 	c := n.c
 	if c.lead != n.i || !c.quorate(n.i) {
@@ -394,14 +397,14 @@ func (n *node) propose(cmd fsm.Command) (fsm.Result, bool) {
 	}
 	res := c.commit(cmd)
 	if c.chance(0.01) {
-		return fsm.Result{}, false // the answer was lost
+		return fsm.Result{}, false // the response was lost
 	}
 	return res, true
 }
 
-// startControl runs a control process whose copy of the state is as old as entries
-// says: Raft restores a snapshot and learns the rest from the leader. Who led does so no more:
-// that takes another term.
+// startControl starts a control process whose state includes the given number of entries, as when
+// Raft restores a snapshot and gets the rest from the leader. If the node was the leader, it loses
+// leadership and can regain it only in a new term.
 func (n *node) startControl(entries int) {
 	if n.c.lead == n.i {
 		n.c.lead = -1
@@ -424,8 +427,8 @@ func (n *node) startControl(entries int) {
 	n.every(n.gen, 50*time.Millisecond, n.reign)
 }
 
-// every repeats f for as long as this control process runs; a held machine catches
-// up afterwards.
+// every calls f periodically for as long as this control process runs. A paused node resumes the
+// calls when it is released.
 func (n *node) every(gen int, d time.Duration, f func()) {
 	var tick func()
 	tick = func() {
@@ -447,8 +450,8 @@ func (n *node) apply(to int) {
 	}
 }
 
-// seen is what n's copy of the state holds. All copies hold the same after the same
-// entries (replay sees to that), so one look serves them all.
+// seen returns the view of n's local state. All nodes have the same state after the same entries,
+// which replay verifies, so they share one cached view.
 func (n *node) seen() *view {
 	c := n.c
 	for len(c.views) <= n.applied {
@@ -495,7 +498,7 @@ func memberOf(r *members.Record) detect.Member {
 	return detect.Member{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}
 }
 
-// lookAtLog is replication: a node that the leader reaches gets what is committed.
+// lookAtLog simulates replication. A node that the leader can reach receives the committed entries.
 func (n *node) lookAtLog() {
 	c := n.c
 	if c.lead < 0 || !c.linked(c.lead, n.i) {
@@ -507,7 +510,7 @@ func (n *node) lookAtLog() {
 		}
 		n.apply(to)
 	}
-	if !n.caughtUp && n.applied == len(c.log) && c.now >= n.lags { // the read index of a leader
+	if !n.caughtUp && n.applied == len(c.log) && c.now >= n.lags { // models reaching the leader's read index
 		n.caughtUp = true
 		n.ownIncarnation()
 	}
@@ -525,12 +528,13 @@ func (n *node) ownIncarnation() {
 	})
 }
 
-// renewLease asks who leads for a lease.
+// renewLease requests a lease from the leader.
 func (n *node) renewLease() {
 	c := n.c
 	to := c.lead
 	if to < 0 || c.chance(0.1) {
-		// Or one who led once and does not know better.
+		// Sometimes try a random voter, which may be a deposed leader that still considers itself
+		// leader.
 		to = c.r.IntN(min(c.opt.Voters, len(c.nodes)))
 	}
 	n.seq++
@@ -555,16 +559,16 @@ func (n *node) renewLease() {
 	})
 }
 
-// renewal is what a member says with it.
+// renewal is a member's lease renewal request.
 type renewal struct {
 	seq, inc uint64
 	boot     string
-	gen      int // of the control that asks
+	gen      int // generation of the requesting control process
 	term     int
 	free     time.Duration
 }
 
-// grant is the leader's answer to a renewal, behind a proof of leadership.
+// grant handles a renewal on the leader, after verifying its leadership.
 func (p *node) grant(n *node, r renewal) {
 	c := p.c
 	if !p.leads() && !fault.Off(fault.GrantVerifiesLeader) {
@@ -612,8 +616,8 @@ func (p *node) grant(n *node, r renewal) {
 	})
 }
 
-// reign is the leader's loop. Whether it leads it knows from the log's barrier, and
-// that it does not any more, or again, it hears with a delay.
+// reign is the leader's loop. A node starts acting as leader once it has passed the log's barrier.
+// It learns only after a delay that it has lost or regained leadership.
 func (n *node) reign() {
 	c := n.c
 	switch {
@@ -664,7 +668,7 @@ func (n *node) reign() {
 	}
 }
 
-// askAdmission is what an evicted or rebooted node does.
+// askAdmission requests admission for a node that was evicted or rebooted.
 func (n *node) askAdmission() {
 	c := n.c
 	if n.asking || c.lead < 0 || n.leaves {
@@ -674,7 +678,7 @@ func (n *node) askAdmission() {
 	gen, boot, p := n.gen, n.boot, c.nodes[c.lead]
 	switch {
 	case n.rebooting == boot:
-	case c.chance(0.1): // it gives up on itself
+	case c.chance(0.1): // the node resets itself
 		n.rebooting = boot
 		c.after(c.between(time.Second, 20*time.Second), func() {
 			if n.up && n.boot == boot && n.gen == gen && n.clk.Now() >= n.lease {
@@ -682,7 +686,7 @@ func (n *node) askAdmission() {
 				c.after(c.between(time.Second, 5*time.Second), func() { n.power(false, int(c.seq)) })
 			}
 		})
-	case c.chance(0.05): // somebody unmounts, and logs out of the targets
+	case c.chance(0.05): // an operator unmounts and logs out of the targets
 		n.quiet = true
 		n.hostGen++
 	}
@@ -695,7 +699,8 @@ func (n *node) askAdmission() {
 	})
 }
 
-// admit follows the leader's order of commands; the machines refuse what must be.
+// admit proposes the same sequence of commands as the real leader. The state machines refuse those
+// that are not allowed.
 func (p *node) admit(n *node, gen int, boot string, clean bool, asks uint64) {
 	var rec members.Record
 	var epoch uint64
@@ -752,9 +757,9 @@ func (p *node) admit(n *node, gen int, boot string, clean bool, asks uint64) {
 	})
 }
 
-// power ends everything on the machine at once.
+// power switches the node off, which stops everything on it at once, or boots it.
 func (n *node) power(off bool, boots int) {
-	n.hurt = max(n.hurt, n.c.now) // also where it has given itself up
+	n.hurt = max(n.hurt, n.c.now) // a self-reset also counts as a fault
 	if off {
 		n.up, n.control, n.work = false, false, false
 		n.gen++
@@ -779,7 +784,7 @@ func (n *node) power(off bool, boots int) {
 	n.startHost()
 }
 
-// runAttempts is the executor: it runs what the log gives it.
+// runAttempts is the fence executor. It runs the attempts that the log assigns to this node.
 func (n *node) runAttempts() {
 	first := n.began == nil
 	if first {
@@ -796,7 +801,7 @@ func (n *node) runAttempts() {
 	}
 }
 
-// attempt runs a fence agent, which takes its time or hangs.
+// attempt simulates a fence agent, which may be slow or hang.
 func (n *node) attempt(a fencing.Attempt) {
 	c, gen := n.c, n.gen
 	begun := n.clk.Now()
@@ -812,7 +817,7 @@ func (n *node) attempt(a fencing.Attempt) {
 			return // agents die with control
 		}
 		if n.paused && !paused {
-			return // no clock of its own tells an agent that a hypervisor stopped it
+			return // an agent cannot detect a hypervisor pause by its own clock
 		}
 		if n.held {
 			c.after(20*time.Millisecond, step)
@@ -837,7 +842,7 @@ func (n *node) attempt(a fencing.Attempt) {
 	step()
 }
 
-// mayAct tells whether an executor's agent is left running.
+// mayAct reports whether the executor lets its agent continue to run.
 func (n *node) mayAct(a fencing.Attempt, begun env.Boot) bool {
 	if n.clk.Now() >= n.lease && !fault.Off(fault.ExecutorEndsWithLease) {
 		return false
@@ -845,7 +850,8 @@ func (n *node) mayAct(a fencing.Attempt, begun env.Boot) bool {
 	return n.clk.Now() < begun.Add(drive.Executor(&a, ttl)) || fault.Off(fault.ExecutorKeepsTime)
 }
 
-// report tells the leader the end of an attempt, until it hears that it is known.
+// report sends the outcome of an attempt to the leader, repeating it until the local state shows
+// that the attempt has ended.
 func (n *node) report(gen int, e fencing.FenceEnd) {
 	c := n.c
 	if n.gen != gen || !n.control || !n.up || !slices.ContainsFunc(n.seen().running, func(a fencing.Attempt) bool { return a.ID == e.Attempt }) {
@@ -858,7 +864,7 @@ func (n *node) report(gen int, e fencing.FenceEnd) {
 	c.after(200*time.Millisecond, func() { n.report(gen, e) })
 }
 
-// pullThePlug is what an agent does to its victim.
+// pullThePlug power-cycles the victim of an attempt, as its agent would.
 func (c *cluster) pullThePlug(a fencing.Attempt) {
 	n := c.find(a.Node)
 	ordered := slices.ContainsFunc(c.deaths[n.i], func(d *death) bool { return d.epoch == a.Epoch })
@@ -869,8 +875,8 @@ func (c *cluster) pullThePlug(a fencing.Attempt) {
 	c.after(c.between(time.Second, 20*time.Second), func() { n.power(false, 1000+int(c.seq)) })
 }
 
-// replay applies the log to two fresh machines, one of them through a snapshot in
-// the middle: they must end as the same bytes, and so must every node that has it all.
+// replay applies the log to two fresh state machines, one of which goes through a snapshot halfway.
+// Both must end with the same hash, and so must every node that has applied the whole log.
 func (c *cluster) replay() {
 	straight, half := mustCluster(), mustCluster()
 	for i, e := range c.log {
@@ -906,7 +912,7 @@ func (c *cluster) replay() {
 	}
 }
 
-// sink is a raft.SnapshotSink into memory.
+// sink is an in-memory raft.SnapshotSink.
 type sink struct{ io.Writer }
 
 func (sink) ID() string    { return "sim" }

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// copied boots a machine with a copy of n's disk, which asks to be n until it is switched
-// off. It gets no further: what it could do is done by whoever believes it.
+// copied boots a clone of n's disk, which requests admission as n until it is switched off after d.
+// The clone does nothing else, because any damage comes from nodes that accept its claim.
 func (n *node) copied(d time.Duration) {
 	c := n.c
 	n.doubled = true
@@ -31,8 +31,8 @@ func (n *node) copied(d time.Duration) {
 	ask()
 }
 
-// double tells whether a kernel that asks to be rec's node has to wait, or is refused for
-// good, because there may be two machines (SAFETY §3).
+// double reports whether a kernel that requests admission as rec's node must wait, or is refused
+// permanently, because two machines may be running under that name (SAFETY §3).
 func (p *node) double(rec *members.Record, boot string) bool {
 	var history []fencing.Record
 	p.state.Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })

@@ -10,13 +10,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Fault is something that goes wrong at a time, and is over after another.
+// Fault is a failure that starts at a given time and lasts for a given duration.
 type Fault struct {
 	At   time.Duration
 	For  time.Duration
 	Kind string
 	Node int
-	Peer int // partition: the other side; 0 is everybody
+	Peer int // other side of a partition; 0 means all nodes
 }
 
 func (f Fault) String() string {
@@ -25,7 +25,7 @@ func (f Fault) String() string {
 
 var kinds = []string{"control", "worker", "power", "stop", "cut", "cut", "asym", "stuck", "loss", "slow", "stall", "leave", "operator", "lag", "clusterd"}
 
-// makeFaults draws a schedule from the seed.
+// makeFaults generates a fault schedule from the seed.
 func (c *cluster) makeFaults() (out []Fault) {
 	ks := kinds
 	if c.opt.Pauses {
@@ -75,12 +75,12 @@ func (c *cluster) inject(f Fault) {
 			n.power(true, 0)
 			c.after(f.For, func() { n.power(false, int(c.seq)) })
 		}
-	case "stop": // SIGSTOP of everything on it; clocks go on
+	case "stop": // SIGSTOP of all its processes; clocks keep running
 		if n.up && !n.held {
 			n.held = true
 			c.after(f.For, n.release)
 		}
-	case "pause": // by a hypervisor: its clock stands still too
+	case "pause": // hypervisor pause, which also stops its clock
 		if n.up && !n.held {
 			n.held, n.paused = true, true
 			n.clk.hold(true)
@@ -108,16 +108,16 @@ func (c *cluster) inject(f Fault) {
 				c.after(f.For, func() { link(f.Node, j, false) })
 			}
 		}
-	case "stall": // whoever leads: its own work waits, Raft's does not
+	case "stall": // the leader's own loop stalls while Raft keeps running
 		if c.lead >= 0 && !c.nodes[c.lead].stalled {
 			p := c.nodes[c.lead]
 			hurt(p)
 			c.everyoneHurt(f.For)
 			p.stall(min(f.For, 5*time.Second))
 		}
-	case "lag": // leases come and go, the log does not come
+	case "lag": // leases are renewed, but no log entries arrive
 		n.lags = c.now + f.For
-	case "clusterd": // all its processes at once
+	case "clusterd": // kill all its processes at once
 		if n.control && n.work {
 			n.control, n.work = false, false
 			n.gen++
@@ -131,9 +131,9 @@ func (c *cluster) inject(f Fault) {
 		}
 	case "leave":
 		n.leave(f.For)
-	case "copy": // only where a test asks for it
+	case "copy": // only when a test requests it
 		n.copied(f.For)
-	case "scrap": // only where a test asks for it
+	case "scrap": // only when a test requests it
 		n.scrap(f.For)
 	case "operator":
 		n.handReset(f.For)
@@ -151,8 +151,8 @@ func (c *cluster) inject(f Fault) {
 	}
 }
 
-// stall holds up the leader's work, but not its voter. What came meanwhile is read
-// shortly afterwards, and not before the leader's loop has looked at its clock.
+// stall suspends the leader's loop while its Raft voter keeps running. Renewals that arrive
+// meanwhile are read shortly after the stall, but only after the loop has checked its clock.
 func (p *node) stall(d time.Duration) {
 	c, gen := p.c, p.gen
 	p.stalled = true
@@ -174,8 +174,7 @@ func (p *node) stall(d time.Duration) {
 	})
 }
 
-// leave takes a node without volumes out of the cluster in order, and lets it join
-// again under its name.
+// leave makes a node without volumes leave the cluster cleanly and then rejoin under the same name.
 func (n *node) leave(d time.Duration) {
 	c := n.c
 	if n.i < c.opt.Targets || n.i == c.lead || n.out || !n.up || !n.control || len(c.voters()) < 3 {
@@ -200,7 +199,7 @@ func (n *node) leave(d time.Duration) {
 		switch {
 		case p == n || n.held || !c.linked(p.i, n.i) || !p.control || p.held:
 		case known && r.BootID != boot || r.Status == members.Evicted || r.Status == members.Fenced:
-			n.leaves = false // it was evicted on the way out
+			n.leaves = false // it was evicted while leaving
 			return
 		case r.Active():
 			p.propose(members.Leave{Node: n.name, Incarnation: r.Incarnation, Done: r.Status == members.Leaving})
@@ -219,8 +218,8 @@ func (n *node) leave(d time.Duration) {
 	step()
 }
 
-// scrap lets a machine without volumes die for good. As soon as it is fenced it is removed
-// from the cluster, and d later another one joins under its name.
+// scrap permanently kills a node without volumes. The node is removed from the cluster as soon as
+// it is fenced, and d later another machine joins under its name.
 func (n *node) scrap(d time.Duration) {
 	c := n.c
 	if n.i < c.opt.Targets || n.out || !n.up {
@@ -276,8 +275,8 @@ func (n *node) joinAgain() {
 	n.startHost()
 }
 
-// handReset is an operator at work: where a fence is open he resets the machine, and
-// says so when he is back at his desk. Now and then he says it of one that needs none.
+// handReset simulates an operator who resets a node with an open fence and confirms the fence d
+// later. Sometimes the operator confirms a fence for a node that has none open.
 func (n *node) handReset(d time.Duration) {
 	c := n.c
 	epoch := c.epoch
@@ -305,12 +304,12 @@ func (c *cluster) everyoneHurt(d time.Duration) {
 	}
 }
 
-// calm is how long a node must have been untouched, and led, for its eviction to be
-// a mistake: leases of before have run out and been renewed many times.
+// calm is how long a node must have been free of faults, under a stable leader, for its eviction to
+// count as a mistake. By then all earlier leases have expired and been renewed many times.
 const calm = 3 * (ttl + ttl)
 
-// lastHealthy tells whether nothing had been done to a node, nor to who leads, for
-// long.
+// lastHealthy reports whether neither the node nor the leader has been affected by a fault within
+// calm.
 func (n *node) lastHealthy(now time.Duration) bool {
 	c := n.c
 	if !n.control || !n.up || n.held || c.lead < 0 {
@@ -324,23 +323,23 @@ func (n *node) lastHealthy(now time.Duration) bool {
 	return c.chanceless()
 }
 
-// chanceless tells that no leader changed of late.
+// chanceless reports whether the leader has not changed within calm.
 func (c *cluster) chanceless() bool { return c.now > c.ledSince+calm }
 
-// Result of a run.
+// Result is the outcome of a run.
 type Result struct {
 	Seed      uint64
-	Violation string // "" none
-	Invariant string // which was broken
+	Violation string // "" if there was none
+	Invariant string // the invariant that was violated
 	Faults    []Fault
 	Trace     []string
-	Seen      map[string]int // cases of each invariant
+	Seen      map[string]int // number of checks of each invariant
 
 	Writes, Landed, Fences, Evictions, Admissions, Attempts int
-	Members                                                 int // that hold a lease at the end
+	Members                                                 int // members that hold a lease at the end
 }
 
-// Run runs one seed.
+// Run runs the simulation for one seed.
 func Run(o Options) Result {
 	c := newCluster(o)
 	fs := o.Faults
@@ -364,7 +363,7 @@ func Run(o Options) Result {
 		Writes: c.writes, Landed: c.landed, Fences: c.fences, Evictions: c.evictions, Admissions: c.admissions, Attempts: c.attempts}
 }
 
-// Shrink leaves out faults as long as the violation stays.
+// Shrink removes faults from a failing run for as long as a violation remains.
 func Shrink(o Options, r Result) Result {
 	for changed := true; changed; {
 		changed = false

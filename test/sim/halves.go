@@ -8,11 +8,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/fault"
 )
 
-// The third suite: a person makes a quorum by force on one node, and is wrong about the
-// others. What a node makes of another that it hears is decided by fence/race, as in
-// clusterd; when it asks whom, and what it takes for a living half, follows node/control.
+// The third suite simulates a split brain. An operator forces quorum on one node in the mistaken
+// belief that the others are gone. As in clusterd, fence/race decides how a node reacts to another
+// node's report. The model follows node/control in when nodes query each other and in which
+// partitions count as alive.
 
-// The invariants of halves.
+// These are the invariants of the split-brain suite.
 const (
 	halvesAgree  = "H1 once two halves reach each other a host reads nothing older through one than it wrote through the other"
 	halvesChosen = "H2 what hosts wrote for long in one half is given up on a person's word only"
@@ -21,50 +22,57 @@ const (
 )
 
 const (
-	meets   = 10 * ttl        // by when halves that reach each other must have stopped
-	forgets = 7 * time.Minute // what was written later than that after the other half began shows in the nodes' notes
-	notes   = time.Minute     // how often a node notes that it holds a lease
-	differ  = 5 * time.Minute // by how much times of day may differ (node/control clocksAgree)
+	meets = 10 * ttl // time within which partitions in contact must have stopped
+	// forgets is the time after the other partition's start from which writes are evident from the
+	// nodes' lease records.
+	forgets = 7 * time.Minute
+	notes   = time.Minute     // how often a node records that it holds a lease
+	differ  = 5 * time.Minute // tolerated wall clock difference (node/control clocksAgree)
 )
 
-// halfNode is one machine.
+// halfNode is one node of the split-brain suite.
 type halfNode struct {
 	i   int
 	clk *clock
 
-	// On its disk.
-	life, other uint64 // incarnation of its log; and that of the half for which it stands still
-	leased      uint64 // the incarnation in which it last noted a lease
+	// These fields are stored on the node's disk.
+	// life is the cluster incarnation of the node's log. other is the incarnation of the partition
+	// because of which the node has stopped.
+	life, other uint64
+	leased      uint64 // the incarnation in which it last recorded a lease
 	leasedAt    time.Time
 
-	up, held, shut bool // shut: it takes no part in its log yet
+	up, held, shut bool // shut: it does not participate in Raft yet
 	gen            int
 	asked, lease   env.Boot
 	led            bool // it has seen a quorum since it started
 	deciding       bool
-	heard          map[int]env.Boot // since when a node of an earlier incarnation says that it has a quorum
+	// heard holds since when each node of an earlier incarnation has been reporting a quorum.
+	heard map[int]env.Boot
 }
 
 // life is an incarnation of the cluster.
 type life struct {
 	voters []int
-	since  time.Time // when a person made it
-	value  int       // what hosts read
+	since  time.Time // when an operator created it by forcing quorum
+	value  int       // the value that hosts read
 	wrote  time.Duration
 }
 
-// halves is all of them.
+// halves is the complete state of the split-brain simulation.
 type halves struct {
 	*world
 	nodes  []*halfNode
 	lives  map[uint64]*life
 	newest uint64
-	reach  time.Duration // since when two halves have reached each other without a break
-	value  int           // that a host was last told to be written
-	half   uint64        // through which, if the halves had reached each other for long by then
+	reach  time.Duration // since when two partitions have been in continuous contact
+	value  int           // the last write acknowledged to a host
+	// half is the incarnation that took that write, if the partitions had been in contact for long
+	// enough by then.
+	half uint64
 }
 
-// said is what a node tells of itself.
+// said is a node's report about itself.
 type said struct {
 	race.Half
 	racing bool
@@ -76,7 +84,7 @@ func (c *halves) answer(n *halfNode) said {
 		n.shut || n.other != 0, c.lives[n.life].since}
 }
 
-// ask is what n hears of the others at this moment.
+// ask returns the reports of the nodes that n can reach at this moment.
 func (c *halves) ask(n *halfNode) map[int]said {
 	out := map[int]said{}
 	for _, o := range c.nodes {
@@ -87,7 +95,7 @@ func (c *halves) ask(n *halfNode) map[int]said {
 	return out
 }
 
-// leader of an incarnation: a voter that a majority obeys.
+// leader returns the leader of an incarnation, which is a voter that reaches a majority, or nil.
 func (c *halves) leader(of uint64) *halfNode {
 	able := func(n *halfNode) bool {
 		return n.life == of && n.up && !n.held && !n.shut && n.other == 0
@@ -107,7 +115,7 @@ func (c *halves) leader(of uint64) *halfNode {
 	return nil
 }
 
-// start is the start of clusterd, on a machine that may have been off for long.
+// start starts clusterd on a node that may have been off for a long time.
 func (c *halves) start(n *halfNode) {
 	if n.up {
 		return
@@ -138,7 +146,7 @@ func (c *halves) every(n *halfNode, d time.Duration, f func()) {
 	c.after(c.between(0, d), tick)
 }
 
-// renew asks the leader for a lease.
+// renew requests a lease from the leader.
 func (c *halves) renew(n *halfNode) {
 	l := c.leader(n.life)
 	if l == nil || n.shut || n.other != 0 || !c.linked(l.i, n.i) || c.chance(c.loss) {
@@ -151,7 +159,7 @@ func (c *halves) renew(n *halfNode) {
 	}
 }
 
-// hearOut asks around before a node takes part in its log (node/control hearOut).
+// hearOut queries the other nodes before a node participates in Raft (node/control hearOut).
 func (c *halves) hearOut(n *halfNode) {
 	if n.other != 0 || fault.Off(fault.HalvesStop) {
 		return
@@ -172,7 +180,7 @@ func (c *halves) hearOut(n *halfNode) {
 	}
 }
 
-// lookAround has a node judge what the others say (node/control lookAround, meet).
+// lookAround checks the other nodes' reports for a split brain (node/control lookAround, meet).
 func (c *halves) lookAround(n *halfNode) {
 	in := c.ask(n)
 	for i := range c.nodes {
@@ -198,7 +206,7 @@ func (c *halves) lookAround(n *halfNode) {
 	}
 }
 
-// goesOn tells whether another node has had a quorum for longer than a lease runs.
+// goesOn reports whether another node has had a quorum for longer than a lease lasts.
 func (n *halfNode) goesOn(i int, quorate bool) bool {
 	if !quorate {
 		delete(n.heard, i)
@@ -210,7 +218,8 @@ func (n *halfNode) goesOn(i int, quorate bool) bool {
 	return n.clk.Now().Sub(n.heard[i]) > ttl+ttl/4
 }
 
-// hear is word of a later incarnation: n first waits whether its own lease is renewed.
+// hear handles the report of a later incarnation. n first waits to see whether its own lease is
+// renewed.
 func (c *halves) hear(n *halfNode, from int, later uint64) {
 	if n.deciding {
 		return
@@ -231,7 +240,7 @@ func (c *halves) hear(n *halfNode, from int, later uint64) {
 	look()
 }
 
-// decide is node/control's follows.
+// decide models the function follows of node/control.
 func (c *halves) decide(n *halfNode, from int, later uint64, renews bool) {
 	if later <= n.life {
 		return
@@ -289,7 +298,8 @@ func (c *halves) part(n *halfNode, other uint64) {
 	}
 }
 
-// follow sets a node's log aside: what only its half has is lost.
+// follow sets a node's log aside and joins the later incarnation. Writes that reached only the
+// node's partition are lost.
 func (c *halves) follow(n *halfNode, later uint64) {
 	was, is := c.lives[n.life], c.lives[later]
 	long := was.wrote - is.since.Sub(time0)
@@ -299,7 +309,7 @@ func (c *halves) follow(n *halfNode, later uint64) {
 	n.life, n.other, n.lease, n.led = later, 0, 0, false
 }
 
-// force is a person's word on n: its half is the cluster.
+// force forces quorum on n, which makes its partition the cluster.
 func (c *halves) force(n *halfNode) {
 	v := c.lives[n.life].value
 	c.newest += 7
@@ -314,7 +324,8 @@ func (n *halfNode) serves() bool {
 	return n.up && !n.held && n.other == 0 && n.lease > n.clk.Now()
 }
 
-// host writes through one node and reads through another: it has paths to all.
+// host simulates a host with paths to all nodes, which writes through one node and reads through
+// another.
 func (c *halves) host() {
 	met := false
 	for _, a := range c.nodes {
@@ -343,7 +354,7 @@ func (c *halves) host() {
 	c.after(c.between(50*time.Millisecond, 150*time.Millisecond), c.host)
 }
 
-// trouble does something to one machine or link, and mends it before end.
+// trouble repeatedly injects a fault into one node or link. Every fault is repaired before end.
 func (c *halves) trouble(end time.Duration) {
 	if c.now > end-10*time.Second {
 		return
@@ -378,9 +389,9 @@ func (c *halves) trouble(end time.Duration) {
 	c.after(c.between(time.Second, 10*time.Second), func() { c.trouble(end) })
 }
 
-// Halves runs one seed: n1 is parted from the others, which a person takes for lost, and
-// goes on by force. Some of the others come back, as many as there are or too few for a
-// quorum; then the network is mended, and at last a person chooses.
+// Halves runs the split-brain suite for one seed. n1 is partitioned from the other nodes, and an
+// operator who believes them lost forces quorum on n1. Either all of the others return, or too few
+// for a quorum. The network is then repaired, and finally the operator chooses a partition.
 func Halves(seed uint64) Result {
 	c := &halves{world: newWorld(seed), lives: map[uint64]*life{1: {}}, newest: 1}
 	nodes := 3 + c.r.IntN(3)
@@ -404,7 +415,7 @@ func Halves(seed uint64) Result {
 	case 1:
 		met += forgets + time.Minute
 	}
-	off := met > forgets && c.chance(0.5) // the others are off when the network is mended
+	off := met > forgets && c.chance(0.5) // the others are off when the network is repaired
 	c.after(parted, func() {
 		for _, n := range rest {
 			c.cut[[2]int{0, n.i}], c.cut[[2]int{n.i, 0}] = true, true
@@ -433,7 +444,8 @@ func Halves(seed uint64) Result {
 	return Result{Seed: seed, Violation: c.broken, Invariant: c.which, Trace: c.trace, Seen: c.seen}
 }
 
-// choose is the person who looks at status: where nobody serves one half is chosen.
+// choose simulates the operator, who checks the status and chooses one partition if nodes have
+// stopped because of a split brain.
 func (c *halves) choose(both bool) {
 	var apart []*halfNode
 	for _, n := range c.nodes {
@@ -453,7 +465,7 @@ func (c *halves) choose(both bool) {
 	c.agreed(halvesGoOn)
 }
 
-// agreed tells whether every machine that runs serves the newest incarnation.
+// agreed checks that every running node serves the newest incarnation.
 func (c *halves) agreed(name string) {
 	for _, n := range c.nodes {
 		c.hold(name, !n.up || n.life == c.newest && n.serves(),

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// The invariants. Each case that is looked at is counted: a run in which one of them
-// had no case has shown nothing about it.
+// These are the invariants. Every check is counted, because a run that never checks an invariant
+// shows nothing about it.
 const (
 	recoveryAfterFence = "I1 nothing of an evicted node is taken over before its fence is closed, and what closed it is true"
 	oneLeader          = "I2 only who leads, in the term in which it watched the leases, evicts"
@@ -29,17 +29,18 @@ const (
 var invariants = []string{recoveryAfterFence, oneLeader, epochsRise, gatesKnow, deadWritesEnd, leasesProtect, leaveIsNoDeath,
 	agentsAreOrdered, ackNeedsFence, quorumGrants, sameState}
 
-// death is an eviction as the log has it, and what is known of the victim's I/O.
+// death is an eviction as recorded in the log, with what is known about the victim's I/O.
 type death struct {
 	epoch   uint64
 	boot    string // the kernel that was evicted
 	open    bool
-	acked   map[string]string // volumes whose targets acked the cut, while it is open
-	pending map[string]bool   // volumes without an ack, since it is closed
-	silent  []string          // volumes whose target had to have stopped by then
+	acked   map[string]string // volumes whose targets acked, while the fence is open
+	pending map[string]bool   // volumes without an ack, once the fence is closed
+	silent  []string          // volumes whose target was presumed stopped by then
 }
 
-// born is what a write is stamped with: the epoch in which its kernel was a member.
+// born returns the epoch that a new write is stamped with, which is the last epoch in which its
+// kernel was a member.
 func (c *cluster) born(n *node) uint64 {
 	if c.member[n.i] == n.boot {
 		return c.epoch
@@ -50,7 +51,7 @@ func (c *cluster) born(n *node) uint64 {
 	return c.epoch
 }
 
-// accepted looks at a write as it passes a gate.
+// accepted checks a write when it passes a gate.
 func (c *cluster) accepted(w *write, t *node, v *volume) {
 	for _, d := range c.deaths[w.host] {
 		if d.boot != w.boot || w.born >= d.epoch {
@@ -59,7 +60,8 @@ func (c *cluster) accepted(w *write, t *node, v *volume) {
 		c.hold(deadWritesEnd, !d.open || d.acked[v.id] == "", "a write of %s from before epoch %d is accepted on %s, whose target acked its cut", c.nodes[w.host].name, d.epoch, v.name)
 		c.hold(deadWritesEnd, !slices.Contains(d.silent, v.id), "a write of %s is accepted on %s, whose target was taken for silent in the fence of epoch %d", c.nodes[w.host].name, v.name, d.epoch)
 	}
-	// The target knows of a closed fence: others recover, and must not pass the dead.
+	// If the target knows of a closed fence, other hosts may be recovering, and their writes must
+	// not overtake those of the victim.
 	for _, j := range v.inflight {
 		if j.done || j.w.host == w.host {
 			continue
@@ -71,9 +73,9 @@ func (c *cluster) accepted(w *write, t *node, v *volume) {
 	}
 }
 
-// fencedIn is the epoch of a node's last eviction whose fence is closed in s, 0 for none.
-// What is left of a removed node has one, too; of one that has joined anew since s knows
-// nothing, but it was fenced before it could be removed.
+// fencedIn returns the epoch of a node's last eviction whose fence is closed in s, or 0. The
+// tombstone of a removed node also records that epoch. s has no such record for a node that has
+// rejoined since, but that node must have been fenced before it could be removed.
 func (c *cluster) fencedIn(s *members.State, host int) (epoch uint64) {
 	name := c.nodes[host].name
 	r, t := s.Members[name], s.Removed[name]
@@ -93,7 +95,7 @@ func (c *cluster) fencedIn(s *members.State, host int) (epoch uint64) {
 	return epoch
 }
 
-// executed looks at a write as it reaches the medium.
+// executed checks a write when it reaches the medium.
 func (c *cluster) executed(j *job, v *volume) {
 	w := j.w
 	for _, d := range c.deaths[w.host] {
@@ -108,7 +110,7 @@ func (c *cluster) executed(j *job, v *volume) {
 	}
 }
 
-// before is what committed compares with.
+// before is the state before a commit, for comparison in committed.
 type before struct {
 	epoch uint64
 	open  map[string]fencing.Open
@@ -129,13 +131,14 @@ func (c *cluster) find(name string) *node {
 	return c.nodes[slices.IndexFunc(c.nodes, func(n *node) bool { return n.name == name })]
 }
 
-// committed looks at each entry as it is applied to the truth.
+// committed checks each entry when it is applied to the reference state.
 func (c *cluster) committed(cmd fsm.Command, res fsm.Result, was before) {
 	now := c.look()
 	c.epoch = now.epoch
 	c.hold(epochsRise, now.epoch >= was.epoch, "the cluster's epoch goes from %d to %d", was.epoch, now.epoch)
 	if x, ok := cmd.(fencing.Fenced); ok && x.Evidence.Method == fencing.Manual {
-		// Repeating a word that counted already changes nothing and is no error.
+		// Repeating a manual confirmation that was already accepted changes nothing and is not an
+		// error.
 		o, open := was.open[x.Node]
 		left, still := now.open[x.Node]
 		c.hold(ackNeedsFence, open && o.Epoch == x.Epoch || open == still && o.Epoch == left.Epoch, "an operator's word about epoch %d of %s closes the fence of epoch %d", x.Epoch, x.Node, o.Epoch)
@@ -186,7 +189,7 @@ func (c *cluster) evicted(x members.Evict, epoch uint64) {
 	c.hold(leasesProtect, !n.lastHealthy(c.now), "%s was healthy for long and is evicted: %s", x.Node, x.Reason)
 }
 
-// fenced looks at what is said to have ended a node.
+// fenced checks that the evidence that closes a fence is true.
 func (c *cluster) fenced(x fencing.Fenced, o fencing.Open) {
 	c.fences++
 	c.say("epoch %d: %s is fenced by %s, pending %d", o.Epoch, x.Node, x.Evidence.Method, len(x.Evidence.Pending))
@@ -219,7 +222,7 @@ func reachable(st *storage.State) (out []string) {
 	return out
 }
 
-// follow reads from the log what is known of a victim's I/O.
+// follow updates what is known about a victim's I/O from the reference state.
 func (c *cluster) follow(n *node) {
 	c.truth.Read(func(v machines.View) {
 		opens, pending := v.Fencing.OpenFences(), v.Fencing.PendingCuts()
@@ -239,9 +242,9 @@ func (c *cluster) follow(n *node) {
 	})
 }
 
-// audit looks at what has to hold all the time.
+// audit periodically checks the invariants that must hold at all times.
 func (c *cluster) audit() {
-	// A lease is worth TTL from a proof of leadership on, give or take the clocks.
+	// A lease lasts at most TTL after a proof of leadership, plus a margin for clock drift.
 	if headless := c.now - c.proven; headless > ttl+ttl/10 {
 		for _, n := range c.nodes {
 			if !n.up || n.held || n.paused {

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// startWorker runs a storage worker: gates and guard are the product's, the target
-// behind them is a list of writes.
+// startWorker starts a storage worker. The gates and the guard are production code, and the target
+// behind them is modeled as a list of writes.
 func (n *node) startWorker() {
 	n.work = true
 	n.workGen++
@@ -27,8 +27,8 @@ func (n *node) startWorker() {
 	n.cutsFor, n.victims, n.undone = nil, nil, nil
 	if n.i < n.c.opt.Targets {
 		v := &volume{id: volID(n.i), name: "v" + n.name[1:], gate: worker.NewVolumeGate(n.gate)}
-		// What a killed process had given to the kernel may still land: the new process
-		// waits for it before it promises anything (SAFETY §1.9).
+		// Writes that a killed process had submitted to the kernel may still complete. The new
+		// process waits for them before it makes any promise (SAFETY §1.9).
 		if o := old[v.id]; o != nil {
 			v.inflight = o.inflight
 		}
@@ -41,7 +41,7 @@ func (n *node) startWorker() {
 		}
 	}
 	if len(n.vols) == 0 {
-		return // nobody looks at its gate
+		return // without volumes, its gate is never used
 	}
 	var tick func()
 	tick = func() {
@@ -59,8 +59,8 @@ func (n *node) startWorker() {
 	tick()
 }
 
-// deliver hands a target what came over the network. A machine that is held finds it
-// in its sockets afterwards.
+// deliver passes a network message to a target. A paused node finds the message in its sockets when
+// it resumes.
 func (n *node) deliver(f func()) {
 	switch {
 	case !n.up || !n.work:
@@ -73,7 +73,7 @@ func (n *node) deliver(f func()) {
 	}
 }
 
-// release lets a held machine go on.
+// release resumes a paused node.
 func (n *node) release() {
 	n.held = false
 	in := n.inbox
@@ -83,7 +83,7 @@ func (n *node) release() {
 	}
 }
 
-// tellWorker hands the copy of the state over.
+// tellWorker passes the control process's state to the worker.
 func (n *node) tellWorker() {
 	if !n.work {
 		return
@@ -103,8 +103,8 @@ func (n *node) tellWorker() {
 	n.cutOff()
 }
 
-// onLease extends the gate, once the state has what the lease asks for and what this
-// node's targets promised.
+// onLease extends the gate's lease, provided that the worker's state is as new as both the lease
+// and the promises of this node's targets require.
 func (n *node) onLease(s link.Stamp, end env.Boot) {
 	if n.guard.Lease(s) != nil || !n.guard.Ready() || n.view == nil {
 		return
@@ -127,8 +127,8 @@ func (n *node) onLease(s link.Stamp, end env.Boot) {
 	}
 }
 
-// cutOff is the target's part in fences, as node/storage does it: sessions of the
-// evicted end, what is in flight is waited for, then the promise, then the ack.
+// cutOff performs target-level fencing as node/storage does. It closes the sessions of evicted
+// nodes, waits for their writes in flight, stores the promise and then sends the ack.
 func (n *node) cutOff() {
 	c := n.c
 	if n.view == nil || len(n.vols) == 0 {
@@ -173,7 +173,8 @@ func (n *node) cutOff() {
 	}
 }
 
-// unacked tells whether the control's copy still waits for our word.
+// unacked reports whether the control process's state is still missing this node's ack for the
+// victim.
 func (n *node) unacked(victim string) bool {
 	want := n.seen().wanted[victim]
 	for id := range n.vols {
@@ -184,8 +185,8 @@ func (n *node) unacked(victim string) bool {
 	return false
 }
 
-// startHost runs the kernel of a host: its initiator logs in everywhere and writes,
-// whatever happens to the daemons beside it.
+// startHost starts the kernel of a host. Its initiator logs in to every target and keeps writing,
+// regardless of what happens to the daemons on the node.
 func (n *node) startHost() {
 	c := n.c
 	n.hostGen++
@@ -218,8 +219,8 @@ func (n *node) startHost() {
 	c.after(c.between(0, 50*time.Millisecond), step)
 }
 
-// keep is what the initiator does for its session: a target that says nothing is left,
-// and a login is tried again and again.
+// keep maintains the initiator's session. It abandons the session if the target does not respond,
+// and retries the login indefinitely.
 func (n *node) keep(i int, p *path) {
 	c := n.c
 	if p.s != nil && len(p.queued) > 0 && c.now-p.heard > 3*time.Second {
@@ -249,7 +250,7 @@ func (n *node) keep(i int, p *path) {
 	})
 }
 
-// login is the target's answer to an initiator: nil is a refusal.
+// login handles an initiator's login on the target. It returns nil if the login is refused.
 func (t *node) login(n *node, boot string) *session {
 	if t.view == nil {
 		return nil
@@ -305,7 +306,7 @@ func (n *node) send(i int, p *path, w *write) {
 			c.writes++
 			c.after(c.diskTime(t), func() {
 				if j.done {
-					return // the power went first
+					return // the node lost power first
 				}
 				j.done = true
 				c.landed++
@@ -318,14 +319,15 @@ func (n *node) send(i int, p *path, w *write) {
 	})
 }
 
-// again sends a write that the target was not sure about, if the session lives.
+// again resends a write that the target's gate temporarily rejected, if the session is still alive.
 func (n *node) again(i int, p *path, s *session, w *write) {
 	if p.s == s && n.up && slices.Contains(p.queued, w) {
 		n.send(i, p, w)
 	}
 }
 
-// diskTime is how long the backend takes; a stuck disk is a fault.
+// diskTime returns how long the backend takes for a write. It is much longer during a stuck-disk
+// fault.
 func (c *cluster) diskTime(t *node) time.Duration {
 	if c.stuck[t.i] {
 		return c.between(time.Second, 30*time.Second)

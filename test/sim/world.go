@@ -1,13 +1,13 @@
-// Package sim runs a whole cluster in one process on a clock of its own: the
-// replicated state machine, the leader's detection and fencing, the workers' gates
-// and guards are those that clusterd links; the network, the disks, the clocks, the
-// hosts' kernels and the log are the simulator's. The log is linearizable and its
-// leader changes at will, which is all that the rest may assume of Raft. Raft
-// itself runs in the second suite, five real ones on the clock of testing/synctest.
+// Package sim runs a whole cluster in one process on a simulated clock. The replicated state
+// machine, the leader's failure detection and fencing, and the workers' gates and guards are the
+// same code that clusterd uses. The network, the disks, the clocks, the hosts' kernels and the Raft
+// log are simulated. The simulated log is linearizable and its leader can change at any time, which
+// is all that the other code may assume about Raft. The second suite tests Raft itself, with five
+// real instances on the clock of testing/synctest.
 //
-// Everything in the first suite follows from a seed. The invariants (invariants.go)
-// are looked at with each entry of the log, each write, each lease and each agent.
-// That an exclusive service has at most one owner is looked at by test/sim/service.
+// The first suite is fully determined by a seed. The invariants (invariants.go) are checked at each
+// log entry, write, lease and fence agent action. test/sim/service checks that an exclusive service
+// has at most one owner.
 package sim
 
 import (
@@ -23,19 +23,19 @@ import (
 // time0 is the wall clock at the start.
 var time0 = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// world is the clock, the chance and the network.
+// world holds the simulated clock, the random source and the network.
 type world struct {
 	r    *rand.Rand
 	now  time.Duration
 	q    events.Queue
 	seq  uint64
 	cut  map[[2]int]bool // links that are down, by direction
-	loss float64         // of messages
-	slow time.Duration   // added to each message at most
+	loss float64         // probability that a message is lost
+	slow time.Duration   // maximum extra delay of a message
 
 	broken string         // the first violation
-	which  string         // invariant it broke
-	seen   map[string]int // cases of each invariant that were looked at
+	which  string         // the invariant that it violated
+	seen   map[string]int // number of checks of each invariant
 	trace  []string
 	loud   bool
 }
@@ -49,7 +49,7 @@ func (w *world) after(d time.Duration, f func()) {
 	w.q.Push(events.Event{At: w.now + max(0, d), Seq: w.seq, What: f})
 }
 
-// run lets events happen until the end or a violation.
+// run executes events until the time end or the first violation.
 func (w *world) run(end time.Duration) {
 	for len(w.q) > 0 && w.broken == "" {
 		e := w.q.Pop()
@@ -61,7 +61,7 @@ func (w *world) run(end time.Duration) {
 	}
 }
 
-// hold looks at one case of an invariant.
+// hold records one check of an invariant, and a violation unless ok is true.
 func (w *world) hold(name string, ok bool, format string, a ...any) {
 	w.seen[name]++
 	if !ok {
@@ -94,7 +94,7 @@ func (w *world) between(lo, hi time.Duration) time.Duration {
 
 func (w *world) chance(p float64) bool { return w.r.Float64() < p }
 
-// send delivers a message from one node to another, or does not.
+// send delivers a message from one node to another, unless the link is down or the message is lost.
 func (w *world) send(from, to int, f func()) {
 	if from != to && (w.cut[[2]int{from, to}] || w.chance(w.loss)) {
 		return
@@ -106,20 +106,20 @@ func (w *world) send(from, to int, f func()) {
 	w.after(d, f)
 }
 
-// linked tells whether two nodes reach each other both ways.
+// linked reports whether two nodes can reach each other in both directions.
 func (w *world) linked(a, b int) bool {
 	return a == b || !w.cut[[2]int{a, b}] && !w.cut[[2]int{b, a}]
 }
 
-// clock is a machine's CLOCK_BOOTTIME: it runs a little fast or slow, and does not
-// advance while a hypervisor holds the machine.
+// clock is a node's CLOCK_BOOTTIME. It runs slightly fast or slow, and does not advance while a
+// hypervisor has paused the node.
 type clock struct {
 	w    *world
-	rate float64       // 1 = true
+	rate float64       // 1 means no drift
 	base env.Boot      // at mark
 	mark time.Duration // world time of base
 	held bool
-	skew time.Duration // of its time of day
+	skew time.Duration // offset of its wall clock
 }
 
 // Now implements env.Clock.
@@ -133,7 +133,7 @@ func (c *clock) Now() env.Boot {
 // Wall implements env.Clock.
 func (c *clock) Wall() time.Time { return time0.Add(c.w.now + c.skew) }
 
-// Sleep implements env.Clock; nothing of what is simulated sleeps.
+// Sleep implements env.Clock. It panics, because simulated code must never sleep.
 func (*clock) Sleep(context.Context, time.Duration) error { panic("a pure part sleeps") }
 
 func (c *clock) hold(on bool) {
