@@ -1,5 +1,5 @@
-// clusteradm administers a Blockhouse cluster. Under another name (a link made
-// by "clusteradm compat install") it is that command.
+// clusteradm administers a Blockhouse cluster. When it is invoked under another name, through a
+// link created by "clusteradm compat install", it behaves as the command of that name.
 package main
 
 import (

@@ -1,18 +1,18 @@
-// Command clusterd is the daemon of a node. Without a verb it is control; its
-// workers are the same program:
+// Command clusterd is the daemon that runs on each node. Without a subcommand it runs the control
+// process. The workers use the same binary:
 //
-//	clusterd --config FILE                    control: membership, fencing, API
-//	clusterd worker storage --config FILE     target and local copies
-//	clusterd worker locks --config FILE       locks
-//	clusterd worker dlm-keeper RUN_DIR        holds the kernel's lock manager for it
-//	clusterd worker services --config FILE    services that are placed on the node
-//	clusterd worker hold DIR INCARNATION      what one of them runs
-//	clusterd worker finish-stop --config FILE completes a stop unless a start follows
-//	clusterd --arbiter --config FILE          no node: decides between two that are
+//	clusterd --config FILE                     control: membership, fencing, API
+//	clusterd worker storage --config FILE      iSCSI target and local replicas
+//	clusterd worker locks --config FILE        lock manager
+//	clusterd worker dlm-keeper RUN_DIR         keeps the kernel dlm open for the locks worker
+//	clusterd worker services --config FILE     services that are placed on the node
+//	clusterd worker hold DIR INCARNATION       supervisor of one service
+//	clusterd worker finish-stop --config FILE  completes a stop unless a start follows
+//	clusterd --arbiter --config FILE           not a node: breaks the tie between two nodes
 //
-// Control starts the workers and adopts running ones; nobody else needs to. SIGTERM
-// stops the node; SIGHUP ends control alone, for a restart or an upgrade that no I/O
-// notices.
+// The control process starts the workers and adopts running ones, so they need not be started
+// separately. SIGTERM stops the node. SIGHUP stops only the control process, for a restart or an
+// upgrade that does not affect I/O.
 package main
 
 import (
@@ -84,9 +84,10 @@ func root() *cobra.Command {
 			}
 			return control.Run(ctx, cfg, file, log, control.Tell{
 				Ready: func() { notify(log, daemon.SdNotifyReady) },
-				// More often than WatchdogSec asks; without systemd it goes nowhere.
+				// Alive is called more often than WatchdogSec requires. Without systemd it has no
+				// effect.
 				Alive: func() { notify(log, daemon.SdNotifyWatchdog) },
-				// The rest of the shutdown gets as much time as the unit's TimeoutStopSec gives it.
+				// Allow the rest of the shutdown as much time as the unit's TimeoutStopSec.
 				Stopping: func() { notify(log, daemon.SdNotifyWatchdog+"\nEXTEND_TIMEOUT_USEC=30000000") },
 			})
 		},
@@ -119,7 +120,8 @@ func root() *cobra.Command {
 			return hold.Run(context.Background(), args[0], inc)
 		}},
 		&cobra.Command{Use: "dlm-keeper RUN_DIR", Short: "holds the kernel's lock manager while the locks worker is replaced", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
-			// Nobody but its worker ends it: without it the kernel stops every lockspace for good.
+			// Only the locks worker may stop the keeper, because without the keeper the kernel
+			// stops every lockspace permanently.
 			signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 			return kctl.Keep(context.Background(), args[0])
 		}},
@@ -143,8 +145,8 @@ func load(file string, witness bool) (config.Config, *zap.Logger, error) {
 	return cfg, log, err
 }
 
-// untilSignal is a context that a signal ends; SIGHUP with the cause that control
-// restarts.
+// untilSignal returns a context that is canceled by a signal. For SIGHUP the cause is
+// control.ErrRestart.
 func untilSignal() (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	c := make(chan os.Signal, 1)
@@ -163,8 +165,9 @@ func untilSignal() (context.Context, func()) {
 	return ctx, func() { signal.Stop(c); cancel(context.Canceled) }
 }
 
-// work runs a worker until control or a signal ends it. SIGTERM drains: it is
-// what an administrator sends who means it; control's own end sends nothing.
+// work runs a worker until the control process or a signal stops it. SIGTERM drains the worker,
+// because it comes from an administrator who wants the worker stopped. The control process sends no
+// signal when it exits itself.
 func work(file string, run func(context.Context, config.Config, *zap.Logger) error) error {
 	cfg, log, err := load(file, false)
 	if err != nil {

@@ -1,5 +1,5 @@
-// mkfs-gfs makes a GFS2 filesystem on a file, a block device or a LUN. Links
-// named mkfs.gfs2, gfs2_mkfs and gfs_mkfs make it speak like those.
+// mkfs-gfs creates a GFS2 filesystem on a file, a block device or a LUN. When it is invoked through
+// a link named mkfs.gfs2, gfs2_mkfs or gfs_mkfs, it behaves like that command.
 package main
 
 import (
