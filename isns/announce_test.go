@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// isnsd starts open-isns' server, which shows everybody everything.
+// isnsd starts the open-isns server, configured so that every client can discover everything.
 func isnsd(t *testing.T) (addr string) {
 	testproc.Need(t, "isnsd")
 	addr = testproc.FreeAddr(t)
@@ -37,12 +37,12 @@ func isnsd(t *testing.T) (addr string) {
 	}
 }
 
-// Ours and open-isns' server understand an announcement alike.
+// Our server and the open-isns server interpret an announcement in the same way.
 func TestAnnouncement(t *testing.T) {
 	t.Parallel()
 	e := newDB().Entities["isns:cluster"]
 	for name, addr := range map[string]string{"isnsd": isnsd(t), "ours": serve(t, New(Rules{Period: 600})).addr} {
-		for range 2 { // the second one takes the place of the first
+		for range 2 { // the second announcement replaces the first
 			if _, err := Ask(t.Context(), addr, e.Announcement("array1")); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}

@@ -21,11 +21,11 @@ var (
 	now   = time.Unix(1790000000, 0)
 	hostA = netip.MustParseAddr("192.0.2.1")
 	hostB = netip.MustParseAddr("192.0.2.2")
-	here  = netip.MustParseAddr("192.0.2.10") // of the server
+	here  = netip.MustParseAddr("192.0.2.10") // the server's address
 )
 
-// own is an entity of the server's own, with two targets of which an initiator named "friend" may
-// log in to the first. Each is reached through one of two portals.
+// own adds the server's own entity with two targets. The initiator named "friend" may log in to the
+// first. Each target is reachable through one of two portals.
 func own(db *DB) *DB {
 	e := &Entity{Object: Object{wire.Str(wire.EntityID, "isns:cluster"), wire.Num(wire.EntityIndex, 1<<30)}}
 	for i, n := range []string{"iqn.x:one", "iqn.x:two"} {
@@ -56,7 +56,7 @@ type world struct {
 	db *DB
 }
 
-// do makes a request and wants a status.
+// do sends a request and checks the status of the response.
 func (w *world) do(from netip.Addr, source string, f wire.Function, want wire.Status, attrs ...wire.Attr) []wire.Attr {
 	w.Helper()
 	m := &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, source)}, attrs...)}
@@ -72,7 +72,7 @@ func (w *world) do(from netip.Addr, source string, f wire.Function, want wire.St
 	return rest
 }
 
-// register makes a node with a portal.
+// register registers a node with a portal.
 func (w *world) register(from netip.Addr, node string, kind uint32, more ...wire.Attr) {
 	w.Helper()
 	w.do(from, node, wire.DevAttrReg, wire.OK, append([]wire.Attr{wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID),
@@ -80,7 +80,7 @@ func (w *world) register(from netip.Addr, node string, kind uint32, more ...wire
 		wire.Addr(wire.PortalIP, from), wire.Num(wire.PortalPort, 3260)}, more...)...)
 }
 
-// sees is the names of the nodes of a type that a source is shown.
+// sees returns the names of the nodes of a type that a source can discover.
 func (w *world) sees(from netip.Addr, source string, kind uint32) string {
 	w.Helper()
 	var out []string
@@ -91,7 +91,7 @@ func (w *world) sees(from netip.Addr, source string, kind uint32) string {
 	return strings.Join(out, " ")
 }
 
-// An initiator sees the targets that it may log in to, and how they are reached.
+// An initiator discovers the targets that it may log in to, and their portals.
 func TestOwnTargets(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -107,15 +107,15 @@ func TestOwnTargets(t *testing.T) {
 		`portal group's port 3260 portal group tag 1]`; got != want {
 		t.Errorf("%s\nwant %s", got, want)
 	}
-	// Which targets there are is nobody's business who may not use them.
+	// A client must not learn of targets that it may not use.
 	w.do(hostA, "iqn.x:friend", wire.DevAttrQry, wire.NoSuchEntry, wire.Str(wire.NodeName, "iqn.x:two"), wire.Ask(wire.Delimiter))
 	w.do(hostA, "iqn.x:friend", wire.DevAttrReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:two"), wire.Num(wire.NodeType, 1))
 	w.do(hostA, "iqn.x:one", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:one"))
 	w.do(hostA, "iqn.x:control", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "isns:cluster"))
 }
 
-// Who has registered something changes it, and nobody else does: neither under another name nor from
-// another machine.
+// Only the client that registered an entity can change it. Requests with another name or from
+// another address are refused.
 func TestOnlyTheOwnerChanges(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -147,27 +147,27 @@ func TestOnlyTheOwnerChanges(t *testing.T) {
 	w.do(hostA, "iqn.x:array", wire.DevAttrQry, wire.NoSuchEntry, id, wire.Ask(wire.Delimiter))
 }
 
-// Clients do not all say things where the standard has them.
+// Some clients do not place attributes where the standard specifies.
 func TestHabitsOfClients(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
 	const a, b = "iqn.1991-05.com.microsoft:orange", "iqn.2000-05.com.wasabisystems:cyan"
 	id := wire.Str(wire.EntityID, "orange.example.org")
 	portal := []wire.Attr{{Tag: wire.PortalIP, Value: append(make([]byte, 12), 192, 0, 2, 1)}, wire.Num(wire.PortalPort, 3229)} // ::192.0.2.1
-	// The identifier only among the attributes, and a tag without portal groups at the end.
+	// The identifier appears only in the attributes, and a tag without portal groups comes last.
 	w.do(hostA, a, wire.DevAttrReg, wire.OK, append([]wire.Attr{wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, a), wire.Num(wire.NodeType, 2)},
 		append(portal, wire.Ask(wire.GroupTag))...)...)
 	if got := fmt.Sprint(w.do(hostA, a, wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, a), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID), wire.Ask(wire.GroupIP), wire.Ask(wire.GroupTag))); got !=
 		`[entity identifier "orange.example.org" portal group's address 192.0.2.1 portal group tag 1]` {
 		t.Error(got)
 	}
-	// What is to go, with more about it.
+	// The deregistration includes extra attributes of the objects.
 	w.do(hostA, a, wire.DevDereg, wire.OK, wire.Ask(wire.Delimiter), id, wire.Num(wire.EntityProtocol, 2), portal[0], portal[1], wire.Str(wire.NodeName, a))
 	w.do(hostA, b, wire.DevAttrQry, wire.NoSuchEntry, id, wire.Ask(wire.Delimiter))
 }
 
-// What tgtd sends when it begins, without waiting for answers. It listens at all its addresses, and
-// so says that it has the server's.
+// These are the requests that tgtd sends at startup without waiting for responses. It listens on
+// all its addresses, so it registers the server's address as its portal.
 func TestTgtd(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -190,7 +190,7 @@ func TestTgtd(t *testing.T) {
 		t.Errorf("hosts find it at %v", p)
 	}
 
-	// The same once more is no change, so that a log need not grow by it.
+	// Repeating the registration changes nothing, so the Raft log does not grow.
 	before := w.db.Entities[hostA.String()]
 	w.do(hostA, iqn, wire.DevAttrReg, wire.OK, id, wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, iqn), wire.Num(wire.NodeType, 1))
 	if w.db.Entities[hostA.String()] != before {
@@ -215,7 +215,7 @@ func TestDomains(t *testing.T) {
 	}
 	w.do(hostA, "iqn.x:control", wire.DDReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter), wire.Str(wire.DomainName, "mysql"))
 
-	// A set that is off takes its domains out of force.
+	// A disabled set deactivates its domains.
 	set := control(wire.DDSReg, wire.Ask(wire.Delimiter), wire.Str(wire.SetName, "night"), dd)[0]
 	if s := w.sees(hostB, "iqn.x:friend", wire.TypeTarget); s != "array one" {
 		t.Errorf("its set is off: %q", s)
@@ -240,7 +240,7 @@ func TestDomains(t *testing.T) {
 	}
 }
 
-// A node keeps its number while a domain has it, also when it comes for the first time.
+// A node keeps its index while it is a member of a domain, even if it has not registered before.
 func TestMembersKeepTheirNumbers(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -258,8 +258,8 @@ func TestMembersKeepTheirNumbers(t *testing.T) {
 	}
 }
 
-// What is numbered after a domain has got one of the server's own targets does not get numbers like
-// theirs, of which it could meet one.
+// Adding one of the server's own targets to a domain must not move later indexes into the range of
+// the server's own objects, where they could collide.
 func TestNumbersApart(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -270,7 +270,7 @@ func TestNumbersApart(t *testing.T) {
 	}
 }
 
-// DevGetNext comes to every object once, also when the one that it stands at goes meanwhile.
+// DevGetNext returns every object once, even if the current object is removed in the meantime.
 func TestGetNext(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -298,7 +298,7 @@ func TestGetNext(t *testing.T) {
 	}
 }
 
-// The server connects only to where a client came from, whatever portals that claims to have.
+// The server connects only to a client's source address, regardless of the portals that it claims.
 func TestWhomTheServerCalls(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
@@ -328,7 +328,8 @@ func TestWhomTheServerCalls(t *testing.T) {
 		t.Errorf("of one that went it hears %+v", n)
 	}
 
-	// Once all portals have fallen silent whose answers count, the others cannot be believed either.
+	// Once all portals that can be monitored reliably have stopped responding, the whole entity is
+	// removed.
 	id := w.db.ofNode("iqn.x:array").ID()
 	db := w.db.Drop(id, hostA, 3260)
 	if e := db.ofNode("iqn.x:array"); e == nil || len(e.asked()) != 2 {
@@ -339,8 +340,8 @@ func TestWhomTheServerCalls(t *testing.T) {
 	}
 }
 
-// Many changes are told in messages that a client can take: by UDP in one frame each, and by TCP in
-// one PDU.
+// Many changes are split into messages that a client can receive, each of which fits in one UDP
+// frame or one TCP PDU.
 func TestManyNotices(t *testing.T) {
 	t.Parallel()
 	for port, most := range map[uint32]int{wire.UDP | 701: 1460, 701: 1 << 16} {
@@ -374,7 +375,7 @@ func TestManyNotices(t *testing.T) {
 	}
 }
 
-// An entity may be large, but not without bounds.
+// The size and the number of entities are limited.
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}

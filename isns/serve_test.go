@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// served is a picture behind a port.
+// served is a database served on a TCP port.
 type served struct {
 	Server
 	addr string
@@ -81,7 +81,7 @@ func TestClient(t *testing.T) {
 	}
 }
 
-// A host that opens many connections loses its oldest, and what cannot be understood is answered.
+// A host that opens many connections loses its oldest one, and a malformed request gets a response.
 func TestStrangers(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newDB())
@@ -99,7 +99,7 @@ func TestStrangers(t *testing.T) {
 	first := dial()
 	bad := (&wire.Message{Function: wire.DevAttrQry, Transaction: 3, Attrs: []wire.Attr{{Tag: wire.NodeName, Value: []byte("a\nb")}}}).Append(nil)
 	good := (&wire.Message{Function: wire.DevAttrQry, Transaction: 4, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.NodeType, 1)}}).Append(nil)
-	if _, err := first.Write(append(bad, good...)); err != nil { // both before an answer is read
+	if _, err := first.Write(append(bad, good...)); err != nil { // send both before reading a response
 		t.Fatal(err)
 	}
 	for _, want := range []wire.Status{wire.Malformed, wire.OK} {
@@ -122,7 +122,7 @@ func TestStrangers(t *testing.T) {
 	}
 }
 
-// open-isns' command registers, asks and goes.
+// The open-isns command isnsadm can register, query and deregister.
 func TestIsnsadm(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "isnsadm")

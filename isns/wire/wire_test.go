@@ -20,7 +20,7 @@ import (
 
 const most = 1 << 20
 
-// registration is what a target says of itself that begins.
+// registration returns the message with which a target registers at startup.
 func registration() *Message {
 	const iqn = "iqn.2013-05.com.magedu:tsan.disk1"
 	return &Message{Function: DevAttrReg, Replace: true, Transaction: 7, Attrs: []Attr{
@@ -30,7 +30,7 @@ func registration() *Message {
 	}}
 }
 
-// The bytes of the standard: header, tags, lengths, zeros behind a text.
+// The encoding matches the standard in its header, tags, lengths and the zero padding of text.
 func TestBytes(t *testing.T) {
 	t.Parallel()
 	m := &Message{Function: DevAttrQry, Transaction: 0x0102, Attrs: []Attr{Str(NodeName, "iqn.a"), Ask(Delimiter), Num(NodeType, 1)}}
@@ -51,7 +51,7 @@ func TestBytes(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	long := &Message{Function: DevAttrQry, Response: true, Server: true, Transaction: 9}
-	for i := range 3000 { // in several PDUs, whose ends lie anywhere
+	for i := range 3000 { // spans several PDUs, split at arbitrary offsets
 		long.Attrs = append(long.Attrs, Str(NodeName, "iqn.2026-01.x:"+strings.Repeat("a", i%200)), Num(NodeIndex, uint32(i)))
 	}
 	var stream []byte
@@ -90,8 +90,8 @@ func TestParts(t *testing.T) {
 	}
 }
 
-// What cannot be understood is answered where the next message can still be found, and nothing is
-// believed of what says more than there is.
+// A malformed message gets a response if the next message can still be located. A length that
+// exceeds the available data is never trusted.
 func TestBroken(t *testing.T) {
 	t.Parallel()
 	one := func(a ...Attr) []byte { return (&Message{Function: DevAttrQry, Transaction: 5, Attrs: a}).Append(nil) }
@@ -132,7 +132,7 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// tshark reads what we write as we mean it, and marks nothing.
+// tshark decodes our messages as intended and marks none as malformed.
 func TestTshark(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tshark", "text2pcap")
