@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// counter is a machine with one number.
+// counter is a sub-machine whose state is one number.
 type counter struct {
 	id   ID
 	n    int
@@ -81,14 +81,13 @@ func entry(m ID, flags uint8, kind uint16, version uint32, payload string) []byt
 	return Envelope{Machine: m, Flags: flags, Kind: kind, Version: version, Payload: []byte(payload)}.Append(nil)
 }
 
-// docs/formats/fsm.md: what a node does with entries that it does not
-// understand.
+// A node handles entries that it cannot interpret as docs/formats/fsm.md describes.
 func TestUnknownEntries(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name  string
 		entry []byte
-		stop  string // "" = goes on
+		stop  string // "" if the FSM continues
 	}{
 		{"known", entry(9, 0, 1, 1, `{"by":2}`), ""},
 		{"known, ignorable", entry(9, FlagIgnorable, 1, 1, `{"by":2}`), ""},
@@ -130,8 +129,8 @@ func TestUnknownEntries(t *testing.T) {
 			default:
 				t.Fatal("Stopped is not closed")
 			}
-			// Stopped for good: nothing more is applied, nothing is
-			// snapshotted, waiters hear of it.
+			// The stop is permanent. Nothing more is applied, snapshots are refused, and waiters
+			// get the error.
 			if r := f.ApplyEntry(3, entry(9, 0, 1, 1, `{"by":1}`)); r.Err == nil || c.n != 5 || f.Index() != 1 {
 				t.Fatalf("went on: %v, n %d, index %d", r.Err, c.n, f.Index())
 			}
@@ -171,7 +170,7 @@ func TestCheckGate(t *testing.T) {
 			t.Errorf("%s at %d/%d: %v, want %v", tc.entry, tc.active, tc.voters, err, tc.want)
 		}
 	}
-	// The rules of a command hold when it is applied too.
+	// A command is also validated when it is applied.
 	if r := f.ApplyEntry(1, entry(9, 0, 1, 1, `{"by":99}`)); !errors.Is(r.Err, ErrInvalid) || f.Err() != nil {
 		t.Fatalf("got %v, stop %v", r.Err, f.Err())
 	}
@@ -186,8 +185,8 @@ func snap(t *testing.T, f *FSM) []byte {
 	return b
 }
 
-// A snapshot with any one byte changed, or cut anywhere, is refused and leaves
-// the old state.
+// A snapshot with any single byte changed, or truncated anywhere, is refused and the old state is
+// kept.
 func TestSnapshotDamage(t *testing.T) {
 	t.Parallel()
 	f, _ := newCounter(t)
@@ -236,7 +235,7 @@ func TestSnapshotOfOtherBinaries(t *testing.T) {
 	if err := f.Restore(io.NopCloser(bytes.NewReader(snap(t, newer)))); err == nil || !strings.Contains(err.Error(), "section version 2") {
 		t.Fatalf("newer section: %v", err)
 	}
-	// A snapshot without a section: that machine becomes empty.
+	// A sub-machine that has no section in the snapshot becomes empty.
 	two.ApplyEntry(1, entry(10, 0, 1, 1, `{"by":3}`))
 	if err := two.Restore(io.NopCloser(bytes.NewReader(snap(t, f)))); err != nil {
 		t.Fatal(err)
@@ -246,7 +245,7 @@ func TestSnapshotOfOtherBinaries(t *testing.T) {
 	}
 }
 
-// A stopped node that gets a snapshot from past the entry goes on.
+// A stopped node resumes when it receives a snapshot that is past the offending entry.
 func TestRestoreEndsStop(t *testing.T) {
 	t.Parallel()
 	ahead, _ := newCounter(t)
@@ -280,7 +279,7 @@ func TestWait(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- f.Wait(context.Background(), 3) }()
 	for i := range uint64(3) {
-		f.ApplyEntry(i+1, entry(9, 0, 1, 1, `{"by":0}`)) // refused counts as applied
+		f.ApplyEntry(i+1, entry(9, 0, 1, 1, `{"by":0}`)) // a refused command counts as applied
 	}
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -340,12 +339,12 @@ func FuzzApplyAndRestore(f *testing.F) {
 	})
 }
 
-// formatKeeper is the machine that keeps the cluster format.
+// formatKeeper is the sub-machine that stores the cluster format.
 type formatKeeper struct{ counter }
 
 func (k *formatKeeper) Format() uint32 { return uint32(k.n) }
 
-// grown is a machine that a later format changed, and young one that it brought.
+// grown is a sub-machine that format 2 changed, or introduced if since is 0.
 type grown struct {
 	counter
 	since uint32
@@ -358,7 +357,7 @@ func (g *grown) SectionVersion(format uint32) uint32 {
 	return g.sect
 }
 
-// A snapshot is what every node reads that may be a member, also the oldest.
+// Every possible member, including the oldest, can read a snapshot.
 func TestSnapshotInTheFormatInForce(t *testing.T) {
 	t.Parallel()
 	machines := func() (*FSM, *formatKeeper) {

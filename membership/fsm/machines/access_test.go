@@ -24,7 +24,7 @@ func credentialOf(kind, name, key string) access.Credential {
 // genAccess draws a command about users, tenants, hosts or the audit log.
 func genAccess(c *machines.Cluster, r *rand.Rand, now time.Time) fsm.Command {
 	if format, _ := c.Formats(nil); format < access.Format {
-		return settings.Activate{Format: access.Format} // no leader proposes the commands before it
+		return settings.Activate{Format: access.Format} // no leader proposes these commands in an earlier format
 	}
 	user, tenant := credentialOf(access.KindUser, "ann", "k"), credentialOf(access.KindTenant, "k8s", "k")
 	add := func(c access.Credential) fsm.Command {

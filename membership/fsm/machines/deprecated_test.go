@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// first are neighbours of a program that was written against the first release: they have the
-// methods that its interfaces asked for, and nothing else.
+// first stands in for the neighboring sub-machines of a program that was written against the first
+// release. It has only the methods that the interfaces of that release required.
 type first struct {
 	heard  []string
 	spaces []string

@@ -114,7 +114,7 @@ func TestCutAcks(t *testing.T) {
 	if p := pending(); len(p) != 1 || p[0].Volume != "u5" {
 		t.Fatalf("pending %+v", p)
 	}
-	// Its own target has the last word about its own host, now that it was fenced.
+	// Now that the node is fenced, its own target may ack the fencing of its own host.
 	ack.Volumes, ack.Epoch, ack.By = []string{"u5"}, e.Epoch+3, "n2"
 	l.apply(ack)
 	if p := pending(); len(p) != 0 {

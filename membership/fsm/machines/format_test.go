@@ -27,11 +27,11 @@ var rewriteFormat = flag.Bool("rewrite-format1", false,
 
 const format1 = "testdata/format1.txt"
 
-// field is one place in a document.
+// field is one value in a JSON document.
 type field struct {
 	line  string // "1/5 secret.sealed bytes"
-	omit  bool   // left out while empty, or in something that is
-	steps []int  // how to get there: indexes of fields; lists, maps and pointers are passed through
+	omit  bool   // omitted when empty, or nested in a value that is
+	steps []int  // path of field indexes, through lists, maps and pointers
 }
 
 // fieldsOf lists what JSON writes for a type, one line for each value.
@@ -80,7 +80,7 @@ func fieldsOf(t reflect.Type, path string, omit bool, steps []int, in []reflect.
 	return leaf(t.Kind().String())
 }
 
-// only is a value of which nothing is set but the field at the end of steps.
+// only sets the field at the end of steps in v, and no other field.
 func only(v reflect.Value, steps []int) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -109,9 +109,9 @@ func only(v reflect.Value, steps []int) {
 	}
 }
 
-// The first format is in clusters whose nodes are upgraded one after the other: what is
-// written while it is in force, an older program must be able to read. It refuses unknown
-// fields, kinds and sections, and stops.
+// Format 1 is used by clusters during a rolling upgrade, so an older binary must be able to read
+// everything that is written while it is active. An older binary stops at unknown fields, kinds and
+// sections.
 func TestFirstFormatIsFrozen(t *testing.T) {
 	t.Parallel()
 	c := empty(t)

@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// What the leader makes of a joiner's request: id and proof are the joiner's alone.
+// joining returns the command that the leader builds from a join request. Only the joining node
+// knows id and proof.
 func joining(format uint32, id, proof, node string) members.AddNode {
 	return members.AddNode{Request: members.RequestOf(id, proof), Now: epochStart, Token: "t",
 		Proof: members.StoredProof(format, proof), Node: newNode(node, machines.Format)}
@@ -33,8 +34,8 @@ func (l *log) reports(node string, format uint32) {
 	}
 }
 
-// Who reads the log, a snapshot or -o json has a member's name, its boot id, and what the
-// log has of requests and proofs. None of it joins, nor repeats a join.
+// A reader of the Raft log, a snapshot or -o json learns a member's name and boot ID, and the
+// stored form of requests and proofs. None of that is enough to join or to repeat a join.
 func TestWhatTheLogHasLetsNobodyIn(t *testing.T) {
 	t.Parallel()
 	for _, format := range []uint32{1, 2} {
@@ -47,7 +48,7 @@ func TestWhatTheLogHasLetsNobodyIn(t *testing.T) {
 		good := joining(format, "id", sum("secret"), "n2")
 
 		if format > 1 {
-			l.refused(joining(format, "id", good.Proof, "n2"), fsm.ErrDenied, 7) // the token's record is no proof
+			l.refused(joining(format, "id", good.Proof, "n2"), fsm.ErrDenied, 7) // the stored hash is not a proof
 		}
 		first := must[members.Record](l, good)
 		l.refused(joining(format, good.Request, sum("secret"), "n2"), fsm.ErrDenied, 7)
@@ -59,7 +60,8 @@ func TestWhatTheLogHasLetsNobodyIn(t *testing.T) {
 			t.Errorf("format %d: the joiner's own repeat made %+v", format, again)
 		}
 
-		// An answer may be lost after the node was admitted. Once it is there, nothing is repeated.
+		// The response may be lost after the node was admitted. Once the node has reported in, the
+		// request can no longer be repeated.
 		must[members.Record](l, members.Admit{Now: epochStart, Node: "n2", BootID: "boot-n2", Format: machines.Format})
 		must[members.Record](l, late)
 		l.reports("n2", machines.Format)
@@ -84,7 +86,7 @@ func TestTokensOfTheFirstFormatEndWithIt(t *testing.T) {
 	}
 }
 
-// Judge says what AddNode would, and changes nothing.
+// Judge returns the error that AddNode would return, and changes nothing.
 func TestJudgeOfJoins(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -100,7 +102,7 @@ func TestJudgeOfJoins(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	c.Node.Roles.Voter = false
-	for range 2 { // it costs no use
+	for range 2 { // Judge does not consume a use of the token
 		if err := judge(); err != nil {
 			t.Error(err)
 		}
@@ -112,8 +114,8 @@ func TestJudgeOfJoins(t *testing.T) {
 	}
 }
 
-// A fence cuts an initiator off, and targets compare names without their case. And who was
-// evicted is the kernel, whatever its node is called the next time.
+// A fence revokes an initiator name, which targets compare case-insensitively. An eviction applies
+// to the kernel, regardless of the node name under which it returns.
 func TestAMachineEscapesNoFence(t *testing.T) {
 	t.Parallel()
 	for _, format := range []uint32{1, 2} {
@@ -143,7 +145,7 @@ func TestAMachineEscapesNoFence(t *testing.T) {
 			var err error
 			l.c.Read(func(v machines.View) { err = v.Members.Judge(&c) })
 			if err != nil && format == 1 {
-				return err // the log would take it, as it did
+				return err // in format 1 the state machine would still accept it
 			}
 			if res := l.apply(c); (res.Err == nil) != (err == nil) {
 				t.Errorf("format %d: judged %v, and the log says %v", format, err, res.Err)
@@ -173,7 +175,7 @@ func TestAMachineEscapesNoFence(t *testing.T) {
 		}
 		refused("the kernel of a removed node", joins(sameKernel))
 
-		// Another machine has the name. Nobody has reset the old one.
+		// Another machine takes the name while the old machine has not been reset.
 		if err := joins(func(c *members.AddNode) {
 			c.Node.Name, c.Node.BootID, c.Node.InitiatorName = "n2", "new", "iqn.2026-01.org.blockhouse:other"
 		}); err != nil {

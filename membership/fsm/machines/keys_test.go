@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// A name belongs to one key: that of who joined last. Members of the first format get theirs into
-// the log when it may have them, and a node that is behind refuses nobody who has joined since.
+// A node name belongs to the key of the machine that joined last. Members from format 1 record
+// their keys once the format allows it. A node with an outdated state does not refuse a node that
+// has joined since.
 func TestANameBelongsToOneKey(t *testing.T) {
 	t.Parallel()
 	old, first, second := strings.Repeat("0", 64), strings.Repeat("1", 64), strings.Repeat("2", 64)

@@ -79,8 +79,8 @@ func (l *log) join(name string) members.Record {
 	return must[members.Record](l, members.Admit{Now: epochStart, Node: name, From: 0, BootID: "boot-" + name})
 }
 
-// SAFETY §3, an evicted kernel is admitted only with proof: the whole life of a
-// node, with every forbidden step on the way.
+// This test walks through the whole life cycle of a node and tries every forbidden step on the way.
+// An evicted kernel is admitted only with proof (SAFETY §3).
 func TestLifeOfANode(t *testing.T) {
 	t.Parallel()
 	l := newLog(t)
@@ -104,7 +104,7 @@ func TestLifeOfANode(t *testing.T) {
 	l.refused(add, fsm.ErrDenied, 7) // expired at that very moment
 	add.Now = epochStart
 	add.Node.Roles.Witness = true
-	l.refused(add, fsm.ErrDenied, 7) // role that the token lacks
+	l.refused(add, fsm.ErrDenied, 7) // the token does not grant this role
 	add.Node.Roles.Witness = false
 	add.Node.InitiatorName = newNode("n1", 1).InitiatorName
 	l.refused(add, fsm.ErrExists, 4) // two nodes with one initiator name
@@ -112,7 +112,7 @@ func TestLifeOfANode(t *testing.T) {
 	if r = must[members.Record](l, add); r.Status != members.Joining || r.Index != 2 || r.Incarnation != 0 {
 		t.Fatalf("joined as %+v", r)
 	}
-	must[members.Record](l, add) // a repeat costs no use and is the same
+	must[members.Record](l, add) // a repeat consumes no use and has the same result
 	other := add
 	other.Request, other.Node = "q2", newNode("n3", 1)
 	l.refused(other, fsm.ErrDenied, 7) // the only use is gone
@@ -156,7 +156,7 @@ func TestLifeOfANode(t *testing.T) {
 		t.Fatalf("repeat began attempt %d, had %d", again.ID, a.ID)
 	}
 	agentProof := fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
-	l.refused(agentProof, fsm.ErrRefused, 9) // still runs
+	l.refused(agentProof, fsm.ErrRefused, 9) // the attempt is still running
 	l.refused(fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-n2"}}, fsm.ErrRefused, 9)
 	manual := fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "o", Reason: "pulled the plug"}}
 	rec := must[fencing.Record](l, manual)
@@ -188,7 +188,7 @@ func TestLifeOfANode(t *testing.T) {
 	if r := l.apply(members.Remove{Node: "n2"}); r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	// Coming back under the name: a new index, an incarnation above the old one.
+	// A node that returns under the same name gets a new index and a higher incarnation.
 	r = l.join2("n2", t)
 	if r.Index != 3 || r.Incarnation != 4 {
 		t.Fatalf("came back as %+v", r)
@@ -214,7 +214,7 @@ func (l *log) join2(name string, t *testing.T) members.Record {
 	return must[members.Record](l, members.Admit{Now: epochStart, Node: name, From: r.Incarnation, BootID: "boot-" + name})
 }
 
-// A node that is back with the kernel that was evicted must have looked at it.
+// A node that returns with the evicted kernel needs evidence from a check of that same kernel.
 func TestCleanEvidenceIsOfTheKernelThatWasEvicted(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -228,7 +228,7 @@ func TestCleanEvidenceIsOfTheKernelThatWasEvicted(t *testing.T) {
 	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e.Epoch, Evidence: clean})
 }
 
-// An eviction of a node that is back with another kernel is proved by that.
+// A return with a different kernel confirms the fence of an evicted node.
 func TestRejoinAndAgentEvidence(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -240,7 +240,7 @@ func TestRejoinAndAgentEvidence(t *testing.T) {
 	a := must[fencing.Attempt](l, fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3", Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
 	l.apply(fencing.FenceEnd{Now: epochStart, Attempt: a.ID, Outcome: fencing.TimedOut})
 	proof := fencing.Fenced{Now: epochStart, Node: "n3", Epoch: e3.Epoch, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
-	l.refused(proof, fsm.ErrRefused, 9) // a timeout is no success
+	l.refused(proof, fsm.ErrRefused, 9) // a timeout is not a success
 	a = must[fencing.Attempt](l, fencing.FenceStart{Request: "g", Now: epochStart, Node: "n3", Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
 	l.apply(fencing.FenceEnd{Now: epochStart, Attempt: a.ID, Outcome: fencing.OK})
 	proof.Evidence.Attempt = a.ID
@@ -280,7 +280,7 @@ func TestStorage(t *testing.T) {
 	l.refused(lc, fsm.ErrConflict, 4)
 	lc.Volume = newVolume(t, "disk2", 2, "n1")
 	lc.Number = 1
-	l.refused(lc, fsm.ErrExists, 4) // number; and nothing of it was done:
+	l.refused(lc, fsm.ErrExists, 4) // LUN number; the refusal must have created nothing
 	l.c.Read(func(v machines.View) {
 		if got := v.Storage.State().ListVolumes(); len(got) != 1 {
 			t.Errorf("volumes: %+v", got)
@@ -326,11 +326,11 @@ func TestStorage(t *testing.T) {
 	}
 	must[storage.Gone](l, storage.VolumeRemoved{UUID: id, Epoch: 2})
 	lc = storage.LunCreateVolume{Request: "l5", Volume: newVolume(t, "disk", 1, "n1"), Target: iqn, Number: storage.NextFree}
-	l.refused(lc, fsm.ErrExists, 4) // a uuid never comes back
+	l.refused(lc, fsm.ErrExists, 4) // a UUID is never reused
 }
 
-// Found by TestDeterministic: two commands with one request id made two volumes,
-// and a third got either, by the order of a map.
+// This is a regression test for a bug that TestDeterministic found. Two commands with one request
+// ID created two volumes, and a third returned either, depending on map order.
 func TestRequestMakesOneVolume(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -372,7 +372,7 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// A reader sees one index, and copies: changing them changes nothing.
+// A reader sees the state at one index and gets copies, so modifying them has no effect.
 func TestReadGivesCopies(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -401,7 +401,7 @@ func TestReadGivesCopies(t *testing.T) {
 	}
 }
 
-// Modified tells watchers which machine to look at.
+// Modified shows watchers which sub-machine has changed.
 func TestModified(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -427,8 +427,8 @@ func TestModified(t *testing.T) {
 	}
 }
 
-// Removing a fenced node does not reset its machine: targets go on refusing its
-// initiator, and the kernel that was evicted does not join again.
+// Removing a fenced node does not reset its machine. Targets continue to refuse its initiator, and
+// the evicted kernel cannot rejoin.
 func TestARemovedNodeMayStillRun(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// services is a machine that keeps something for nodes and that no other machine knows.
+// services is a sub-machine with per-node state that no other sub-machine knows about.
 type services struct {
 	heard []fsm.NodeEvent
 	runs  map[string]bool
@@ -28,7 +28,7 @@ func (s *services) NodeUse(node string, _ fsm.NodeStep) (why, next string) {
 	return "", ""
 }
 
-// script applies commands to single machines, as the log hands them over.
+// script applies commands directly to individual sub-machines, in the form that the FSM passes.
 type script struct {
 	t     *testing.T
 	now   time.Time
@@ -59,7 +59,7 @@ func (s *script) refused(m fsm.Machine, c fsm.Command, why string) {
 	}
 }
 
-// twoNodes makes a cluster of n1 and n2, both hosts.
+// twoNodes creates a cluster of n1 and n2, both with the host role.
 func (s *script) twoNodes(me *members.Machine) {
 	s.t.Helper()
 	sum := strings.Repeat("ab", 32)

@@ -13,7 +13,7 @@ import (
 func TestPortals(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
-	l.join("n2") // 127.0.0.1:3260 is of the file, :7001 is Raft's
+	l.join("n2") // 127.0.0.1:3260 is from the config file, :7001 is Raft's
 	add := func(a string) members.PortalAdd { return members.PortalAdd{Node: "n2", Address: a} }
 	was := l.member("n2")
 	for _, a := range []string{"127.0.0.9:3260", "[fd00::1]:3260", "127.0.0.8:3261", "0.0.0.0:4000"} {
@@ -49,10 +49,10 @@ func TestPortals(t *testing.T) {
 	if hash(t, l.c) != before {
 		t.Fatal("a refusal changed the state")
 	}
-	// IPv4's wildcard leaves IPv6 alone.
+	// The IPv4 wildcard does not conflict with IPv6 addresses.
 	must[members.Record](l, add("[::1]:4000"))
 	must[members.Record](l, members.PortalRemove{Node: "n2", Address: "[::1]:4000"})
-	// What a reader gets is its own; a snapshot has it.
+	// A reader gets a copy, and a snapshot includes the portals.
 	l.c.Read(func(v machines.View) { v.Members.State().Members["n2"].Portals[0] = "evil" })
 	if got := restore(t, snapshot(t, l.c)); hash(t, got) != hash(t, l.c) {
 		t.Fatal("a restored state differs")

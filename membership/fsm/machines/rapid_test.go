@@ -57,8 +57,9 @@ func newVolume(t interface{ Fatal(...any) }, name string, seed byte, nodes ...st
 	return storage.NewVolume{Name: name, Config: config(id, nodes...), Identity: ident}
 }
 
-// nextOf is what comes next in the life of a volume, which chance alone would rarely meet: it is
-// made or adopted, ready, removed, and taken back or at last erased.
+// nextOf returns the next command in the life cycle of a volume, which random choice would rarely
+// reach. A volume is created or adopted, becomes ready, is removed, and is then undeleted or
+// purged.
 func nextOf(c *machines.Cluster, vol *storage.NewVolume, last bool, req string, now time.Time) (next fsm.Command) {
 	id := vol.Config.UUID
 	next = storage.VolumeCreate{Request: req, Volume: *vol}
@@ -87,11 +88,11 @@ func nextOf(c *machines.Cluster, vol *storage.NewVolume, last bool, req string, 
 	return next
 }
 
-// genCommand draws commands from small sets, so that many of them hit: names,
-// incarnations, epochs and requests that exist, stale ones and repeats.
+// genCommand draws commands from small sets of values, so that many commands refer to existing
+// names, incarnations, epochs and requests, including stale and repeated ones.
 func genCommand(t *rapid.T, i int, c *machines.Cluster) fsm.Command {
-	// rapid draws small numbers far more often than large ones; one seed a
-	// command, spread over its fields, reaches every kind and still shrinks.
+	// rapid draws small numbers far more often than large ones. Deriving all fields from one seed
+	// per command reaches every kind and still allows shrinking.
 	return commandOf(t, rapid.Uint64().Draw(t, "command"), i, c)
 }
 
@@ -113,7 +114,7 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	acl := storage.ACL{Initiators: []string{"iqn.2026-01.org.x:i" + node}, CIDRs: []string{"10.0.0.0/8"}}
 	epoch, version, attempt, volEpoch := uint64(seed)+inc, inc, inc, inc
 	cfg := vol.Config
-	if r.IntN(4) > 0 { // what the state has now
+	if r.IntN(4) > 0 { // use the current values from the state
 		c.Read(func(v machines.View) {
 			if m, ok := v.Members.Get(node); ok {
 				inc, epoch = m.Incarnation, m.EvictEpoch
@@ -293,9 +294,9 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 		n := cfg
 		n.Epoch = volEpoch + 1
 		switch {
-		case r.IntN(2) == 0 && len(n.Others) > 0: // the primary brings one back
+		case r.IntN(2) == 0 && len(n.Others) > 0: // the primary returns a replica to the in-sync set
 			n.ISR, n.Others = append(n.ISR, n.Others[0].Node), n.Others[1:]
-		case r.IntN(2) == 0 && len(n.ISR) > 1: // somebody goes on without another
+		case r.IntN(2) == 0 && len(n.ISR) > 1: // one replica continues without another
 			k := r.IntN(2)
 			n.Others = append(n.Others, replica.Other{Node: n.ISR[k], State: "stale", Since: n.Epoch})
 			n.ISR = slices.Delete(n.ISR, k, k+1)
@@ -391,8 +392,8 @@ func restore(t fataler, b []byte) *machines.Cluster {
 	return c
 }
 
-// The same log gives the same state and the same answers on every node, also on
-// one that restored a snapshot taken at any index on the way (SAFETY §2).
+// The same log produces the same state and results on every node, including a node that restored a
+// snapshot taken at any intermediate index (SAFETY §2).
 func TestDeterministic(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -405,7 +406,8 @@ func TestDeterministic(t *testing.T) {
 		)
 		a, b := empty(rt), empty(rt)
 		for i := range n {
-			// Every run has a cluster, else most commands are refused at once.
+			// Every run bootstraps a cluster, because most commands would otherwise be refused
+			// immediately.
 			var c fsm.Command = members.Bootstrap{Cluster: "c1", UUID: clusterUUID, Node: newNode("n1", 3)}
 			if i > 0 {
 				c = genCommand(rt, i, a)
@@ -450,7 +452,8 @@ func TestDeterministic(t *testing.T) {
 			if c.Index() != uint64(i+1) {
 				rt.Fatalf("restored index %d, want %d", c.Index(), i+1)
 			}
-			// All of the rest from a few indexes, the next four from every one.
+			// Replay the rest of the log from a few snapshots, and the next four entries from every
+			// snapshot.
 			last := i + 5
 			if i%16 == 3 {
 				last = len(entries)
@@ -465,7 +468,7 @@ func TestDeterministic(t *testing.T) {
 			if !bytes.Equal(snapshot(rt, c), snaps[last-1]) {
 				rt.Fatalf("snapshot at %d and the entries up to %d give another state", i+1, last)
 			}
-			if i%16 != 0 && i != len(snaps)-1 { // a second generation of some
+			if i%16 != 0 && i != len(snaps)-1 { // snapshot only some restored states again
 				continue
 			}
 			if !bytes.Equal(snapshot(rt, restore(rt, s)), s) {
@@ -476,8 +479,8 @@ func TestDeterministic(t *testing.T) {
 	})
 }
 
-// The generator of TestDeterministic reaches most kinds of commands in as many runs as that test
-// makes. The seeds are fixed, because the count varies from one random sample to the next.
+// The generator of TestDeterministic reaches most kinds of command within that test's number of
+// runs. The seeds are fixed, because the count varies between random samples.
 func TestGeneratorReachesMostKinds(t *testing.T) {
 	t.Parallel()
 	applied := map[string]int{} // accepted, by command
@@ -515,7 +518,7 @@ func text(t fataler, r fsm.Result) string {
 	return fmt.Sprintf("%s %v", b, r.Err)
 }
 
-// check holds the invariants that tie the machines together.
+// check verifies the invariants that span several sub-machines.
 func check(t *rapid.T, c *machines.Cluster) {
 	c.Read(func(v machines.View) {
 		s := v.Members.State()
@@ -574,7 +577,7 @@ func check(t *rapid.T, c *machines.Cluster) {
 			if !c.InSync(c.Primary) || c.Preferred != "" && !x.Shown(c.Preferred) || slices.ContainsFunc(c.Others, func(o replica.Other) bool { return c.InSync(o.Node) || o.Since > c.Epoch }) {
 				t.Fatalf("volume %+v", x)
 			}
-			if x.Reaches() && len(c.Members()) != 1 { // it is handed to a node without a copy, and never gets a second one
+			if x.Reaches() && len(c.Members()) != 1 { // it can move between nodes but never gets a second replica
 				t.Fatalf("a shared logical volume has several copies: %+v", x)
 			}
 			if x.State == storage.Ready && slices.ContainsFunc(c.ISR, func(n string) bool { return !x.Made(n) }) {

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// All secrets of the cluster get another key in one step, or none does.
+// All secrets of the cluster are resealed with a new key atomically.
 func TestResealIsOneStep(t *testing.T) {
 	t.Parallel()
 	const was, next = "0123456789abcdef", "fedcba9876543210"
@@ -62,7 +62,7 @@ func TestResealIsOneStep(t *testing.T) {
 	if got := restore(t, snapshot(t, l.c)); hash(t, got) != hash(t, l.c) {
 		t.Error("a restored state differs")
 	}
-	l.refused(c, fsm.ErrConflict, 4) // a repetition finds others
-	// Whoever had read the device before does not put the old secret back.
+	l.refused(c, fsm.ErrConflict, 4) // a repeat finds that the secrets have changed
+	// A caller that read the device before the reseal cannot restore the old secret.
 	l.refused(fencing.DeviceSet{Device: d, Version: d.Changed}, fsm.ErrConflict, 4)
 }

@@ -64,7 +64,8 @@ func TestResume(t *testing.T) {
 		}
 	})
 
-	// Nothing but the choice of a copy has it served: not a wish for another size, for instance.
+	// Only the choice of a replica lets the volume be served. A resize request, for example, does
+	// not.
 	r := log{t: t, c: c, n: c.Index()}
 	if v := must[storage.Volume](&r, storage.VolumeResize{UUID: id, Size: 2 * one.Config.Size}); !v.Unproven() {
 		t.Errorf("after a change of its size: %+v", v)

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// SAFETY §3: where a node logs in with a secret, each incarnation has its own.
+// If a node logs in with a secret, each of its incarnations has its own secret (SAFETY §3).
 func TestSecretPerIncarnation(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -28,7 +28,7 @@ func TestSecretPerIncarnation(t *testing.T) {
 	admit := func(from uint64, boot string, s *members.Secret) members.Admit {
 		return members.Admit{Now: epochStart.Add(time.Minute), Node: "n2", From: from, BootID: boot, Secret: s}
 	}
-	// Who has none needs none, and is given none.
+	// A node without a secret needs none for admission and is not given one.
 	die("b2")
 	if r := must[members.Record](l, admit(1, "b2", secret(2, 9))); r.Secret != nil {
 		t.Fatalf("%+v", r)
@@ -51,7 +51,7 @@ func TestSecretPerIncarnation(t *testing.T) {
 	if r := must[members.Record](l, admit(2, "b3", secret(3, 2))); r.Secret.Sealed[0] != 2 || r.Incarnation != 3 {
 		t.Fatalf("%+v", r)
 	}
-	// What a reader gets is its own; a snapshot has it.
+	// A reader gets a copy, and a snapshot includes the secret.
 	l.c.Read(func(v machines.View) { v.Members.State().Members["n2"].Secret.Sealed[0] = 7 })
 	if got := restore(t, snapshot(t, l.c)); hash(t, got) != hash(t, l.c) || l.member("n2").Secret.Sealed[0] != 2 {
 		t.Fatal("a restored state differs")
@@ -61,7 +61,7 @@ func TestSecretPerIncarnation(t *testing.T) {
 		t.Fatal("it is still there")
 	}
 
-	// For all: also who joins.
+	// SecretsForAll also applies to nodes that join later.
 	if r := l.apply(members.SecretsForAll{On: true}); r.Err != nil {
 		t.Fatal(r.Err)
 	}

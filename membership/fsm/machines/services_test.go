@@ -22,7 +22,7 @@ func (l *log) service(name string) (s *service.Service) {
 	return s
 }
 
-// owned makes a cluster in which n2 runs the service db.
+// owned returns a cluster in which n2 runs the service db.
 func owned(t *testing.T) *log {
 	l := bootstrapped(t)
 	l.join("n2")
@@ -31,7 +31,7 @@ func owned(t *testing.T) *log {
 	return l
 }
 
-// lose evicts n2, and closes its fence with that evidence.
+// lose evicts n2 and closes its fence with the given evidence.
 func (l *log) lose(ev fencing.Evidence) {
 	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "silent"})
 	if l.service("db").Owner == nil {
@@ -40,7 +40,7 @@ func (l *log) lose(ev fencing.Evidence) {
 	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e.Epoch, Evidence: ev})
 }
 
-// SAFETY §8: a service has one owner, until that one has said that it is none any more.
+// A service has one owner until that owner reports that it has stopped the service (SAFETY §8).
 func TestAServiceHasOneOwner(t *testing.T) {
 	t.Parallel()
 	l := owned(t)
@@ -81,7 +81,8 @@ func TestAServiceHasOneOwner(t *testing.T) {
 	}
 }
 
-// SAFETY §8: power ends what a node owned; a cut by targets does not, before its lease is over.
+// Power fencing ends a node's ownership of services. Target-level fencing ends it only after the
+// node's lease has expired (SAFETY §8).
 func TestAFenceEndsAnOwnership(t *testing.T) {
 	t.Parallel()
 	l := owned(t)
@@ -92,7 +93,7 @@ func TestAFenceEndsAnOwnership(t *testing.T) {
 
 	cut := fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}
 	l = owned(t)
-	l.apply(service.Lapse{Node: "n2", Incarnation: 1}) // too soon, and no change
+	l.apply(service.Lapse{Node: "n2", Incarnation: 1}) // too early, so it changes nothing
 	l.lose(cut)
 	if o := l.service("db").Owner; o == nil || !o.Fenced {
 		t.Fatalf("after a cut: %+v", o)
@@ -108,7 +109,8 @@ func TestAFenceEndsAnOwnership(t *testing.T) {
 		t.Fatal("it is still owned behind the lease")
 	}
 
-	// What it could not stop may outlive its lease as well: then only power or a person ends it.
+	// A service that could not be stopped may outlive the lease too. Only power fencing or an
+	// operator can then end the ownership.
 	l = owned(t)
 	l.apply(service.Report{Name: "db", Seq: 1, Node: "n2", Incarnation: 1, Phase: service.Stuck, Now: epochStart, Failure: &service.Failure{During: service.Stuck, Why: "a process does not end"}})
 	word := service.Release{Name: "db", Seq: 1, By: "op", Reason: "the machine is on the scrap heap"}
@@ -123,7 +125,7 @@ func TestAFenceEndsAnOwnership(t *testing.T) {
 	}
 }
 
-// SAFETY §8.3: targets keep nobody from a disk that they do not serve.
+// Target-level fencing does not protect a disk that the targets do not serve (SAFETY §8.3).
 func TestAFenceThatDoesNotCutTheDisk(t *testing.T) {
 	t.Parallel()
 	for disk, frees := range map[string]bool{
@@ -149,7 +151,8 @@ func TestAFenceThatDoesNotCutTheDisk(t *testing.T) {
 	}
 }
 
-// A move to where a service runs already is done, and does not bring it back there after a later one.
+// A move to the node on which the service already runs completes immediately, and does not bring
+// the service back after a later move.
 func TestAMoveToWhereItRuns(t *testing.T) {
 	t.Parallel()
 	l := owned(t)
@@ -166,7 +169,8 @@ func TestAMoveToWhereItRuns(t *testing.T) {
 	}
 }
 
-// A node that is fenced is a member that takes nothing, and one that is to take nothing when it is back.
+// A fenced node is still a known member. Services cannot move to it, and it can be put in standby
+// for when it returns.
 func TestAFencedNodeIsKnown(t *testing.T) {
 	t.Parallel()
 	l := owned(t)
@@ -182,7 +186,7 @@ func TestAFencedNodeIsKnown(t *testing.T) {
 	l.refused(service.Standby{Node: "n9", On: true}, fsm.ErrNotFound, 3)
 }
 
-// Failures are counted against max_restarts, so that many have to be known.
+// Failures are counted against max_restarts, so enough of them must be retained.
 func TestManyRestartsAreCounted(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -248,7 +252,7 @@ func TestWishesForServices(t *testing.T) {
 	}
 }
 
-// A cluster whose nodes are not all upgraded has no services, and says so in no snapshot.
+// A cluster that is still in format 1 has no services, and its snapshots have no section for them.
 func TestServicesAreOfTheSecondFormat(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -286,7 +290,7 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 		}
 	})
 	if format < 2 {
-		return settings.Activate{Format: 2} // before it nobody proposes one
+		return settings.Activate{Format: 2} // no leader proposes these commands in an earlier format
 	}
 	yes := n%3 == 0
 	switch n / 2 % 10 {
@@ -316,7 +320,8 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 	return service.Standby{Node: node, On: yes}
 }
 
-// Which nodes an operator's move has passed over is known as long as the service stays where it was put.
+// The nodes that an operator's move has passed over are remembered for as long as the service stays
+// on the node that it was moved to.
 func TestWhatAMovePassesOver(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)

@@ -17,7 +17,7 @@ func TestWhichFenceEndsWorkers(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name    string
-		actions []string // of the device of an attempt that succeeds
+		actions []string // actions of the device in a successful attempt
 		ev      fencing.Evidence
 		dead    bool
 	}{
