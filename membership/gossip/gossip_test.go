@@ -23,7 +23,8 @@ const patience = time.Minute
 
 var key = bytes.Repeat([]byte{7}, 32)
 
-// trusting spreads news quickly and sends no probes, so that a node that stalls is not declared dead.
+// trusting spreads updates quickly and sends no probes, so that a stalled node is not declared
+// dead.
 func trusting(c *memberlist.Config) {
 	c.ProbeInterval, c.GossipInterval, c.TCPTimeout = 0, 20*time.Millisecond, patience
 }
@@ -106,7 +107,7 @@ func TestHints(t *testing.T) {
 	if e := next(t, a, Updated, "n3"); e.Meta.Incarnation != 2 {
 		t.Fatalf("%+v", e)
 	}
-	if err := b.Close(patience); err != nil { // says goodbye
+	if err := b.Close(patience); err != nil { // announces its leave
 		t.Fatal(err)
 	}
 	next(t, a, Left, "n2")
@@ -125,7 +126,7 @@ func TestHints(t *testing.T) {
 	eventually(t, "alone", func() bool { return names(a) == "n1" })
 }
 
-// Neither another key nor another cluster's label gets in.
+// A node with another key or another cluster's label cannot join.
 func TestKeysAndLabel(t *testing.T) {
 	t.Parallel()
 	key2 := bytes.Repeat([]byte{9}, 32)
@@ -138,7 +139,7 @@ func TestKeysAndLabel(t *testing.T) {
 	if names(a) != "n1" {
 		t.Fatal(names(a))
 	}
-	// Rotation: both keys, then the new one first, then alone.
+	// Rotate the key by adding the new key, making it the primary key, and removing the old key.
 	b := run(t, "n2", "u1", key)
 	if _, err := b.Join(t.Context(), a.Addr()); err != nil {
 		t.Fatal(err)
@@ -205,7 +206,7 @@ func TestLogLines(t *testing.T) {
 // TestJoinEndsWithItsContext: who leaves does not wait for a peer behind a cut link.
 func TestJoinEndsWithItsContext(t *testing.T) {
 	t.Parallel()
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes the connection and says nothing
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts the connection but never responds
 	if err != nil {
 		t.Fatal(err)
 	}
