@@ -51,7 +51,7 @@ func issue(t *testing.T, ca *CA, role Role, name string) *Files {
 
 func chain(f *Files) []*x509.Certificate { return []*x509.Certificate{f.Cert.Leaf, f.CA} }
 
-// Every refusal, by its reason and with the words an operator needs.
+// Every refusal has the right reason and contains the details that an operator needs.
 func TestVerify(t *testing.T) {
 	t.Parallel()
 	a, b, a2 := newCA(t, uuidA), newCA(t, uuidB), newCA(t, uuidA)
@@ -238,7 +238,7 @@ func TestToken(t *testing.T) {
 	}
 }
 
-// handshake runs TLS over a pair of real sockets and gives both ends' errors.
+// handshake runs TLS over a pair of real sockets and returns the errors of both ends.
 func handshake(t *testing.T, srv, cli *tls.Config) (serr, cerr error) {
 	t.Helper()
 	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -271,7 +271,7 @@ func handshake(t *testing.T, srv, cli *tls.Config) (serr, cerr error) {
 	_ = raw.SetDeadline(time.Now().Add(time.Minute))
 	c := tls.Client(raw, cli)
 	if cerr = c.HandshakeContext(t.Context()); cerr == nil {
-		// In TLS 1.3 the client hears of a refusal only when it reads.
+		// In TLS 1.3 the client learns of a refusal only when it reads.
 		_, cerr = c.Read(make([]byte, 1))
 	}
 	_ = raw.Close()
@@ -337,7 +337,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// insecure trusts every server, so that only the server judges.
+// insecure trusts every server, so that only the server verifies its peer.
 func insecure(f *Files) *tls.Config {
 	c := &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true} //nolint:gosec // a test's bad client
 	if f != nil {

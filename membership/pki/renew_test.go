@@ -16,7 +16,7 @@ func reasonOf(err error) Reason {
 	return ""
 }
 
-// A certificate that has ended is good for another one, if it was ever good, and for nothing else.
+// An expired certificate is accepted only for its renewal, and only if it was once valid.
 func TestEndedCertificate(t *testing.T) {
 	t.Parallel()
 	a, other := newCA(t, uuidA), newCA(t, uuidA)
@@ -42,7 +42,7 @@ func TestEndedCertificate(t *testing.T) {
 	}
 }
 
-// The next certificate is over the same key, and a connection that was set up before presents it.
+// The renewed certificate has the same key, and an existing TLS configuration presents it.
 func TestSignAgain(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, uuidA)
@@ -76,7 +76,7 @@ func TestSignAgain(t *testing.T) {
 	if err != nil || got.Leaf != n.Cert.Leaf || f.Due(third) {
 		t.Errorf("presents what ends on %v, %v", got.Leaf.NotAfter, err)
 	}
-	// Who dials now is shown the new one, also by a server that was set up before.
+	// A new client receives the new certificate, even from a server that was configured earlier.
 	before, err := NewFiles(certPEM, keyPEM, EncodeCAs(ca.Cert))
 	if err != nil {
 		t.Fatal(err)
@@ -93,13 +93,14 @@ func TestSignAgain(t *testing.T) {
 	if serr, cerr := handshake(t, server, dial); serr != nil || cerr != nil || !shown.Equal(n.Leaf()) {
 		t.Errorf("server %v, client %v", serr, cerr)
 	}
-	// A machine whose clock is behind still takes it.
+	// A node whose clock is behind still accepts the new certificate.
 	if id, err := issue(t, ca, Node, "n1").Verify(chain(n), t0, Want{Name: "n2"}); err != nil {
 		t.Errorf("%v: %v", id, err)
 	}
 }
 
-// Each node renews the authority by itself, when it is up. A token that one gives out is taken by all.
+// Each node renews the CA independently while it is running. A token from one node must still be
+// accepted by all.
 func TestNodesRenewAlike(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, uuidA)
@@ -126,8 +127,8 @@ func TestNodesRenewAlike(t *testing.T) {
 	}
 }
 
-// The authority with more time is the same one, whichever certificate of it a node has; its
-// successor is another.
+// A renewed CA is the same authority, whichever of its certificates a node has. A successor is a
+// different authority.
 func TestRenewedAuthority(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, uuidA)
@@ -175,7 +176,7 @@ func TestRenewedAuthority(t *testing.T) {
 			t.Errorf("during a change it refuses %s: %v", f.ID.Name, err)
 		}
 	}
-	// The key finds its certificate wherever that stands.
+	// ParseCA finds the key's certificate at any position.
 	_, key, err := ca.Encode()
 	if err != nil {
 		t.Fatal(err)
