@@ -28,7 +28,7 @@ type pipes struct {
 	ports sync.Map // of *pipePort, by address
 }
 
-// Now follows the bubble's time, as env.Real does not.
+// Now follows the bubble's time, unlike env.Real.
 func (p *pipes) Now() env.Boot { return env.Boot(time.Hour + time.Since(p.began)) }
 
 // pipePort is a Port without sockets.

@@ -75,7 +75,7 @@ func issue(t *testing.T, ca *pki.CA, role pki.Role, name string, at time.Time) *
 	return f
 }
 
-// testNode is one node that can be stopped and started on its folder and port.
+// testNode is a node that can be stopped and restarted with the same directory and port.
 type testNode struct {
 	t     *testing.T
 	name  string
@@ -131,7 +131,7 @@ func (n *testNode) start() {
 	}
 }
 
-// stop ends a node without a goodbye, as a crash would for the others.
+// stop stops a node without notice, so that the other nodes see a crash.
 func (n *testNode) stop() {
 	n.t.Helper()
 	if n.Node == nil {
@@ -166,8 +166,8 @@ func newNode(n *testNode) members.NewNode {
 	}
 }
 
-// start makes a cluster of n nodes: the first by Bootstrap, the others by token
-// as nonvoters and then voters, the way clusteradm join does.
+// start creates a cluster of n nodes. The first is bootstrapped. The others join by token as
+// nonvoters and then become voters, as with clusteradm join.
 func start(t *testing.T, n int, tune func(*Config)) *testCluster {
 	t.Helper()
 	return form(&testCluster{t: t, ca: newCA(t, uuidA)}, n, tune)
@@ -176,7 +176,7 @@ func start(t *testing.T, n int, tune func(*Config)) *testCluster {
 func form(c *testCluster, n int, tune func(*Config)) *testCluster {
 	t := c.t
 	t.Helper()
-	t.TempDir() // the first one: all of them are removed behind what follows
+	t.TempDir() // call it first, so its cleanup runs after the one below
 	t.Cleanup(func() {
 		var wg sync.WaitGroup
 		for _, n := range c.nodes {
@@ -235,8 +235,8 @@ func (c *testCluster) leader() *testNode {
 	return got
 }
 
-// onLeader runs fn on the leader until it works; leadership may move under
-// load, and the commands of these tests can be repeated.
+// onLeader runs fn on the leader until it succeeds. Leadership may move under load, and the
+// commands of these tests are safe to repeat.
 func (c *testCluster) onLeader(fn func(*testNode) error) {
 	c.t.Helper()
 	var err error

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// answer runs one heartbeat through the handler that raft set, as its transport does.
+// answer passes one heartbeat through the wrapped handler, as Raft's transport does.
 func answer(t *testing.T, c *contacts, term uint64, obeyed bool) {
 	t.Helper()
 	out := make(chan raft.RPCResponse, 1)
@@ -31,7 +31,7 @@ func TestContactBeforeATerm(t *testing.T) {
 			t.Errorf("before term %d: %v %v, want %v", term, got, ok, at)
 		}
 	}
-	want(7, start) // an earlier process may have obeyed until now
+	want(7, start) // an earlier process may have accepted a leader until now
 	clk.Step(time.Second)
 	answer(t, c, 7, true)
 	want(7, start)
@@ -44,7 +44,7 @@ func TestContactBeforeATerm(t *testing.T) {
 	if _, ok := c.before(8); ok {
 		t.Error("an answer of a term that is over")
 	}
-	// While a heartbeat is being answered nobody knows.
+	// The result is unknown while a heartbeat is being handled.
 	c.noting(func(rpc raft.RPC) {
 		if _, ok := c.before(10); ok {
 			t.Error("known while a heartbeat is being answered")
@@ -54,7 +54,7 @@ func TestContactBeforeATerm(t *testing.T) {
 	c.noting(func(raft.RPC) {})( // raft is shutting down
 		raft.RPC{Command: &raft.AppendEntriesRequest{Term: 9}, RespChan: make(chan raft.RPCResponse, 1)})
 	want(10, start.Add(2*time.Second))
-	// A leader obeys itself.
+	// A leader accepts itself.
 	clk.Step(time.Second)
 	if !c.proven([]string{"n1"}, "n1", 11, clk.Now()) {
 		t.Error("a single voter does not lead itself")
@@ -68,7 +68,7 @@ func TestProven(t *testing.T) {
 	c := newContacts(nil, clk, nil)
 	c.mu.acks["n2"] = ack{5, 90}
 	c.mu.acks["n3"] = ack{4, 99}
-	c.mu.acks["n9"] = ack{5, 99} // no voter
+	c.mu.acks["n9"] = ack{5, 99} // not a voter
 	v := []string{"n1", "n2", "n3"}
 	for _, x := range []struct {
 		term  uint64
@@ -84,8 +84,8 @@ func TestProven(t *testing.T) {
 	}
 }
 
-// A leader dies; the voters that elect the next one say since when they have been
-// free, which is long before its election.
+// After a leader dies, the voters report when they last accepted it, which is well before the next
+// leader's election.
 func TestContactAfterAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
@@ -104,7 +104,7 @@ func TestContactAfterAnElection(t *testing.T) {
 				if !ok || term <= oldTerm {
 					return false
 				}
-				// The old one may have been obeyed while it stopped.
+				// The old leader may still have been accepted while it was stopping.
 				if last > elected || last < died.Add(-patience) {
 					t.Errorf("%s obeyed the old leader %v before the next was found", n.name, elected.Sub(last))
 				}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-// A leader hears itself and every voter that lives, and nobody else.
+// Hears returns exactly the leader and the voters that are alive.
 func TestHears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)

@@ -5,9 +5,8 @@ import (
 	"testing"
 )
 
-// A cluster is carried to another network, where two of its nodes got each other's
-// address. The log's configuration still has the old ones; nobody could correct it before
-// there is a leader.
+// A cluster is moved to another network, where two of its nodes have swapped addresses. The Raft
+// configuration still has the old addresses, and cannot be corrected until there is a leader.
 func TestNodesThatMovedFindEachOther(t *testing.T) {
 	var mu sync.Mutex
 	at := map[string]string{}
@@ -23,7 +22,7 @@ func TestNodesThatMovedFindEachOther(t *testing.T) {
 		n.stop()
 	}
 	a, b, d := c.nodes[0], c.nodes[1], c.nodes[2]
-	a.addr, b.addr, d.addr = "", d.addr, b.addr // a: a free port
+	a.addr, b.addr, d.addr = "", d.addr, b.addr // a gets a free port
 	for _, n := range c.nodes {
 		n.start()
 		mu.Lock()

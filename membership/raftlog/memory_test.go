@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap/zaptest"
 )
 
-// talk has every node know how long the others' logs are, as leases do.
+// talk distributes the log positions of all nodes to every node, as lease renewals do.
 func (c *testCluster) talk() {
 	all := map[string]Position{}
 	for _, n := range c.nodes {
@@ -27,8 +27,8 @@ func (c *testCluster) talk() {
 	}
 }
 
-// A voter whose log was put back to an older state does not help to elect a node that lacks
-// what it had acknowledged.
+// A voter whose log was rolled back does not help to elect a node that is missing entries that the
+// voter had acknowledged.
 func TestVoterWithAnOldLog(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, nil)
@@ -67,7 +67,7 @@ func TestVoterWithAnOldLog(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The only one that still has k3 is away.
+	// The only node that still has k3 is down.
 	third := c.nodes[0]
 	for _, n := range c.nodes {
 		if n != behind && n != old {
@@ -89,13 +89,13 @@ func TestVoterWithAnOldLog(t *testing.T) {
 		}
 	}
 
-	// Its log is as long as ever: it is a voter again.
+	// The rolled-back node has caught up, so it counts as a voter again.
 	c.talk()
 	third.stop()
 	c.set("k4", "v4")
 }
 
-// Where two voters are all, the one that was not put back knows everything.
+// With only two voters, the one that was not rolled back has every committed entry.
 func TestOneOfTwoVotersWithAnOldLog(t *testing.T) {
 	t.Parallel()
 	c, lead, old := pairOf(t)
@@ -125,8 +125,8 @@ func TestOneOfTwoVotersWithAnOldLog(t *testing.T) {
 	}
 }
 
-// Every lease that is granted or taken brings news of the logs, and every stream begins with a
-// look at them: a disk that hangs must hold up neither.
+// Every lease renewal updates the log positions, and every new stream checks them. A hung disk must
+// delay neither.
 func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 	t.Parallel()
 	m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
@@ -142,7 +142,7 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 	stop, kept := make(chan struct{}), make(chan struct{})
 	go func() { defer close(kept); m.keep(stop) }()
 	m.learn(map[string]Position{"n1": {1, 10}})
-	<-writes // and the disk hangs
+	<-writes // the write now hangs
 
 	done := make(chan struct{})
 	go func() {
@@ -170,8 +170,8 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 	}
 }
 
-// Of two voters the one that was not put back knows everything, whoever else has a short log: a
-// machine that was installed anew under its old name has one.
+// Of two voters, the one that was not rolled back has every committed entry, even if a nonvoter
+// also has a short log. That happens when a machine is reinstalled under its old name.
 func TestOnlyVotersMayHaveForgotten(t *testing.T) {
 	t.Parallel()
 	m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})

@@ -24,8 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// known makes a state of cluster uuidA with the nodes n1 (incarnation 1), n2
-// (incarnation 3) and n3, which was removed in incarnation 1.
+// known returns a state of cluster uuidA with the nodes n1 (incarnation 1), n2 (incarnation 3) and
+// n3, which was removed in incarnation 1.
 func known(t *testing.T) *machines.Cluster {
 	t.Helper()
 	c, err := machines.New(zap.NewNop())
@@ -115,7 +115,7 @@ func (s server) count(t *testing.T, metric string, labels map[string]string) flo
 	return sum
 }
 
-// rawClient speaks to the port without our dialler, so that it can lie.
+// rawClient connects to the port without our dialer, so that it can send an invalid hello.
 func rawClient(t *testing.T, addr string, f *pki.Files, alpn string, send []byte) (Hello, *RefusedError) {
 	t.Helper()
 	d := &tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, NextProtos: []string{alpn}}} //nolint:gosec // a test's bad client
@@ -141,9 +141,8 @@ func rawClient(t *testing.T, addr string, f *pki.Files, alpn string, send []byte
 	return h, rerr
 }
 
-// Issue 2, "Shows": a node of a second cluster, an old incarnation, no
-// certificate and more are refused on real sockets; the peer is told why, the
-// log says which, the counter counts it.
+// Streams from another cluster, from an old incarnation, without a certificate and so on are
+// refused on real sockets. Each refusal is sent to the peer with its reason, logged and counted.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -226,7 +225,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// The same through our own dialler, which must also refuse by itself.
+// Refusals also work through our own dialer, which must itself refuse a wrong server.
 func TestDial(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -279,7 +278,7 @@ func TestDial(t *testing.T) {
 		}
 	}
 
-	// A peer that accepts and stays silent costs a bounded time.
+	// A dial to a peer that accepts but stays silent times out.
 	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -292,7 +291,8 @@ func TestDial(t *testing.T) {
 	}
 }
 
-// Close ends handlers that sit in a read, silent handshakes, and new streams.
+// Close stops handlers that are blocked in a read and handshakes with silent peers, and refuses new
+// streams.
 func TestMuxClose(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -335,15 +335,15 @@ func TestHelloRoundTrip(t *testing.T) {
 	if rerr != nil || got != h {
 		t.Fatalf("%+v %v", got, rerr)
 	}
-	// A longer body of a later minor change is read as far as it is known.
+	// If a later version sends a longer body, the known fields are still read.
 	b := encodeHello(h)
 	b = append(b, "more"...)
 	b[7] += 4
 	if got, rerr = readHello(bytes.NewReader(b)); rerr != nil || got != h {
 		t.Fatalf("%+v %v", got, rerr)
 	}
-	// An older peer says nothing of where its log ends, a still older one nothing of the
-	// cluster's incarnation.
+	// An older peer omits its log position, and an even older one also omits the cluster
+	// incarnation.
 	old, want := encodeHello(h), h
 	want.Log, want.Logged = Position{}, false
 	for _, n := range []int{16, 8} {
@@ -379,8 +379,9 @@ func FuzzHello(f *testing.F) {
 	})
 }
 
-// A certificate holds only a name, and incarnation and index are what a peer claims. Whoever had
-// a name before is refused whatever it claims, and nobody who has it now.
+// A certificate holds only a name, and the incarnation and index are merely the peer's claims. A
+// former holder of a name is refused regardless of its claims, and the current holder is never
+// refused.
 func TestFormerHolders(t *testing.T) {
 	t.Parallel()
 	now, sum := time.Now(), strings.Repeat("0", 64)
@@ -444,7 +445,7 @@ func TestFormerHolders(t *testing.T) {
 
 	for _, tc := range []struct {
 		name  string
-		knows int // of the log
+		knows int // number of log entries that the server has applied
 		files *pki.Files
 		life  uint64
 		why   Reason
@@ -482,7 +483,7 @@ func TestFormerHolders(t *testing.T) {
 		})
 	}
 
-	// What such a machine had open ends, and nothing else does.
+	// The open streams of a former holder are closed, and no others.
 	c := state(len(log) - 2)
 	s := serve(t, issue(t, ca, pki.Node, "n1", now), c)
 	var open []net.Conn
@@ -514,7 +515,7 @@ func TestFormerHolders(t *testing.T) {
 		}
 	}
 
-	// Nor does anybody speak to a machine that answers in the place of who has the name.
+	// The dialer also refuses a former holder that responds in place of the current holder.
 	for _, there := range []*pki.Files{first, second} {
 		s, c := serve(t, there, state(len(log)-2)), serve(t, issue(t, ca, pki.Node, "n1", now), state(len(log)))
 		_, conn, err := c.Dial(within(t), s.Addr().String(), ALPNRaft, "n2")

@@ -21,9 +21,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// Three nodes with real TLS, sockets and boltdb: what was acknowledged is there
-// after the leader's crash, on the new leader and on the old one when it is
-// back from its disk.
+// Three nodes run with real TLS, sockets and boltdb. Acknowledged entries survive the leader's
+// crash, both on the new leader and on the old one after it restarts from its disk.
 func TestLeaderCrash(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, nil)
@@ -71,8 +70,8 @@ func TestLeaderCrash(t *testing.T) {
 	}
 }
 
-// A follower that was away is not left alone for as long as it was: raft by itself would
-// try ever less often, and here at least six times.
+// A returning follower is not kept waiting by Raft's backoff. Without await, Raft would retry at
+// growing intervals, at least six times in this test.
 func TestFollowerReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
@@ -96,8 +95,8 @@ func TestFollowerReturns(t *testing.T) {
 	})
 }
 
-// A follower refuses and names the leader; a leader without majority says no
-// quorum and leaves the outcome open.
+// A follower refuses a command and names the leader. A leader without a majority reports no quorum
+// or an unknown outcome.
 func TestNotLeaderAndNoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 2)
@@ -140,8 +139,8 @@ func TestNotLeaderAndNoQuorum(t *testing.T) {
 	})
 }
 
-// A node that lags behind the leader's log gets a snapshot, one that restarts
-// begins with its own.
+// A node that lags behind the leader's log receives a snapshot, and a restarted node starts from
+// its own snapshot.
 func TestSnapshotAndRestore(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, func(cfg *Config) { cfg.TrailingLogs = 1 })
@@ -182,7 +181,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 	c.sameState()
 }
 
-// AddNonvoter, AddVoter, Demote, Remove, and leadership handed over on purpose.
+// This test covers AddNonvoter, AddVoter, Demote, Remove and a requested leadership transfer.
 func TestConfigurationChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
@@ -220,7 +219,8 @@ func TestConfigurationChanges(t *testing.T) {
 		if _, ok := c.leader().Configuration().Find(gone.name); ok {
 			t.Fatal("still there after removal")
 		}
-		// A removed node stays up, and its elections move nobody's term (raft#524).
+		// A removed node keeps running, and its elections do not raise the other nodes' term
+		// (raft#524).
 		term := c.leader().Stats().Term
 		time.Sleep(1500 * time.Millisecond)
 		c.set("k2", "v")
@@ -230,9 +230,8 @@ func TestConfigurationChanges(t *testing.T) {
 	})
 }
 
-// ReadIndex is never behind an acknowledged write, and never ahead of what the
-// state machine can reach, also right after an election, when the log ends with
-// entries of raft's own.
+// ReadIndex is never behind an acknowledged write and never ahead of what the state machine can
+// reach. This also holds right after an election, when the log ends with Raft's internal entries.
 func TestReadIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
@@ -276,14 +275,13 @@ func TestReadIndex(t *testing.T) {
 	})
 }
 
-// A leader whose state machine has stopped hands leadership on, says so in its
-// stats, and takes no snapshot that would drop the entry.
+// A leader whose state machine has stopped transfers leadership, reports the stop in its stats, and
+// takes no snapshot that would discard the entry.
 func TestStoppedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
 		leader := c.leader()
-		// What a newer binary would write; past the gate, which an older leader
-		// does not have either.
+		// Append an entry as a newer binary would, bypassing the check that would refuse it here.
 		bad := fsm.Envelope{Machine: fsm.Config, Kind: 99, Version: 1, Payload: []byte("{}")}.Append(nil)
 		f := leader.raft.Apply(bad, patience)
 		if err := f.Error(); err != nil {
@@ -313,7 +311,7 @@ func TestStoppedLeader(t *testing.T) {
 	})
 }
 
-// Raft forgets a transfer that it has queued when it shuts down. Close does not wait for that one.
+// Raft drops a queued leadership transfer when it shuts down. Close must not wait for it.
 func TestCloseBehindATransfer(t *testing.T) {
 	t.Parallel()
 	n := start(t, 1, nil).nodes[0]
@@ -322,7 +320,7 @@ func TestCloseBehindATransfer(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	for range 10 { // each is queued or refused, by chance
+	for range 10 { // each transfer is randomly queued or refused
 		if err := n.await(ctx, n.raft.LeadershipTransfer()); err == nil {
 			t.Fatal("leadership moved")
 		}
@@ -345,7 +343,7 @@ func TestOpenRefusals(t *testing.T) {
 	if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "normal, fast or wan") {
 		t.Fatalf("profile: %v", err)
 	}
-	// A second control on the same folder: bolt's lock, not two writers.
+	// bolt's file lock keeps a second control process from opening the same directory.
 	cfg = n.cfg
 	if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "raft.db") {
 		t.Fatalf("second open: %v", err)
@@ -397,7 +395,7 @@ func TestHCLog(t *testing.T) {
 	}
 }
 
-// A node that is switched off for a night fills no journal, and is no error of this one.
+// A node that is off for a night does not flood the journal, and is not logged as a local error.
 func TestHCLogSaysOnceThatANodeIsOff(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zapcore.DebugLevel)
@@ -405,13 +403,13 @@ func TestHCLogSaysOnceThatANodeIsOff(t *testing.T) {
 	now := time.Now()
 	l.peers.now = func() time.Time { return now }
 
-	for range 2400 { // ten minutes and a bit, as Raft tries
+	for range 2400 { // just over ten minutes at Raft's retry rate
 		for _, peer := range []string{"n2", "n3"} {
 			l.Error("failed to heartbeat to", "peer", peer, "error", errors.New("refused"))
 		}
 		now = now.Add(251 * time.Millisecond)
 	}
-	l.Error("failed to decode incoming command", "error", fmt.Errorf("read: %w", net.ErrClosed)) // at the end
+	l.Error("failed to decode incoming command", "error", fmt.Errorf("read: %w", net.ErrClosed)) // as during shutdown
 	l.Error("failed to take snapshot", "error", errors.New("disk full"))
 	l.Error("failed to take snapshot", "error", errors.New("disk full"))
 
@@ -424,7 +422,7 @@ func TestHCLogSaysOnceThatANodeIsOff(t *testing.T) {
 	}
 }
 
-// Both go-metrics reach one registry.
+// Both go-metrics libraries export to one registry.
 func TestRegisterMetrics(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()

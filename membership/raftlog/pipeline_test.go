@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// A follower that refuses an entry ends raft's reader of answers. What raft sends until
-// it has noticed must not wait for that reader (hashicorp/raft#612).
+// Raft stops reading responses when a follower rejects an entry. The requests that Raft sends until
+// it notices must not block on that reader (hashicorp/raft#612).
 func TestPipelineWithoutReader(t *testing.T) {
 	t.Parallel()
 	open := func() *contacts {

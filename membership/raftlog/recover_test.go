@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// pairOf makes two voters, both with k1 = v1.
+// pairOf returns a cluster of two voters, both with k1 = v1.
 func pairOf(t *testing.T) (*testCluster, *testNode, *testNode) {
 	c := start(t, 2, nil)
 	c.set("k1", "v1")
@@ -53,7 +53,7 @@ func TestShutIsForGood(t *testing.T) {
 	other.stop()
 	other.tune = nil
 	other.start()
-	c.set("k3", "v3") // and open again they are a cluster
+	c.set("k3", "v3") // once it is reopened, the cluster works again
 }
 
 // TestRecover: the log of one voter becomes a cluster of its own with everything that
@@ -65,7 +65,7 @@ func TestRecover(t *testing.T) {
 		n.stop()
 	}
 	cfg := Config{Dir: other.dir, Name: other.name, Address: other.addr, Profile: Fast, Mux: other.mux, Cluster: other.cluster, Log: other.mux.log}
-	for range 2 { // the second time as after a crash in the middle
+	for range 2 { // the second call simulates a retry after a crash
 		if err := Recover(cfg); err != nil {
 			t.Fatal(err)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// Leadership is offered again and again to a voter that cannot be reached. Two of three
-// still have a quorum and must go on.
+// Leadership is repeatedly transferred to an unreachable voter. The other two of three voters still
+// have a quorum and must keep working.
 func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
 	for name, offer := range map[string]func(ctx context.Context, l *testNode, to string) error{
 		"to one who is known to be away": func(ctx context.Context, l *testNode, to string) error { return l.LeadershipTransfer(ctx, to) },
@@ -55,7 +55,8 @@ func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
 	}
 }
 
-// Without a wish the leadership goes to one who can take it, also when another has just gone.
+// If no node is named, leadership goes to a voter that can take it, even if another voter has just
+// failed.
 func TestLeadershipGoesToWhoAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)

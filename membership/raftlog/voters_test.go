@@ -12,10 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// voterCase is a cluster in one line a node: "name flags". Flags:
+// voterInput parses a cluster with one line per node, in the form "name flags". The flags are:
 //
-//	L leader       V voter in raft   N nonvoter in raft   (neither: not in raft)
-//	v wants a vote w witness         d not alive          s alive but not stable  b behind
+//	L leader            V voter in raft   N nonvoter in raft   (neither: not in raft)
+//	v wants a vote      w witness         d not alive          s alive but not stable
+//	b behind            a has an old address in raft
 //	status: j joining, m member (default), g leaving, l left, e evicted, f fenced, x no record
 func voterInput(lines string) VoterInput {
 	in := VoterInput{Health: map[string]Health{}, Index: 10000}
@@ -133,9 +134,9 @@ func TestPlanVoters(t *testing.T) {
 	}
 }
 
-// Whatever the cluster looks like: no step takes the living majority, nobody
-// unfit is promoted, the leader keeps its vote, the cap holds, dead members are
-// not demoted below MinQuorum, and the plan comes to rest.
+// For any cluster, no step loses the majority of live voters, no unfit node is promoted, the leader
+// keeps its vote, MaxVoters holds, dead members are not demoted below MinQuorum, and the plan
+// converges.
 func TestPlanVotersProperties(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -197,7 +198,7 @@ func TestPlanVotersProperties(t *testing.T) {
 					t.Fatalf("after %s of %s only %d of %d voters live\n%s", c.Op, c.ID, up, all, strings.Join(lines, "\n"))
 				}
 				if c.Op == OpAddVoter && all > 5 && all > all0 {
-					// A replacement may stand beside the one it replaces.
+					// A replacement may temporarily coexist with the voter that it replaces.
 					good := 0
 					for _, id := range in.Config.Voters() {
 						if r, ok := recs[id]; ok && r.Status == members.Member && wantsVote(&r) {
