@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A client is asked as often as it wanted. Once it does not answer any more it goes, and not before
-// it was asked again and again; one that is silent by itself goes when its time is over.
+// A client receives ESIs at the interval that it requested, and is deregistered only after several
+// of them go unanswered. A client without ESIs that sends nothing is deregistered when it expires.
 func TestSilentClientsGo(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", testproc.FreeAddr(t))
@@ -83,7 +83,7 @@ func TestSilentClientsGo(t *testing.T) {
 	}
 }
 
-// registrant is a client of a picture, on this machine.
+// registrant is a client on localhost that sends its requests directly to a database.
 type registrant struct {
 	*testing.T
 	db *isns.DB
@@ -99,8 +99,8 @@ func (r *registrant) do(f wire.Function, name string, attrs ...wire.Attr) {
 	}
 }
 
-// A client that listens by UDP is asked and told there. A portal at another of its addresses goes only
-// if it had answered before.
+// A client that listens on UDP receives its ESIs and SCNs there. A portal at another of its
+// addresses is deregistered only if it has responded before.
 func TestClientsByUDP(t *testing.T) {
 	t.Parallel()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -120,7 +120,7 @@ func TestClientsByUDP(t *testing.T) {
 			}
 			m, err := wire.Read(bytes.NewReader(buf[:n]), n)
 			if err != nil || mute.Load() {
-				_, _ = conn.WriteTo(make([]byte, 12), from) // sooner than silence, and no answer either
+				_, _ = conn.WriteTo(make([]byte, 12), from) // an invalid response fails faster than a timeout
 				continue
 			}
 			heard <- m
@@ -176,8 +176,8 @@ func TestClientsByUDP(t *testing.T) {
 	}
 }
 
-// What a subscriber was not told it is told as soon as it listens, in order and over one connection;
-// one that never does is let be.
+// Undelivered notifications are sent in order, over one connection, once the subscriber listens.
+// They are dropped if it never does.
 func TestSubscribersAreToldLater(t *testing.T) {
 	t.Parallel()
 	at := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(testproc.FreeAddr(t)))
@@ -230,7 +230,7 @@ func TestSubscribersAreToldLater(t *testing.T) {
 	}
 }
 
-// counted notes who has connected.
+// counted records the addresses of accepted connections.
 type counted struct {
 	net.Listener
 	from map[net.Addr]bool
