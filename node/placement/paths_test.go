@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// attach gives a volume to the host web1.
+// attach attaches a volume to the host web1.
 func attach(v *storage.Volume) *storage.Volume {
 	v.Disk = &storage.Disk{Target: "iqn.disk." + v.Name, Hosts: []storage.DiskHost{{Name: "web1", Initiator: "iqn.web1"}}}
 	return v

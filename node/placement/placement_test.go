@@ -46,7 +46,7 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// tendWorld is volumes on nodes, changed by what the tender says.
+// tendWorld is a set of volumes and nodes to which the Tender's commands are applied.
 type tendWorld struct {
 	now    env.Boot
 	vols   map[string]*storage.Volume
@@ -61,7 +61,7 @@ func (w *tendWorld) add(id string, isr ...string) *storage.Volume {
 	return v
 }
 
-// run lets time pass; the primaries obey wishes at once.
+// run advances the time. A change of the preferred primary takes effect immediately.
 func (w *tendWorld) run(d time.Duration) {
 	for end := w.now.Add(d); w.now < end; w.now = w.now.Add(500 * time.Millisecond) {
 		for _, c := range w.t.Next(w.now, w.vols, Spots(w.online, w.vols)) {
@@ -110,7 +110,7 @@ func TestBalance(t *testing.T) {
 			t.Errorf("%s still prefers %s", v.Name, v.Config.Preferred)
 		}
 	}
-	if at["n1"] != 3 || at["n2"] != 2 || len(w.log) != 4 { // two moves, two wishes forgotten
+	if at["n1"] != 3 || at["n2"] != 2 || len(w.log) != 4 { // two moves and two cleared preferences
 		t.Errorf("%v after %v", at, w.log)
 	}
 }
@@ -149,7 +149,7 @@ func TestTooLargeForTheFolder(t *testing.T) {
 		{"", 3, 17 << 40, "17 TiB is too large for n1: the file system of its volumes holds files of up to 16 TiB"},
 		{"n1", 1, 17 << 40, "too large for n1"},
 		{"n2", 1, 33 << 40, "files of up to 32 TiB"},
-		{"n3", 1, 1 << 50, "n3"}, // it has not said what it holds
+		{"n3", 1, 1 << 50, "n3"}, // n3 has not reported a limit
 	} {
 		got, err := Choose(spots, strings.Fields(c.given), c.n, c.size)
 		text := strings.Join(got, " ")
