@@ -17,7 +17,7 @@ func TestStatusOfClocks(t *testing.T) {
 	t.Parallel()
 	const hour, no = 3600, -1 << 40
 	for _, c := range []struct {
-		ahead []int64 // seconds, by node; no: an older program, which does not say
+		ahead []int64 // seconds, by node; no means an older binary that omits it
 		want  string
 	}{
 		{[]int64{0, 1, -40}, ""},

@@ -23,7 +23,7 @@ func TestVolumeStatus(t *testing.T) {
 		name   string
 		change func(p *Picture, v *storage.Volume)
 		health api.Health
-		cause  string // part of it
+		cause  string // expected substring
 		next   string
 		copies string
 	}{
@@ -86,14 +86,15 @@ func TestVolumeStatus(t *testing.T) {
 	}
 }
 
-// What was mended counts where it was damaged, whoever found it.
+// Repaired blocks are counted on the damaged replica, regardless of which node found them.
 func TestRepairsOfCopies(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
 	p := Picture{Members: &members.State{}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 	for n, st := range map[string]replica.State{
 		"n1": {Role: core.Serving, Repaired: 9, Mended: 2, Peers: []replica.Peer{{Node: "n2", Mended: 7}}},
-		"n2": {Role: core.Standby, Repaired: 5, Mended: 1, Peers: []replica.Peer{{Node: "n1", Mended: 4}}}, // of its time as the primary
+		// from its time as the primary
+		"n2": {Role: core.Standby, Repaired: 5, Mended: 1, Peers: []replica.Peer{{Node: "n1", Mended: 4}}},
 	} {
 		p.Leases[n] = lease.Seen{Left: time.Second, Renewal: lease.Renewal{Volumes: []link.VolumeReport{{UUID: "u", Replica: &st}}}}
 	}
@@ -104,8 +105,8 @@ func TestRepairsOfCopies(t *testing.T) {
 	}
 }
 
-// After a power cut the copies that are back may wait for one that never comes: whoever
-// does what status says gets the volume back.
+// After a power cut, the returning replicas may wait for one that never returns. An operator who
+// follows the advice in status gets the volume back.
 func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}, map[string]replica.State{"n2": {Role: core.Standby}})
@@ -131,8 +132,8 @@ func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
 	}
 }
 
-// A copy that was put back to an older state came up alone: status names the copy that it
-// waits for, and the way out if that one never comes.
+// A replica that was rolled back has started alone. Status names the replica that it waits for, and
+// what to do if that replica never returns.
 func TestStatusOfAnOldCopy(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
@@ -158,8 +159,8 @@ func TestStatusOfAnOldCopy(t *testing.T) {
 	}
 }
 
-// After a power cut the primary is back and waits, as another copy does, for one that never comes:
-// nobody is asked to say that the primary is off.
+// After a power cut, the primary and another replica are back and wait for a third that never
+// returns. The operator must not be asked to confirm that the primary is off.
 func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
@@ -174,12 +175,12 @@ func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 		if out := volumeProblems(p, &api.Status{Volumes: Volumes(p)}); len(out) != 1 || out[0].Command != want {
 			t.Errorf("%+v, want %s", out, want)
 		}
-		p.Storage.Workers["n3"].Incarnation = "" // somebody said so
+		p.Storage.Workers["n3"].Incarnation = "" // the operator has confirmed that n3 is off
 	}
 }
 
-// Copies that are all there may wait for each other. After a loss of power that ends by itself; disks
-// that were all put back need somebody who says which one is right.
+// Replicas may wait for each other even if all are present. After a power loss that resolves
+// automatically. If all disks were rolled back, an operator must choose the right replica.
 func TestStatusOfCopiesThatAllWait(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// beside is a node that serves n volumes, each under a target of its own.
+// beside returns the view of a node that serves n volumes, each under its own target.
 func beside(n int) Picture {
 	p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{}}}

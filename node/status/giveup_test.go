@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/backup"
 )
 
-// The way to remove node x gives a volume up only if no other node may have its data.
+// The advice for removing node x gives a volume up only if no other node may have its data.
 func TestWithoutNode(t *testing.T) {
 	t.Parallel()
 	const show, remove, force, giveUp = "status v1", "replica remove v1 x", "force-promote v1 --node a", "delete v1"

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// Status names a node whose certificate ends, and the day, and is silent while renewing works.
+// Status reports a node whose certificate is expiring, with the date, but only if renewal fails.
 func TestCertificateProblems(t *testing.T) {
 	t.Parallel()
 	ends := time.Date(2031, 12, 22, 10, 0, 0, 0, time.UTC)
@@ -29,7 +29,7 @@ func TestCertificateProblems(t *testing.T) {
 	}
 }
 
-// Status names who holds a change up and who was left out, until that one has joined again.
+// Status reports the nodes that hold up a key rotation, and an excluded node until it has rejoined.
 func TestKeyProblems(t *testing.T) {
 	t.Parallel()
 	there := lease.Seen{Renewed: true, Left: 1}

@@ -15,7 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// waiting is a cluster with one volume, v1, of whose copies those in said run and wait.
+// waiting returns a cluster with one volume, v1. The replicas in said are running, and are
+// suspended unless they have another role.
 func waiting(c replica.Config, said map[string]replica.State) Picture {
 	c.UUID, c.Size = "u", 1
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
@@ -34,8 +35,8 @@ func waiting(c replica.Config, said map[string]replica.State) Picture {
 	return p
 }
 
-// Whoever goes on with an older copy is told which one is newer, and has to name it. What nobody can
-// know is not claimed.
+// An operator who promotes an older replica is shown which replica is newer and must name it. No
+// replica is reported as newer if the order is unknown.
 func TestNewerCopies(t *testing.T) {
 	t.Parallel()
 	fails, lost := replica.State{Failed: true}, replica.State{Suspect: true}
@@ -96,7 +97,8 @@ func TestNewerCopies(t *testing.T) {
 	}
 }
 
-// The machine with the third copy is back, and its copy is being opened: it may have more than the two that wait.
+// The node with the third replica is back and is still opening it. That replica may be newer than
+// the two that are waiting.
 func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
@@ -122,8 +124,8 @@ func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
 	}
 }
 
-// The copy that has everything cannot go on, and the other one lacks writes. Nothing that status has
-// somebody type loses them; how to is said, too.
+// The complete replica cannot serve, and the other one is missing writes. The suggested command
+// loses no writes, but the advice also explains how to discard them.
 func TestStatusOfTheBetterCopy(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
@@ -146,8 +148,8 @@ func TestStatusOfTheBetterCopy(t *testing.T) {
 	}
 }
 
-// Of three copies the one that has everything has a failing disk. Whoever gives it up goes on with the
-// better one of the others: any other command would be refused.
+// Of three replicas, the complete one has a failing disk. The advice for giving it up must name the
+// better of the other two, because any other command would be refused.
 func TestStatusOfTheSecondBestCopy(t *testing.T) {
 	t.Parallel()
 	at := func(n uint64) replica.State {
@@ -164,8 +166,9 @@ func TestStatusOfTheSecondBestCopy(t *testing.T) {
 	}
 }
 
-// The copy that is there has everything and its disk fails, the other one is away. Nobody is told to
-// have the failing disk become the truth, which is refused: a new process on a good disk serves.
+// The only running replica is complete but its disk is failing, and the other replica is away.
+// Status must not suggest force-promoting the failing disk, which would be refused. The replica
+// serves again after a repair and a restart.
 func TestStatusOfAFailingDiskAlone(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
@@ -179,7 +182,8 @@ func TestStatusOfAFailingDiskAlone(t *testing.T) {
 	}
 }
 
-// The only copy in sync has a damaged place that another one needs: status says where.
+// The only in-sync replica has a damaged range that another replica needs. Status reports its
+// location.
 func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Nobody is taken for one that waits, or for dead, of whom that is not known.
+// A replica is classified as waiting or dead only if that is known.
 func TestPlight(t *testing.T) {
 	t.Parallel()
 	c := &replica.Config{UUID: "u", Primary: "waits", ISR: []string{"waits", "dead", "silent", "serves", "starts", "shut", "new"},
@@ -23,7 +23,7 @@ func TestPlight(t *testing.T) {
 	p := Picture{Leases: map[string]lease.Seen{
 		"waits":  seen(time.Second, core.Suspended),
 		"dead":   seen(0, core.Suspended),
-		"silent": seen(0, core.Suspended), // when it was heard last
+		"silent": seen(0, core.Suspended), // according to its last report
 		"serves": seen(time.Second, core.Serving),
 		"starts": {Left: time.Second},
 		"shut":   {Left: time.Second, Renewal: lease.Renewal{Volumes: []link.VolumeReport{{UUID: "u", State: "error"}}}},

@@ -13,7 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Who does what status says of a volume on shared disks gets it back: by waiting only where another node can take it.
+// Following the advice for a volume on shared disks brings it back. Waiting is enough only if
+// another node can take it over.
 func TestStatusOfASharedVolume(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, LV: "lv-1", Store: "lvm:vg0/data",
@@ -31,7 +32,7 @@ func TestStatusOfASharedVolume(t *testing.T) {
 		n1      lease.Seen
 		cause   string // "": there is no problem
 		command string
-		waits   bool // for the cluster, or before the command
+		waits   bool // the advice starts with "wait"
 	}{
 		{"served", members.Member, "w", says("serving", ""), "", "", false},
 		{"its disks are out of reach", members.Member, "w", lost, "input/output error", "clusteradm volume handover db", true},

@@ -22,7 +22,7 @@ func TestStatusOfSickNodes(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(p *Picture)
-		what   string // of the only problem; "" none
+		what   string // text of the only problem, or "" for none
 		votes  int
 	}{
 		{"all is well", func(*Picture) {}, "", 3},
@@ -82,7 +82,7 @@ func TestStatusWithoutQuorum(t *testing.T) {
 		t.Errorf("%+v", ps)
 	}
 
-	p.Raft.Voters = nil // the log is lost: with it, who votes
+	p.Raft.Voters = nil // the Raft log is lost, and with it the list of voters
 	if ps := Of(p).Problems; len(ps) != 1 || !strings.Contains(ps[0].Cause, "n3 has no log of the cluster") || !strings.Contains(ps[0].Cause, "n1 is tried at h") ||
 		!strings.Contains(ps[0].Action, "volume adopt") || strings.Contains(ps[0].Action, "()") || ps[0].Command != "clusteradm init --restore FILE" {
 		t.Errorf("without a log: %+v", ps)
@@ -210,8 +210,8 @@ func TestStatusOfMounts(t *testing.T) {
 	}
 }
 
-// After all machines have moved, two that found each other see the third as lost. It runs, so
-// "reset it" alone would be the wrong advice.
+// After all nodes have moved, two that found each other consider the third lost. The third is still
+// running, so "reset it" alone would be the wrong advice.
 func TestLostNodeMayHaveMoved(t *testing.T) {
 	t.Parallel()
 	for _, state := range []api.NodeState{api.NodeLost, api.NodeFenced} {

@@ -11,16 +11,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// shut has a node say that it cannot open its copy.
+// shut makes a node report that it cannot open its replica.
 func (p *Picture) shut(node string) {
 	l := p.Leases[node]
 	l.Volumes = []link.VolumeReport{{UUID: "u", State: "error", Error: "the store u.img is missing"}}
 	p.Leases[node] = l
 }
 
-// One copy cannot be opened, though its node runs: its disk is dead, or not mounted. The other one lost
-// power and waits for it. Nobody is told to bring back who is there, or to say that it is off; and who
-// goes on without it has to name it.
+// One replica cannot be opened although its node is running, because its disk is dead or not
+// mounted. The other replica lost power and waits for it. Status must not advise bringing back the
+// running node or confirming that it is off. An operator who continues without it must name it.
 func TestStatusOfACopyThatCannotBeOpened(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
@@ -47,8 +47,8 @@ func TestStatusOfACopyThatCannotBeOpened(t *testing.T) {
 	}
 }
 
-// The only copy in sync cannot be opened, and the other one fell behind. The record lets that one serve
-// when no process of the first one's node can.
+// The only in-sync replica cannot be opened, and the other one is outdated. The state machine lets
+// the outdated replica serve only when no process on the first node can.
 func TestStatusOfTheOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
@@ -61,7 +61,7 @@ func TestStatusOfTheOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	}
 }
 
-// One disk is dead, another copy is on a machine that is away, and the third one waits for both.
+// One replica's disk is dead, another replica's node is away, and the third waits for both.
 func TestStatusOfThreeFaults(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
@@ -74,7 +74,8 @@ func TestStatusOfThreeFaults(t *testing.T) {
 	}
 }
 
-// A copy that can serve takes over, though the disk of the one before it is dead.
+// A replica that can serve takes over, even if the disk of the replica before it in the list is
+// dead.
 func TestStatusNamesWhoTakesOver(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}}, map[string]replica.State{"b": {}, "c": {Role: core.Standby}})
