@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// disk plays a disk that goes from host to host, at a target whose worker sees only some of the
-// records and whose commands may hang. It says what broke: a host that got in beside a write of another.
+// disk simulates a disk that moves from host to host, on a target whose worker sees only some of
+// the records and whose commands may hang. It returns a violation if a host is admitted while
+// another host's write is in flight.
 func disk(seed uint64) string {
 	const volume, iqn = "v", "iqn.2026-11.x:disk"
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -24,7 +25,8 @@ func disk(seed uint64) string {
 			want = holders[rng.IntN(len(holders))]
 		}
 		if rng.IntN(3) == 0 {
-			// Whom the target lets in can write at once. It ends what others have in flight then.
+			// A host can write as soon as the target admits it. The target then completes the
+			// writes that other hosts have in flight.
 			in, _ = reach.HandOver(volume, iqn, want)
 			for host, left := range writing {
 				if left > 0 && len(in) > 0 && in[0] != host {

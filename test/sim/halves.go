@@ -10,8 +10,8 @@ import (
 
 // The third suite simulates a split brain. An operator forces quorum on one node in the mistaken
 // belief that the others are gone. As in clusterd, fence/race decides how a node reacts to another
-// node's report. The model follows node/control in when nodes query each other and in which
-// partitions count as alive.
+// node's report. The model follows node/control and node/halves in when nodes query each other and
+// in which partitions count as alive.
 
 // These are the invariants of the split-brain suite.
 const (
@@ -27,7 +27,7 @@ const (
 	// nodes' lease records.
 	forgets = 7 * time.Minute
 	notes   = time.Minute     // how often a node records that it holds a lease
-	differ  = 5 * time.Minute // tolerated wall clock difference (node/control clocksAgree)
+	differ  = 5 * time.Minute // tolerated wall clock difference (node/halves clocksAgree)
 )
 
 // halfNode is one node of the split-brain suite.
@@ -180,7 +180,7 @@ func (c *halves) hearOut(n *halfNode) {
 	}
 }
 
-// lookAround checks the other nodes' reports for a split brain (node/control lookAround, meet).
+// lookAround checks the other nodes' reports for a split brain (node/halves LookAround, meet).
 func (c *halves) lookAround(n *halfNode) {
 	in := c.ask(n)
 	for i := range c.nodes {
@@ -240,7 +240,7 @@ func (c *halves) hear(n *halfNode, from int, later uint64) {
 	look()
 }
 
-// decide models the function follows of node/control.
+// decide models Halves.follows in node/halves.
 func (c *halves) decide(n *halfNode, from int, later uint64, renews bool) {
 	if later <= n.life {
 		return

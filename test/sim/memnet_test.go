@@ -14,10 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// memnet is a network of streams in memory, whose links can be cut in each direction.
-// What was sent over a link that is down arrives when it is up again, as TCP would
-// have it; nobody learns of the cut but by waiting. Everything in it blocks on what
-// testing/synctest knows.
+// memnet is an in-memory stream network whose links can be cut in each direction. As with TCP, data
+// sent over a link that is down arrives when the link is up again, and only a timeout reveals the
+// outage. It blocks only on primitives that testing/synctest supports.
 type memnet struct {
 	mu    sync.Mutex
 	ports map[string]*port // by address
@@ -40,14 +39,14 @@ type port struct {
 	end  func() (raftlog.Position, bool)
 }
 
-// Tell has the other end of every stream hear where the log here ends, as raftlog.Mux does.
+// Tell makes every stream report the local log position to the other end, as raftlog.Mux does.
 func (p *port) Tell(end func() (raftlog.Position, bool)) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	p.end = end
 }
 
-// peer is what this end says of itself.
+// peer returns this node as the other end sees it.
 func (p *port) peer() (out raftlog.Peer) {
 	p.n.mu.Lock()
 	end := p.end
@@ -80,7 +79,7 @@ func (p *port) close() {
 	p.wg.Wait()
 }
 
-// link cuts or mends both directions between two addresses.
+// link cuts or restores both directions between two addresses.
 func (n *memnet) link(a, b string, up bool) { n.oneWay(a, b, up); n.oneWay(b, a, up) }
 
 func (n *memnet) oneWay(from, to string, up bool) {
@@ -103,7 +102,7 @@ func (n *memnet) isUp(from, to string) bool {
 func (p *port) Dial(ctx context.Context, addr, _, _ string) (raftlog.Peer, net.Conn, error) {
 	none := raftlog.Peer{}
 	for try := 0; !p.n.isUp(p.addr, addr) || !p.n.isUp(addr, p.addr); try++ {
-		t := time.NewTimer(200 * time.Millisecond) // SYN again
+		t := time.NewTimer(200 * time.Millisecond) // SYN retransmission
 		select {
 		case <-t.C:
 		case <-ctx.Done():
@@ -131,7 +130,7 @@ func (p *port) Dial(ctx context.Context, addr, _, _ string) (raftlog.Peer, net.C
 	return to.peer(), a, nil
 }
 
-// end is one end of a connection. What the other end wrote lies in q.
+// end is one end of a connection. q holds the data that the other end wrote.
 type end struct {
 	n        *memnet
 	at, peer string

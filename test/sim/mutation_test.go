@@ -10,17 +10,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutation is a rule that is switched off, which the simulation must miss.
+// mutation is a disabled safety rule whose absence the simulation must detect.
 type mutation struct {
 	off fault.Rule
-	// with are rules that do the same work a second time: each of them alone is not
-	// missed as long as the other holds.
+	// with lists redundant rules that must be disabled too, because each of them hides the absence
+	// of the others.
 	with []fault.Rule
-	want string // invariant that has to break; "" is any
-	from int    // the seed to begin with, where the rule is missed rarely
-	// shape of a seed's run; nil: as TestSim's.
+	want string // invariant that must be violated; "" accepts any
+	from int    // first seed to try, for rules that are rarely needed
+	// shape returns the options for a seed. If it is nil, those of TestSim are used.
 	shape func(seed uint64) Options
-	// run plays a seed of another simulation in the place of Run, and says what broke.
+	// run replaces Run with another simulation, and returns the violation for a seed.
 	run func(t *testing.T, seed uint64) string
 }
 
@@ -63,9 +63,8 @@ func (m *mutation) rules() string {
 	return s
 }
 
-// TestMutations switches off one rule after the other: each must be missed. The
-// rules can be switched off only in a build with the tag mutations, so the test
-// builds itself anew.
+// TestMutations disables each rule in turn and requires a violation. Rules can be disabled only in
+// a build with the tag mutations, so the test rebuilds itself.
 func TestMutations(t *testing.T) {
 	testproc.AllRulesOn(t)
 	ms := make([]testproc.Mutation, len(mutations))
@@ -75,7 +74,7 @@ func TestMutations(t *testing.T) {
 	testproc.Missed(t, ms)
 }
 
-// TestOneMutation looks for the first seed that misses the rules which are off.
+// TestOneMutation looks for the first seed that detects the disabled rules.
 func TestOneMutation(t *testing.T) {
 	testproc.MutationChild(t)
 	i, err := strconv.Atoi(os.Getenv("SIM_ROW"))
@@ -84,7 +83,7 @@ func TestOneMutation(t *testing.T) {
 	}
 	m := mutations[i]
 	if f, err := strconv.Atoi(os.Getenv("SIM_FROM")); err == nil {
-		m.from = f // to look for a seed that begins a row well
+		m.from = f // for finding a good starting seed for a row
 	}
 	for s := m.from; s < m.from+250; s++ {
 		if m.run != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// talk has the nodes know how long the voters' logs are, as node leases do: each tells the
-// leader of its own, and the leader tells everybody of all.
+// talk distributes the voters' log positions as lease renewals do. Each node reports its own
+// position to the leader, and the leader sends all positions to every node.
 func (c *rcluster) talk() {
 	for _, lead := range c.nodes {
 		l, _ := lead.up()
@@ -47,7 +47,7 @@ func (n *rnode) image(to string) {
 	n.start()
 }
 
-// restore puts the disk of a node that is off back to an image.
+// restore rolls the disk of a stopped node back to an image.
 func (n *rnode) restore(from string) {
 	n.c.t.Helper()
 	dir := filepath.Join(n.c.dir, n.name)
@@ -59,7 +59,7 @@ func (n *rnode) restore(from string) {
 	}
 }
 
-// lacks looks for something acknowledged that whoever proves to lead does not know.
+// lacks reports an acknowledged entry that the verified leader is missing, or "".
 func (c *rcluster) lacks(acked []string) string {
 	lead := c.leader(5 * time.Second)
 	if lead == nil {
@@ -74,7 +74,7 @@ func (c *rcluster) lacks(acked []string) string {
 		return l.WaitApplied(ctx, idx)
 	})
 	if err != nil {
-		return "" // it leads no more
+		return "" // it is no longer the leader
 	}
 	missing := ""
 	cl.Read(func(v machines.View) {
@@ -87,9 +87,9 @@ func (c *rcluster) lacks(acked []string) string {
 	return missing
 }
 
-// oldLog has all machines lose power, and the disk of one put back to an older state. They
-// come back in any order, and some late: those that were away when the last changes were
-// made may be enough for a quorum with the one that has forgotten them.
+// oldLog cuts the power of all nodes and rolls back the disk of one. The nodes return in any order,
+// some of them late. The nodes that missed the last changes may then form a quorum with the node
+// that has lost them.
 func oldLog(t *testing.T, seed uint64) (broken string) {
 	r := rand.New(rand.NewPCG(seed, 2))
 	c := form(t, 3+2*int(seed%2))
@@ -128,7 +128,7 @@ func oldLog(t *testing.T, seed uint64) (broken string) {
 		old, disk := pick(1)[0], filepath.Join(c.dir, fmt.Sprint("image", round))
 		old.image(disk)
 		write()
-		time.Sleep(10 * time.Second) // no backup is younger than that
+		time.Sleep(10 * time.Second) // a backup is assumed to be at least this old
 
 		for _, n := range pick(r.IntN(len(c.nodes)/2 + 1)) {
 			if n != old {

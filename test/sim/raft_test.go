@@ -23,12 +23,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// The second suite: raftlog as clusterd runs it, hashicorp/raft with its log on disk
-// and the real state machines, on a network in memory and the clock of
-// testing/synctest. A seed names the faults and when they come; which goroutine runs
-// first at one instant is Go's to say, so a failure may need several runs to return.
+// The second suite runs raftlog as clusterd does, with hashicorp/raft, an on-disk log and the real
+// state machines. It uses an in-memory network and the clock of testing/synctest. A seed determines
+// the faults and their timing. The Go scheduler still orders simultaneous goroutines, so
+// reproducing a failure may take several runs.
 
-// rnode is one node, which can be stopped and started on its folder.
+// rnode is a node that can be stopped and restarted with the same directory.
 type rnode struct {
 	c       *rcluster
 	name    string
@@ -48,8 +48,8 @@ type rcluster struct {
 
 func (n *rnode) addr() string { return n.name + ":1" }
 
-// ramDir is a folder whose fsync costs nothing, where there is one: time in the
-// bubble stands still while a disk works.
+// ramDir returns a directory in which fsync is free, if one is available. The bubble's time does
+// not advance during disk I/O.
 func ramDir(t *testing.T) string {
 	t.Helper()
 	d, err := os.MkdirTemp("/dev/shm", "blockhouse-sim-")
@@ -81,7 +81,7 @@ func (n *rnode) start() {
 	n.log, n.port, n.cluster = l, p, cl
 }
 
-// crash ends a node; nothing that it says on its way down reaches anybody.
+// crash stops a node. Nothing that it sends during shutdown reaches the other nodes.
 func (n *rnode) crash() {
 	n.mu.Lock()
 	l, p := n.log, n.port
@@ -107,7 +107,7 @@ func (n *rnode) isolate(up bool) {
 	}
 }
 
-// up gives the running parts; a nil log is a node that is down.
+// up returns the node's running components. The log is nil if the node is down.
 func (n *rnode) up() (*raftlog.Node, *machines.Cluster) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -120,7 +120,7 @@ func within(d time.Duration, f func(context.Context) error) error {
 	return f(ctx)
 }
 
-// leader finds who proves to lead, within d.
+// leader waits up to d for a node that can verify its leadership, and returns it.
 func (c *rcluster) leader(d time.Duration) *rnode {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		for _, n := range c.nodes {
@@ -146,7 +146,7 @@ func (c *rcluster) apply(cmd fsm.Command, stop <-chan struct{}) (fsm.Result, err
 				return err
 			})
 			if err == nil || r.Index != 0 {
-				return r, err // applied, or refused by the machine
+				return r, err // applied, or refused by the state machine
 			}
 			if errors.Is(err, fsm.ErrInvalid) {
 				c.t.Errorf("%T: %v", cmd, err)
@@ -168,7 +168,7 @@ func (c *rcluster) must(cmd fsm.Command) {
 	}
 }
 
-// form makes a cluster of n voters, the way clusteradm init and join do.
+// form creates a cluster of n voters, as clusteradm init and join do.
 func form(t *testing.T, n int) *rcluster {
 	t.Helper()
 	c := &rcluster{t: t, net: newMemnet(), dir: ramDir(t), began: time.Now()}
@@ -210,8 +210,8 @@ func (c *rcluster) voters() []string {
 	return nil
 }
 
-// steward takes one step of the voters' policy, as node/leader does.
-// After each step a majority of the voters must be there.
+// steward executes one step of the voter policy, as node/leader does. After each step a majority of
+// the voters must be alive.
 func (c *rcluster) steward() {
 	for _, n := range c.nodes {
 		l, cl := n.up()
@@ -254,7 +254,7 @@ func (c *rcluster) steward() {
 				c.t.Errorf("%s %s (%s) leaves %d of %v alive", s.Op, s.ID, s.Why, up, after)
 			}
 		}
-		// A refusal is the next round's business.
+		// A failed step is retried in the next round.
 		_ = within(3*time.Second, func(ctx context.Context) error {
 			switch s.Op {
 			case raftlog.OpAddNonvoter:
@@ -311,7 +311,7 @@ func (c *rcluster) settled() {
 	}
 }
 
-// registers is what the histories are checked against: a value a key.
+// registers is the model that histories are checked against, with one value per key.
 var registers = porcupine.Model{
 	Partition: func(h []porcupine.Operation) [][]porcupine.Operation {
 		by := map[string][]porcupine.Operation{}
@@ -339,7 +339,7 @@ type regOp struct {
 	write      bool
 }
 
-// raftFault draws one fault and mends it; it returns when it is mended.
+// raftFault injects one random fault and returns when it has been repaired.
 func (c *rcluster) raftFault(r *rand.Rand) {
 	n := c.nodes[r.IntN(len(c.nodes))]
 	for_ := time.Duration(r.Int64N(int64(4 * time.Second)))
@@ -348,7 +348,7 @@ func (c *rcluster) raftFault(r *rand.Rand) {
 		n.isolate(false)
 		time.Sleep(for_)
 		n.isolate(true)
-	case 1: // it is heard and hears nobody, or the other way round
+	case 1: // the links fail in one direction only
 		in := r.IntN(2) == 0
 		for _, up := range []bool{false, true} {
 			for _, o := range c.nodes {
@@ -431,7 +431,8 @@ func raftRun(t *testing.T, seed uint64) {
 				}
 				version = v.Version
 				note(k, regOp{key, val, true}, "", call, since())
-				// Made once: a second time would be a conflict with a key that exists.
+				// This key is created only once, because a second attempt would conflict with the
+				// existing key.
 				own := key + "/" + val
 				if res, err := c.apply(settings.Set{Key: own, Value: val}, stop); err == nil {
 					mu.Lock()

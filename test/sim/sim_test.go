@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// seeds is how many runs: few in `make test`, SIM_SEEDS in `make sim`.
+// seeds returns the number of runs, which is few in `make test` and SIM_SEEDS in `make sim`.
 func seeds(t *testing.T, few int) int {
 	t.Helper()
 	v := os.Getenv("SIM_SEEDS")
@@ -36,8 +36,8 @@ func report(t *testing.T, o Options, r Result) {
 	t.Errorf("seed %d: %s\nfaults that are enough:\n  %s\nhow it ended:\n%s", r.Seed, r.Violation, strings.Join(fs, "\n  "), strings.Join(r.Trace[max(0, len(r.Trace)-60):], "\n"))
 }
 
-// shape is the cluster of a seed: small ones mostly, because their trouble is the
-// same, and every hundredth large.
+// shape returns the cluster for a seed. Most clusters are small, because small clusters have the
+// same failures, and every hundredth is large.
 func shape(seed uint64) Options {
 	o := Options{Nodes: 3 + int(seed%4), Voters: 3, Targets: 1 + int(seed/4%3), Seed: seed, For: 3 * time.Minute, Pauses: seed%3 == 0}
 	if o.Nodes > 4 {
@@ -49,8 +49,8 @@ func shape(seed uint64) Options {
 	return o
 }
 
-// scrapped is a cluster whose last machine dies while writes of it hang in a target's
-// disk. An operator says that it is off, removes it, and puts another one in its place.
+// scrapped returns a cluster whose last node dies while its writes hang in a target's disk. An
+// operator confirms that the node is off, removes it and replaces it.
 func scrapped(seed uint64) Options {
 	o := shape(seed)
 	o.Nodes, o.Voters, o.Targets, o.For = 4, 3, 1, time.Minute
@@ -81,8 +81,8 @@ func TestScrappedNode(t *testing.T) {
 	}
 }
 
-// runAll runs the first n seeds on all cores. If some fail the lowest of them is the
-// answer, however the cores shared them.
+// runAll runs the first n seeds on all cores. It returns the result of the lowest failing seed,
+// regardless of how the seeds were distributed.
 func runAll(n int, each func(Result)) *Result {
 	var mu sync.Mutex
 	var failed *Result
@@ -144,15 +144,15 @@ func TestSim(t *testing.T) {
 	}
 }
 
-// cloned is a cluster beside whose last machine a copy of it is switched on.
+// cloned returns a cluster in which a clone of the last node is switched on next to the original.
 func cloned(seed uint64) Options {
 	return Options{Nodes: 4, Voters: 3, Targets: 2, Seed: seed, For: time.Minute, Faults: []Fault{
 		{At: 8 * time.Second, For: 20 * time.Second, Kind: "copy", Node: 3},
 	}}
 }
 
-// replaced is a cluster whose last machine is cut off until a copy of it has taken its
-// place, and has gone again.
+// replaced returns a cluster whose last node is partitioned until a clone has taken its place and
+// has gone again.
 func replaced(seed uint64) Options {
 	return Options{Nodes: 4, Voters: 3, Targets: 2, Seed: seed, For: time.Minute, Faults: []Fault{
 		{At: 5 * time.Second, For: 25 * time.Second, Kind: "cut", Node: 3},
@@ -160,7 +160,7 @@ func replaced(seed uint64) Options {
 	}}
 }
 
-// Copies of machines come and go, and nobody who runs counts as dead.
+// Clones of nodes come and go, and no running node is considered dead.
 func TestCopiesOfMachines(t *testing.T) {
 	for s := range seeds(t, 12) {
 		for _, o := range []Options{cloned(uint64(s)), replaced(uint64(s))} {
@@ -171,8 +171,8 @@ func TestCopiesOfMachines(t *testing.T) {
 	}
 }
 
-// booted is a cluster whose machines all lose power at once, and come back one by one, each
-// with another kernel. Some lose it again while they boot.
+// booted returns a cluster whose nodes all lose power at once and return one by one, each with a
+// new kernel. Some lose power again while they boot.
 func booted(seed uint64) Options {
 	o := shape(seed)
 	o.Nodes, o.Voters, o.Targets, o.For, o.Pauses = 3+int(seed%3), 3, 2, 2*time.Minute, false
