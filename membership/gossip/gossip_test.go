@@ -203,7 +203,8 @@ func TestLogLines(t *testing.T) {
 	}
 }
 
-// TestJoinEndsWithItsContext: who leaves does not wait for a peer behind a cut link.
+// TestJoinEndsWithItsContext checks that a node that is leaving does not wait for an unreachable
+// peer.
 func TestJoinEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts the connection but never responds

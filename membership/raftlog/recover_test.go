@@ -26,8 +26,8 @@ func pairOf(t *testing.T) (*testCluster, *testNode, *testNode) {
 	return nil, nil, nil
 }
 
-// TestShutIsForGood: a voter that is shut lets nobody commit, and gives nobody a vote,
-// also after a restart; what it knows can still be read.
+// TestShutIsForGood checks that a voter that is shut acknowledges no entries and grants no votes,
+// even after a restart. Its state can still be read.
 func TestShutIsForGood(t *testing.T) {
 	t.Parallel()
 	c, lead, other := pairOf(t)
@@ -56,8 +56,8 @@ func TestShutIsForGood(t *testing.T) {
 	c.set("k3", "v3") // once it is reopened, the cluster works again
 }
 
-// TestRecover: the log of one voter becomes a cluster of its own with everything that
-// was acknowledged; who has the old log is refused and told, and comes back without it.
+// TestRecover checks that the log of one voter becomes a new cluster that has every acknowledged
+// entry. A node with the old log is refused and learns why, and can return without that log.
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	c, lead, other := pairOf(t)
@@ -115,8 +115,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// TestSeed: a log that begins with the state of another one has this node as its only voter, and
-// goes on from there; it never replaces a log.
+// TestSeed checks that a log that is seeded with the state of another log has this node as its only
+// voter and continues from that state. Seed never replaces an existing log.
 func TestSeed(t *testing.T) {
 	t.Parallel()
 	c, lead, other := pairOf(t)

@@ -66,7 +66,8 @@ func show(cs []Change) string {
 	return strings.Join(s, ", ")
 }
 
-// TestPairOfVoters: only with an arbiter are two voters an aim, and a third comes as ever.
+// TestPairOfVoters checks that the plan aims for two voters if there is an arbiter, and that a
+// third voter is added as usual.
 func TestPairOfVoters(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, in, want string }{

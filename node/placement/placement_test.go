@@ -90,8 +90,8 @@ func newTendWorld() *tendWorld {
 	return &tendWorld{vols: map[string]*storage.Volume{}, online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
 }
 
-// TestBalance: primaries spread, one at a time, until no move makes it better, and
-// then nothing moves any more.
+// TestBalance checks that primaries move one at a time until no move improves the balance, and then
+// stay in place.
 func TestBalance(t *testing.T) {
 	t.Parallel()
 	w := newTendWorld()
@@ -115,8 +115,8 @@ func TestBalance(t *testing.T) {
 	}
 }
 
-// TestTend: what was replaced goes, also when it is the primary; wishes that cannot be
-// fulfilled are forgotten, those that shall stay are not.
+// TestTend checks that a replaced replica is removed even if it is the primary, and that a
+// preference that cannot be fulfilled is cleared unless Stay is set.
 func TestTend(t *testing.T) {
 	t.Parallel()
 	w := newTendWorld()
@@ -133,8 +133,8 @@ func TestTend(t *testing.T) {
 	}
 }
 
-// TestTooLargeForTheFolder: what no file can hold is refused with the limit, or lies where
-// it can.
+// TestTooLargeForTheFolder checks that a volume that exceeds a node's maximum file size is placed
+// on other nodes, or refused with an error that names the limit.
 func TestTooLargeForTheFolder(t *testing.T) {
 	t.Parallel()
 	spots := []Spot{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40}, {Node: "n3", Online: true}}
@@ -165,7 +165,8 @@ func TestTooLargeForTheFolder(t *testing.T) {
 	}
 }
 
-// TestThinWarning: a size that was mistyped shows at once, since no volume shrinks.
+// TestThinWarning checks that a mistyped size causes an immediate warning, which matters because
+// volumes cannot shrink.
 func TestThinWarning(t *testing.T) {
 	t.Parallel()
 	spots := []Spot{{Node: "n1", Space: 5 << 30}, {Node: "n2", Space: 1 << 30}, {Node: "n3"}, {Node: "n4", Space: 1}}

@@ -12,7 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/lease"
 )
 
-// TestStatusOfClocks: most clocks are right, and where no majority agrees nobody is accused.
+// TestStatusOfClocks checks that the majority of clocks is assumed to be right. If no majority
+// agrees, no single node is blamed.
 func TestStatusOfClocks(t *testing.T) {
 	t.Parallel()
 	const hour, no = 3600, -1 << 40
@@ -51,7 +52,8 @@ func TestStatusOfClocks(t *testing.T) {
 	}
 }
 
-// TestStatusOfAClockWithoutBattery: the machine itself says why it reaches nobody, before anything else.
+// TestStatusOfAClockWithoutBattery checks that a node whose clock is in the past reports that as
+// its first problem, because it explains why the node cannot reach the others.
 func TestStatusOfAClockWithoutBattery(t *testing.T) {
 	t.Parallel()
 	p := Picture{Node: "n1", Members: &members.State{}, Storage: &storage.State{}, Stale: true}

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// TestVolumeStatus: what status says of a volume on n1 (primary), n2 and n3 while
-// nodes and copies come and go.
+// TestVolumeStatus checks the status of a volume on n1 (primary), n2 and n3 as nodes and replicas
+// fail and return.
 func TestVolumeStatus(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

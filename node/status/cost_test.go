@@ -38,8 +38,8 @@ func beside(n int) Picture {
 	return p
 }
 
-// TestOneRecordIsReadFromOneRecord: what is said of one volume, target or LUN is not cut from
-// what is said of all.
+// TestOneRecordIsReadFromOneRecord checks that the status of one volume, target or LUN is computed
+// without computing the status of all of them.
 func TestOneRecordIsReadFromOneRecord(t *testing.T) {
 	few, many := beside(10), beside(1000)
 	for _, c := range []struct {
@@ -65,7 +65,8 @@ func TestOneRecordIsReadFromOneRecord(t *testing.T) {
 	}
 }
 
-// TestStatusGrowsWithTheVolumes and not with their square.
+// TestStatusGrowsWithTheVolumes checks that the cost of status grows linearly with the number of
+// volumes, not quadratically.
 func TestStatusGrowsWithTheVolumes(t *testing.T) {
 	cost := func(n int) time.Duration {
 		p := beside(n)

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// TestStatusOfSickNodes: all three nodes renew their leases, and status still tells that
-// one of them is of no use.
+// TestStatusOfSickNodes checks that status reports an unusable node even though all three nodes
+// renew their leases.
 func TestStatusOfSickNodes(t *testing.T) {
 	t.Parallel()
 	at := lease.Unreached{Port: lease.Port{Node: "n2", What: "raft", Address: "10.0.0.2:7421"}, Why: "connection refused"}
@@ -72,8 +72,8 @@ func TestStatusOfSickNodes(t *testing.T) {
 	}
 }
 
-// TestStatusWithoutQuorum: the way out names the others, and a copy of a machine is only
-// told that it is one.
+// TestStatusWithoutQuorum checks that the advice for a lost quorum names the other voters. A cloned
+// machine gets no such advice, only the report that it is refused.
 func TestStatusWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	p := Picture{Node: "n3", Stale: true, Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
@@ -94,8 +94,8 @@ func TestStatusWithoutQuorum(t *testing.T) {
 	}
 }
 
-// TestStatusOfATwin: the node whose machine was copied renews its lease, and is not said
-// to be silent because the copy is.
+// TestStatusOfATwin checks that a cloned node that still renews its lease is not reported as silent
+// just because its clone is.
 func TestStatusOfATwin(t *testing.T) {
 	t.Parallel()
 	p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}}, Storage: &storage.State{},
@@ -110,8 +110,8 @@ func TestStatusOfATwin(t *testing.T) {
 	}
 }
 
-// TestFullDisk: a node whose log has no room is a problem, also when it is the only one and
-// everything still runs.
+// TestFullDisk checks that a full disk under the Raft log is reported, even if it affects only one
+// node and everything still runs.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	const gib = 1 << 30
@@ -148,7 +148,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestRedundancyAdvice: what status says to do fits why a copy is not in sync.
+// TestRedundancyAdvice checks that the advice matches the reason why a replica is out of sync.
 func TestRedundancyAdvice(t *testing.T) {
 	t.Parallel()
 	v := &api.Volume{Name: "db", UUID: "u", Members: []api.Replica{{Node: "n1", State: "primary"}, {Node: "n2", State: "stale"}}}
@@ -169,7 +169,8 @@ func TestRedundancyAdvice(t *testing.T) {
 	}
 }
 
-// TestStatusOfCopiesThatDiffer: a takeover would change what hosts read, so it is no secret.
+// TestStatusOfCopiesThatDiffer checks that status reports replicas that differ, because a failover
+// would change what hosts read.
 func TestStatusOfCopiesThatDiffer(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
@@ -189,7 +190,8 @@ func TestStatusOfCopiesThatDiffer(t *testing.T) {
 	}
 }
 
-// TestStatusOfADutyThatHangs: who reads it learns which one, and for how long.
+// TestStatusOfADutyThatHangs checks that status reports which leader task is stuck and for how
+// long.
 func TestStatusOfADutyThatHangs(t *testing.T) {
 	t.Parallel()
 	p := Picture{Hangs: []Lasting{{Name: "ask the arbiter", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
@@ -198,7 +200,8 @@ func TestStatusOfADutyThatHangs(t *testing.T) {
 	}
 }
 
-// TestStatusOfMounts: mkfs-gfs and fsck-gfs ask a node's document before they write.
+// TestStatusOfMounts checks that a node's document lists its mounts, because mkfs-gfs and fsck-gfs
+// consult them before writing.
 func TestStatusOfMounts(t *testing.T) {
 	t.Parallel()
 	mounts := []string{"shop:data", "shop:logs"}
@@ -222,8 +225,8 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 	}
 }
 
-// TestStatusOfALostCopy: after a node was removed and another one joined, somebody must give the
-// volume its third copy.
+// TestStatusOfALostCopy checks that status advises adding the volume's third replica after a node
+// was removed and another joined.
 func TestStatusOfALostCopy(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestHalves: a person takes nodes for lost that are not. Where two clusters come of one no
-// host gets answers from both for long, neither gives up by itself what hosts wrote, and all
-// follow the half that a person chooses.
+// TestHalves simulates an operator who wrongly declares nodes lost. In the resulting split brain,
+// no host gets responses from both partitions for long, neither partition discards writes
+// automatically, and all nodes follow the partition that the operator chooses.
 func TestHalves(t *testing.T) {
 	seen := map[string]int{}
 	chosen := 0

@@ -165,8 +165,9 @@ func runOldLog(t *testing.T, seed uint64) (broken string) {
 	return broken
 }
 
-// TestVoterWithAnOlderDisk: a voter whose disk was put back helps nobody to lead who lacks
-// what it had acknowledged, and is a voter again when its log is as long as it was.
+// TestVoterWithAnOlderDisk checks that a voter whose disk was rolled back does not help to elect a
+// leader that is missing entries that the voter had acknowledged. It counts as a voter again once
+// its log has caught up.
 func TestVoterWithAnOlderDisk(t *testing.T) {
 	for seed := range seeds(t, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

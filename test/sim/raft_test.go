@@ -387,8 +387,8 @@ func (c *rcluster) raftFault(r *rand.Rand) {
 	}
 }
 
-// TestRaft: five nodes under faults and load. What was acknowledged is in every final
-// state, all states are the same, and reads behind a read index are linearizable.
+// TestRaft runs five nodes under faults and load. Every acknowledged entry must be in the final
+// state, all states must be equal, and reads that use a read index must be linearizable.
 func TestRaft(t *testing.T) {
 	for seed := range raftSeeds(t) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -527,8 +527,8 @@ func raftRun(t *testing.T, seed uint64) {
 	t.Logf("seed %d: %d commands acknowledged, %d reads, %v of cluster time", seed, 2*len(acked), reads, since().Round(time.Second))
 }
 
-// TestRemovedVoter: a voter that was cut off and taken out comes back and does not
-// know. It must not drive the others through terms (raft#524).
+// TestRemovedVoter removes a partitioned voter, which then returns without knowing that. It must
+// not raise the other nodes' term (raft#524).
 func TestRemovedVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -552,8 +552,8 @@ func TestRemovedVoter(t *testing.T) {
 	})
 }
 
-// TestTwoOfThree: with one of three voters down the other two have a leader soon after
-// each blip of its links (raft#605, #606, #609).
+// TestTwoOfThree checks that, with one of three voters down, the other two elect a leader soon
+// after each brief outage of the leader's links (raft#605, #606, #609).
 func TestTwoOfThree(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -62,8 +62,8 @@ func scrapped(seed uint64) Options {
 	return o
 }
 
-// TestScrappedNode: what a dead machine had in flight lands on nothing that others use,
-// although the machine is removed and replaced.
+// TestScrappedNode checks that the in-flight writes of a dead node never land on data that other
+// nodes use, even though the node is removed and replaced.
 func TestScrappedNode(t *testing.T) {
 	removed := 0
 	for s := range seeds(t, 12) {
@@ -189,7 +189,7 @@ func booted(seed uint64) Options {
 	return o
 }
 
-// TestMachinesBoot: however machines lose power and boot, all are members again in the end.
+// TestMachinesBoot checks that all nodes become members again, however they lose power and boot.
 func TestMachinesBoot(t *testing.T) {
 	for s := range seeds(t, 12) {
 		o := booted(uint64(s))

@@ -45,8 +45,8 @@ func (f *first) want(t *testing.T, heard ...string) {
 	f.heard = nil
 }
 
-// TestNeighboursOfTheFirstRelease: what implements the interfaces of the first release still
-// fits, and is asked and told the same.
+// TestNeighboursOfTheFirstRelease checks that implementations of the first release's interfaces
+// still compile and receive the same calls.
 func TestNeighboursOfTheFirstRelease(t *testing.T) {
 	t.Parallel()
 	own := &first{spaces: []string{"gfs"}, copies: []string{"v1"}}
@@ -77,7 +77,8 @@ func TestNeighboursOfTheFirstRelease(t *testing.T) {
 	own.want(t, "fenced n3", "dead n3", "closed")
 }
 
-// TestMachinesBoundAsInTheFirstRelease: our own machines, put together as its programs did it.
+// TestMachinesBoundAsInTheFirstRelease checks that our own sub-machines still work when they are
+// connected as in the first release.
 func TestMachinesBoundAsInTheFirstRelease(t *testing.T) {
 	t.Parallel()
 	fe := fencing.New()

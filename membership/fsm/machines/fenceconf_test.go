@@ -21,7 +21,8 @@ func (l *log) devices() (out []fencing.Device) {
 	return out
 }
 
-// TestFenceDevicesAndMethods: compare-and-set, and no method without its device.
+// TestFenceDevicesAndMethods checks that devices and methods are updated by compare-and-set, and
+// that a method requires its device.
 func TestFenceDevicesAndMethods(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -62,7 +63,7 @@ func TestFenceDevicesAndMethods(t *testing.T) {
 	l.refused(fencing.DeviceDelete{Name: "bmc2"}, fsm.ErrNotFound, 3)
 }
 
-// TestCutAcks count only for the fence that is open.
+// TestCutAcks checks that acks of target-level fencing count only for the fence that is open.
 func TestCutAcks(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
@@ -122,8 +123,8 @@ func TestCutAcks(t *testing.T) {
 	}
 }
 
-// TestHeldOut: a node that is kept out is not admitted, by whatever way it comes, until
-// it is let in or struck from the list.
+// TestHeldOut checks that a node that is held out is not admitted by any route until it is let in
+// or removed from the cluster.
 func TestHeldOut(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)

@@ -75,8 +75,8 @@ func (s *script) twoNodes(me *members.Machine) {
 
 var powerOff = fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "its power is off"}
 
-// TestAMachineHearsWhatBecomesOfNodes: a new noun is bound by a word in New, and by nothing in
-// the machines that decide about nodes.
+// TestAMachineHearsWhatBecomesOfNodes checks that a new sub-machine receives node events once it is
+// listed in New. The sub-machines that make decisions about nodes need no change.
 func TestAMachineHearsWhatBecomesOfNodes(t *testing.T) {
 	fe := fencing.New()
 	me := members.New(fe)

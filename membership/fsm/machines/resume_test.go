@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestResume: a saved state that begins another log keeps what volumes are, believes nothing that
-// it says of their copies, and has nothing erased.
+// TestResume checks that a saved state that starts a new Raft log keeps the volume definitions,
+// distrusts its information about their replicas, and causes nothing to be erased.
 func TestResume(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)

@@ -11,8 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestWhichFenceEndsWorkers: only evidence that the machine was off says that its
-// storage worker is dead. One that is cut off may still answer reads (SAFETY §1.15).
+// TestWhichFenceEndsWorkers checks that a storage worker counts as dead only on evidence that its
+// machine was off. A node that has only lost access to storage may still serve reads (SAFETY
+// §1.15).
 func TestWhichFenceEndsWorkers(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
