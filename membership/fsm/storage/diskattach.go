@@ -381,6 +381,7 @@ func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 		if h.Grant = index; c.InUse {
 			h.Grant = c.Grant
 		}
+		d.Last = c.Host // a fenced node that was dropped above must not continue
 		if rec := m.s.Hosts[c.Host]; rec != nil && !c.Member {
 			h.Token = rec.Key
 		}

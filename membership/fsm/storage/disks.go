@@ -174,10 +174,11 @@ func (m *Machine) ofDisk(d *Disk, account string) bool {
 }
 
 // diskTake ends a host's access to d. It records who may continue with cached data of a shared disk
-// (SAFETY §4.8): only the last host to leave has missed no write.
+// (SAFETY §4.8): only the last host to leave has missed no write. The kernel of a fenced node lost its
+// access before it leaves the record, so it does not count as the last host.
 func (m *Machine) diskTake(d *Disk, host string) {
 	if h := d.Host(host); h != nil && d.Shared {
-		if d.Last = ""; len(d.Hosts) == 1 {
+		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isOut(h)) {
 			d.Last, d.Grant = host, d.GrantOf(h)
 		}
 	}
@@ -198,6 +199,9 @@ func (m *Machine) dropDiskHost(d *Disk, host string) {
 	if d.Hosts = slices.Delete(d.Hosts, i, i+1); len(d.Hosts) > 0 {
 		if !d.Shared { // the disk was joined, and now belongs to the remaining host
 			d.Last, d.Grant = d.Hosts[0].Name, d.Hosts[0].Grant
+			if m.isOut(&d.Hosts[0]) { // it has missed the writes since its fence
+				d.Last = ""
+			}
 		}
 		if t := m.s.Targets[d.Target]; t != nil {
 			m.letIn(m.s.renewTarget(t), d)

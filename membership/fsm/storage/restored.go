@@ -107,7 +107,10 @@ func (m *Machine) DetachHosts(index uint64) {
 				d.Last, d.Grant = "", 0 // a host that still has it mounted must not continue
 			}
 		}
-		if len(d.Hosts) != len(v.Disk.Hosts) {
+		if d.Host(d.Last) == nil { // the same applies to a host or node that had lost the disk before
+			d.Last = ""
+		}
+		if len(d.Hosts) != len(v.Disk.Hosts) || d.Last != v.Disk.Last {
 			rec := m.s.renewVolume(m.s.Volumes[v.Config.UUID])
 			rec.Disk, rec.Changed = d, index
 		}
