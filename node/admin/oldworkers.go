@@ -31,10 +31,12 @@ func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operati
 
 // refuseOldReplica refuses a new replica on a node whose storage worker would ignore a setting of the volume.
 func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node string) error {
-	if p := m.Picture(ctx); status.TooOldWorker(&p, []string{node}, formatToServe(v)) != "" {
-		return status.OldWorkerError("add a replica of volume "+v.Name, node)
+	format := formatToServe(v)
+	if format == 0 {
+		return nil
 	}
-	return nil
+	p := m.Picture(ctx)
+	return status.RequireWorkers(&p, []string{node}, format, "add a replica of volume "+v.Name)
 }
 
 // formatToServe returns the cluster format that a storage worker must know to enforce the settings

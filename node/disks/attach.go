@@ -63,10 +63,8 @@ func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
 	if v == nil {
 		return nil // the command reports it
 	}
-	if node := status.TooOldWorker(&p, v.Paths(p.Members.Storage()), storage.FormatWithTenants); node != "" {
-		return status.OldWorkerError("attach volume "+v.Name+" read-only", node)
-	}
-	return nil
+	return status.RequireWorkers(&p, v.Paths(p.Members.Storage()), storage.FormatWithTenants,
+		"attach volume "+v.Name+" read-only")
 }
 
 // checkAttach returns the effect of c on the current state, and the index of the volume's last change.
@@ -191,12 +189,12 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	var account storage.Account
 	var err error
 	d.Cluster().Read(func(view machines.View) {
+		s := view.Storage.Shared()
 		held := *c
-		held.Held, held.InUse = true, c.Held && c.InUse
+		held.Held, held.InUse = true, c.InUse && (c.Held || hasOwnGrant(s, c))
 		if _, err = view.Storage.CheckAttach(&held); err != nil {
 			return
 		}
-		s := view.Storage.Shared()
 		v := s.Volumes[c.Volume]
 		h := v.Disk.Host(c.Host)
 		access := accessOf(view, v, h)
@@ -230,6 +228,17 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	}
 	g.Secret = string(secret)
 	return g, nil
+}
+
+// hasOwnGrant reports whether the grant in c can be compared with the record of its host. Records of
+// cluster format 2 have no grant.
+func hasOwnGrant(s *storage.State, c *storage.DiskAttach) bool {
+	v := s.Volumes[c.Volume]
+	if v == nil || c.Grant == 0 {
+		return false
+	}
+	h := v.Disk.Host(c.Host)
+	return h != nil && h.Grant != 0
 }
 
 func accessOf(view machines.View, v *storage.Volume, h *storage.DiskHost) *api.DiskAccess {

@@ -1,10 +1,14 @@
 package disks
 
 import (
+	"math"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/node/lease"
 	"github.com/blockhouse-san/blockhouse/node/link"
 	"github.com/blockhouse-san/blockhouse/node/status"
@@ -24,5 +28,19 @@ func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
 	}
 	l.attach(web1, api.DiskAttach{Volume: "logs"})
 	l.leases.Heard(lease.Renewal{Node: "n1", Incarnation: 1}, 1, nil)
+	l.attach(web1, q)
+}
+
+// A new leader knows nothing about a node's storage worker until the node has renewed its lease.
+func TestReadOnlyDiskNeedsALeaseReport(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.leases = lease.NewTable(detect.Config{TTL: time.Hour}, env.Real{})
+
+	q := api.DiskAttach{Volume: "db", ReadOnly: true}
+	if e := l.refused(web1, q, api.CodeConflict, ""); !strings.Contains(e.Message, "n1 has not reported") {
+		t.Errorf("the refusal does not name the node: %+v", e)
+	}
+	l.report(math.MaxUint64, false)
 	l.attach(web1, q)
 }

@@ -1,12 +1,15 @@
 package disks
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/part"
 )
 
 // A host that still has a shared disk open does not get it back after other hosts could write.
@@ -75,4 +78,22 @@ func TestRemovedNodeOfASharedDisk(t *testing.T) {
 		}
 	})
 	l.refused(n2, open, api.CodeRefused, api.ReasonStaleGrant)
+}
+
+// An attach waits for the targets between its check and its read of the secret. If the host is detached
+// and attached again meanwhile, it must not get the secret of the new attachment.
+func TestHostTurnsStaleDuringItsRequest(t *testing.T) {
+	t.Parallel()
+	l, q := newLab(t), api.DiskAttach{Volume: "db", Shared: true}
+	l.attach(web2, q)
+	checked := storage.DiskAttach{Volume: idOf("db"), Host: "web1", Shared: true, InUse: true,
+		Grant: l.attach(web1, q).Grant, By: storage.DiskCaller{Kind: storage.ByHost, Name: "web1", Key: keyOf("web1")}}
+	l.detach(root, "db/web1")
+	l.attach(root, api.DiskAttach{Volume: "db", Shared: true, Host: "web1"})
+
+	d := &disks{part.Needs{Base: host.Base{Host: l.leader}, Keys: l.keys}}
+	_, err := d.grant(t.Context(), &checked)
+	if e, ok := errors.AsType[*fsm.Error](err); !ok || e.Reason != fsm.ReasonStaleGrant {
+		t.Errorf("got %v, want the refusal of a stale grant", err)
+	}
 }

@@ -35,6 +35,22 @@ func TooOldWorker(p *Picture, nodes []string, format uint32) string {
 	return ""
 }
 
+// RequireWorkers refuses an operation unless the storage workers of the nodes are known to support a
+// cluster format. It also refuses while an active node has not reported to this leader.
+func RequireWorkers(p *Picture, nodes []string, format uint32, operation string) error {
+	if node := TooOldWorker(p, nodes, format); node != "" {
+		return OldWorkerError(operation, node)
+	}
+	for _, n := range nodes {
+		r, l := p.Members.Members[n], p.Leases[n]
+		if r != nil && r.Active() && (!l.Renewed || l.Incarnation != r.Incarnation) {
+			return api.Errorf(api.CodeConflict, "repeat the command in a few seconds, or run clusteradm status",
+				"cannot %s: %s has not reported the version of its storage worker to the leader yet", operation, n)
+		}
+	}
+	return nil
+}
+
 // OldWorkerError returns the refusal of an operation that the storage worker of a node is too old for.
 func OldWorkerError(operation, node string) error {
 	return api.Errorf(api.CodeRefused, "upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
