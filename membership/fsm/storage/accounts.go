@@ -12,18 +12,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Account is a CHAP name with its secret (RFC 7143 12.1.3). The secret is sealed
-// with the cluster's key (internal/seal, owner: the name); this machine cannot
-// open it, and no dump of the state shows it.
+// Account is a CHAP name and its secret (RFC 7143 12.1.3). The secret is sealed with the cluster's
+// key (see internal/seal; the owner is the account name). This state machine cannot decrypt the
+// secret, and no dump of the state reveals it.
 type Account struct {
 	Name    string `json:"name"`
 	Sealed  []byte `json:"sealed"`
-	Key     string `json:"key"`     // id of the sealing key; the same in all accounts
+	Key     string `json:"key"`     // ID of the sealing key; the same in all accounts
 	Created uint64 `json:"created"` // log index
 	Request string `json:"request"`
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (a *Account) Clone() Account {
 	c := *a
 	c.Sealed = slices.Clone(a.Sealed)
@@ -32,42 +32,42 @@ func (a *Account) Clone() Account {
 
 // Auth names the accounts of a target, or of discovery.
 type Auth struct {
-	// Incoming accounts may log in, in the order in which they were bound; with any
-	// of them CHAP is required.
+	// Incoming lists the accounts that may log in, in the order in which they were bound. CHAP is
+	// required if the list is not empty.
 	Incoming []string `json:"incoming,omitempty"`
-	// Outgoing is what the target proves itself with (mutual CHAP).
+	// Outgoing is the account with which the target authenticates itself (mutual CHAP).
 	Outgoing string `json:"outgoing,omitempty"`
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (a Auth) Clone() Auth {
 	a.Incoming = slices.Clone(a.Incoming)
 	return a
 }
 
-// remove takes the i-th incoming account away. A state has one form, so that
-// its snapshot has the same bytes before and after a restore: no list is nil.
+// remove deletes the i-th incoming account. An empty list is stored as nil, because a state must
+// have one canonical form so that its snapshot has the same bytes before and after a restore.
 func (a *Auth) remove(i int) {
 	if a.Incoming = slices.Delete(a.Incoming, i, i+1); len(a.Incoming) == 0 {
 		a.Incoming = nil
 	}
 }
 
-// AccountCreate records an account. Repeating it with the same Request is no
-// change. Value: Account.
+// AccountCreate records an account. Repeating it with the same Request has no effect. Value:
+// Account.
 type AccountCreate struct {
 	Request string `json:"request"`
 	Name    string `json:"name"`
 	Sealed  []byte `json:"sealed"`
 	Key     string `json:"key"`
-	// Replace gives the secret to an account that exists too, which stays bound where it is:
-	// to delete and make it anew would let everybody in meanwhile.
+	// Replace sets the secret even if the account already exists, and keeps its bindings. Deleting
+	// and recreating the account would allow unauthenticated logins in between.
 	Replace bool `json:"replace,omitempty"` // version 2
 }
 
-// AccountDelete removes an account and, as tgtd does, every binding of it. A
-// target whose last incoming account this is would then ask for nothing, so with
-// Force false it is refused. Value: nil.
+// AccountDelete removes an account and, like tgtd, all of its bindings. Unless Force is set, it is
+// refused if the account is the last incoming account of a target, because that target would no
+// longer require authentication. Value: nil.
 type AccountDelete struct {
 	Name  string `json:"name"`
 	Force bool   `json:"force,omitempty"`
@@ -81,23 +81,24 @@ type AccountBind struct {
 	Outgoing bool   `json:"outgoing,omitempty"`
 }
 
-// AccountUnbind takes an account away. Value: Auth.
+// AccountUnbind removes an account from a target, or from discovery if Target is empty. Value:
+// Auth.
 type AccountUnbind struct {
 	Target   string `json:"target,omitempty"`
 	Name     string `json:"name"`
 	Outgoing bool   `json:"outgoing,omitempty"`
 }
 
-// TargetSet changes a target's parameters; an empty value takes one back to its
-// default. Offline nil leaves the state as it is. Value: Target.
+// TargetSet changes a target's parameters. An empty value resets a parameter to its default. If
+// Offline is nil, the offline state is unchanged. Value: Target.
 type TargetSet struct {
 	Target  string            `json:"target"`
 	Params  map[string]string `json:"params,omitempty"`
 	Offline *bool             `json:"offline,omitempty"`
 }
 
-// LunSet changes what initiators see of a LUN beside its volume; nil leaves as
-// it is. Value: LUN.
+// LunSet changes the attributes that initiators see on a LUN, other than its volume. A nil field
+// leaves the attribute unchanged. Value: LUN.
 type LunSet struct {
 	Target    string `json:"target"`
 	Number    int    `json:"number"`
@@ -155,9 +156,9 @@ func (c *TargetSet) Validate() error {
 	return nil
 }
 
-// VolumeOn is the volume whose bytes a store on node would be: under whatever
-// options and wrappers, and on whatever node if the name means the same on all.
-// nil if there is none.
+// VolumeOn returns the volume that uses the given backing store on node, or nil. It ignores the
+// options and wrappers of the store. It also ignores the node if the store's name refers to the
+// same storage on every node.
 func (s *State) VolumeOn(store, node string) *Volume {
 	if store == "" {
 		return nil
@@ -170,7 +171,7 @@ func (s *State) VolumeOn(store, node string) *Volume {
 	return nil
 }
 
-// liesOn tells whether the bytes of v are those of a store on node.
+// liesOn reports whether v uses the given backing store on node.
 func (v *Volume) liesOn(store, node string) bool {
 	key, shared := keyOf(store)
 	if key == "" {
@@ -186,7 +187,7 @@ func keyOf(store string) (string, bool) {
 	}
 	u, err := storeurl.Parse(store)
 	if err != nil {
-		return "", false // validated when it was made
+		return "", false // the URL was validated at creation
 	}
 	return u.Key()
 }
@@ -215,7 +216,8 @@ func (m *Machine) accountCreate(index uint64, c *AccountCreate) (any, error) {
 			return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "this account already exists"}
 		}
 	}
-	// One key for all: a node that lacks it knows from any account what to ask for.
+	// All accounts use the same key, so a node that is missing the key can read from any account
+	// which key to request.
 	if k := m.s.SealingKey(); k != "" && k != c.Key {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: "the other accounts are sealed with key " + k + ", this one with " + c.Key}
 	}
@@ -271,7 +273,8 @@ func (m *Machine) accountDelete(c *AccountDelete) (any, error) {
 	return nil, nil
 }
 
-// needs refuses to take an account away that an entry of the access list names.
+// needs returns an error if an entry of the access list refers to the account, which then must not
+// be removed.
 func (t *Target) needs(op, account string) error {
 	for _, initiator := range slices.Sorted(maps.Keys(t.ACL.Accounts)) {
 		if t.ACL.Accounts[initiator] == account {
@@ -283,7 +286,8 @@ func (t *Target) needs(op, account string) error {
 	return nil
 }
 
-// auths is every place that accounts are bound to, by what a user calls it; to be read.
+// auths returns the account bindings of discovery and of every target, keyed by the name that users
+// see. The result is read-only.
 func (m *Machine) auths() map[string]*Auth {
 	out := map[string]*Auth{"discovery": &m.s.Discovery}
 	for iqn, t := range m.s.Targets {
@@ -292,8 +296,8 @@ func (m *Machine) auths() map[string]*Auth {
 	return out
 }
 
-// auth finds where accounts are bound. changed must be called after a change,
-// and only then: a refusal changes nothing.
+// auth returns the account bindings of a target, or of discovery if iqn is empty. The caller must
+// call changed after a change and only then, because a refused command must change nothing.
 func (m *Machine) auth(op, iqn string) (a *Auth, where string, changed func(), err error) {
 	if iqn == "" {
 		return &m.s.Discovery, "discovery", func() {}, nil
@@ -321,7 +325,8 @@ func (m *Machine) accountBind(c *AccountBind) (any, error) {
 	case !c.Outgoing && slices.Contains(a.Incoming, c.Name):
 		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "it is bound to " + where}
 	case c.Outgoing && slices.Contains(a.Incoming, c.Name), !c.Outgoing && a.Outgoing == c.Name:
-		// One secret in both directions lets an attacker reflect a challenge (RFC 7143 9.2.1).
+		// Using one secret in both directions lets an attacker reflect a challenge (RFC 7143
+		// 9.2.1).
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: "it is bound to " + where + " in the other direction; one secret must not serve both"}
 	}
 	if c.Outgoing {
@@ -405,7 +410,7 @@ func (m *Machine) lunSet(c *LunSet) (any, error) {
 	return *l, nil
 }
 
-// SealingKey is the id of the key of all accounts, empty without any.
+// SealingKey returns the ID of the key that seals all accounts, or "" if there are no accounts.
 func (s *State) SealingKey() string {
 	for _, a := range s.Accounts {
 		return a.Key
@@ -413,7 +418,7 @@ func (s *State) SealingKey() string {
 	return ""
 }
 
-// ListAccounts is the accounts, newest first as tgtadm shows them.
+// ListAccounts returns the accounts, newest first, which is the order that tgtadm shows.
 func (s *State) ListAccounts() []Account {
 	out := make([]Account, 0, len(s.Accounts))
 	for _, a := range s.Accounts {

@@ -6,8 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Label is what stands beside each copy of a volume, as JSON: by it a volume is known whose record
-// was lost with every copy of the log.
+// Label is stored as JSON next to each replica of a volume. It identifies a volume whose record was
+// lost along with every copy of the Raft log.
 type Label struct {
 	Name      string   `json:"name"`
 	Identity  Identity `json:"identity"`
@@ -16,17 +16,18 @@ type Label struct {
 	Owner     string   `json:"owner,omitempty"`
 }
 
-// LabelSuffix is what the name of a label's file has behind the uuid.
+// LabelSuffix follows the UUID in the name of a label file.
 const LabelSuffix = ".volume"
 
-// Label of a volume.
+// Label returns the label that is stored next to the volume's replicas.
 func (v *Volume) Label() Label {
 	return Label{Name: v.Name, Identity: v.Identity, Store: v.Store, Integrity: v.Integrity, Owner: v.Owner}
 }
 
-// VolumeAdopt takes in a volume whose record was lost. Volume.Config.ISR are the nodes that have a
-// copy, and Epoch is the highest that one of them remembers. As after a restore nobody is served
-// before the newest copy is found (Unproven). Value: Volume.
+// VolumeAdopt recreates the record of a volume whose record was lost. Volume.Config.ISR lists the
+// nodes that have a replica, and Epoch is the highest epoch that any of them has stored. As after a
+// restore, the volume is not served until the newest replica has been identified (see Unproven).
+// Value: Volume.
 type VolumeAdopt struct {
 	Request string    `json:"request"`
 	Volume  NewVolume `json:"volume"`

@@ -9,22 +9,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// FormatWithAges is the cluster format since which the record of a volume remembers how old its
-// in-sync copies were.
+// FormatWithAges is the first cluster format in which a volume's record holds the data generations
+// (ages) of its in-sync replicas.
 const FormatWithAges = 2
 
-// VolumeAges says how old the in-sync copies of volumes are that Node serves. A copy that
-// comes back younger than that was put back to an older state (SAFETY §1.27). What is said of
-// a volume in another epoch, or of one that another node serves, is no change. Value: nil.
+// VolumeAges records the data generations of the in-sync replicas of volumes that Node serves. A
+// replica that returns with a lower generation was rolled back (SAFETY §1.27). An entry is ignored
+// if its epoch is not the volume's current epoch, or if another node serves the volume. Value: nil.
 type VolumeAges struct {
 	Node    string       `json:"node"`
 	Volumes []CopiesAges `json:"volumes"`
 }
 
-// CopiesAges are the ages of a volume's in-sync copies, by node.
+// CopiesAges holds the data generations of a volume's in-sync replicas, by node.
 type CopiesAges struct {
 	UUID  string            `json:"uuid"`
-	Epoch uint64            `json:"epoch"` // in which they are in sync
+	Epoch uint64            `json:"epoch"` // the epoch in which the replicas are in sync
 	Ages  map[string]uint64 `json:"ages"`
 }
 
@@ -57,9 +57,10 @@ func (m *Machine) volumeAges(c *VolumeAges) (any, error) {
 	return nil, nil
 }
 
-// keepAges forgets the ages of copies that are no longer what they were of in the
-// configuration old: out of sync since, or in sync because an operator said so. Nothing is
-// to be remembered of the only copy: there is no better one.
+// keepAges discards the data generations that became invalid when the configuration changed from
+// old. These belong to replicas that were or are out of sync, or that an operator declared in sync.
+// A volume with a single replica keeps no generation (except the unproven marker), because there is
+// no better replica to use.
 func (v *Volume) keepAges(old *replica.Config) {
 	c := &v.Config
 	maps.DeleteFunc(v.Ages, func(node string, age uint64) bool {

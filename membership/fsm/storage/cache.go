@@ -2,7 +2,7 @@ package storage
 
 import "github.com/blockhouse-san/blockhouse/membership/fsm"
 
-// FormatWithCacheMode is the cluster format since which a volume records its cache mode.
+// FormatWithCacheMode is the first cluster format in which a volume records its cache mode.
 const FormatWithCacheMode = 3
 
 // VolumeCache sets Volume.WriteThrough. Value: Volume.

@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Kind numbers of machine 3. Append only.
+// The command kinds of state machine 3. Add new kinds only at the end.
 const (
 	kindVolumeCreate uint16 = iota + 1
 	kindVolumeReady
@@ -47,7 +47,7 @@ const (
 	kindReplicaErased
 	kindVolumeForce
 	kindWorkerSet
-	kindVolumeAges // this one and those behind it: since cluster format 2
+	kindVolumeAges // this and later kinds need at least cluster format 2
 	kindVolumeUndelete
 	kindVolumePurge
 	kindVolumeAdopt
@@ -63,15 +63,15 @@ const (
 	kindVolumeLabels
 )
 
-// NewVolume is what a volume is made of. Config.Epoch is 1 and Others is empty.
+// NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
 type NewVolume struct {
 	Name     string         `json:"name"`
 	Config   replica.Config `json:"config"`
 	Identity Identity       `json:"identity"`
-	// Store is where the bytes of the only copy lie, if not in its node's own
-	// folder: a URL in its one form (block/storeurl).
+	// Store is the backing store of the only replica, as a URL in canonical form (block/storeurl).
+	// It is empty if the data is in the node's own volume directory.
 	Store string `json:"store,omitempty"`
-	// Integrity asks for a checksum of every 4 KiB (block/integrity).
+	// Integrity enables a checksum for every 4 KiB (block/integrity).
 	Integrity bool `json:"integrity,omitempty"`
 	// LV is the UUID of the logical volume that Store names, if several hosts share its group.
 	LV string `json:"lv,omitempty"`
@@ -80,24 +80,23 @@ type NewVolume struct {
 
 	// Owner is the tenant that owns the volume, or empty.
 	Owner string `json:"owner,omitempty"`
-	// Labels are the first labels of the volume.
+	// Labels are the initial labels of the volume.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Absent lists the nodes that are down and get their replica when they return. The volume
 	// becomes ready without them.
 	Absent []string `json:"absent,omitempty"`
 }
 
-// VolumeCreate records a volume in state creating. Every member of its ISR must
-// be an active storage node. Repeating it with the same Request is no change.
-// Value: Volume.
+// VolumeCreate records a volume in the state Creating. Every member of its in-sync set must be an
+// active storage node. Repeating it with the same Request has no effect. Value: Volume.
 type VolumeCreate struct {
 	Request string    `json:"request"`
 	Volume  NewVolume `json:"volume"`
 }
 
-// VolumeReady says that Node (empty: the primary) has made its copy, for the record of
-// Epoch or a later one. The volume is ready when every in-sync member has said so.
-// Value: Volume.
+// VolumeReady reports that Node (the primary, if empty) has created its replica, for the record of
+// Epoch or a later one. The volume becomes ready when every in-sync member has reported. Value:
+// Volume.
 type VolumeReady struct {
 	UUID  string `json:"uuid"`
 	Epoch uint64 `json:"epoch"`
@@ -108,36 +107,36 @@ type VolumeReady struct {
 	AtLeast int `json:"at_least,omitempty"`
 }
 
-// VolumeCAS replaces the replica configuration: a compare-and-set from Epoch to
-// Config.Epoch = Epoch+1 (SAFETY §1.8). uuid, block size, lineage and the members
-// stay. The primary moves members between the in-sync set and the others, and ends a
-// resize; any in-sync member may take over, or be given the volume by the primary. A
-// repeated Request that was the last one to succeed is no change; any other
-// mismatch is fsm.ErrConflict, and the caller reads the record (Volume.LastCAS
-// tells whose it is). Value: Volume.
+// VolumeCAS replaces the replica configuration with a compare-and-set from Epoch to Config.Epoch =
+// Epoch+1 (SAFETY §1.8). The UUID, block size, lineage and set of members must not change. The
+// primary moves members into and out of the in-sync set, and completes a resize. Any in-sync member
+// may take over, or may be handed the volume by the primary.
+//
+// Repeating the last successful Request has no effect. Any other epoch mismatch returns
+// fsm.ErrConflict. The caller must then read the record, in which Volume.LastCAS identifies the
+// request that last changed it. Value: Volume.
 type VolumeCAS struct {
 	Request string         `json:"request"`
 	Epoch   uint64         `json:"epoch"`
 	Config  replica.Config `json:"config"`
-	By      string         `json:"by,omitempty"` // the member that asks; empty: the primary
+	By      string         `json:"by,omitempty"` // the requesting member; empty means the primary
 }
 
-// VolumeRemove puts a volume that no LUN points to into state removing; its
-// primary drains. Value: Volume.
+// VolumeRemove puts a volume that no LUN maps into the state Removing. Its primary then drains the
+// I/O. Value: Volume.
 type VolumeRemove struct {
 	UUID string `json:"uuid"`
-	Keep *Keep  `json:"keep,omitempty"` // nil: its copies are erased at once
+	Keep *Keep  `json:"keep,omitempty"` // if nil, the replicas are erased immediately
 }
 
-// VolumeRemoved ends the removal: the record goes, and State.Gone tells replicas
-// to erase, unless the volume is kept for a while (State.Deleted). Value: Gone.
+// VolumeRemoved completes the removal and deletes the record. An entry in State.Gone then makes the
+// nodes erase their replicas, unless the volume is retained in State.Deleted. Value: Gone.
 type VolumeRemoved struct {
 	UUID  string `json:"uuid"`
 	Epoch uint64 `json:"epoch"`
 }
 
-// TargetCreate makes a target. TID 0 takes the lowest free number.
-// Value: Target.
+// TargetCreate creates a target. A TID of 0 selects the lowest free number. Value: Target.
 type TargetCreate struct {
 	Request string `json:"request"`
 	IQN     string `json:"iqn"`
@@ -146,18 +145,18 @@ type TargetCreate struct {
 	ACL     ACL    `json:"acl"`
 }
 
-// TargetDelete removes a target without LUNs, or with Force its LUN map too;
-// the volumes stay. Value: nil.
+// TargetDelete removes a target that has no LUNs. With Force it also removes the target's LUNs. The
+// volumes are kept. Value: nil.
 type TargetDelete struct {
 	IQN   string `json:"iqn"`
 	Force bool   `json:"force,omitempty"`
 }
 
-// NextFree as a LUN number takes the lowest free one from 1 on; 0 is only given
-// when asked for, because tutorials and tgtadm expect a controller there.
+// NextFree, used as a LUN number, selects the lowest free number starting at 1. LUN 0 is assigned
+// only on request, because tutorials and tgtadm expect a controller there.
 const NextFree = -1
 
-// MaxLUN is the highest number of SAM's flat addressing.
+// MaxLUN is the highest LUN in SAM's flat space addressing.
 const MaxLUN = 16383
 
 // LunCreate maps a volume. Value: LUN.
@@ -169,16 +168,15 @@ type LunCreate struct {
 	ReadOnly bool   `json:"read_only,omitempty"`
 }
 
-// LunDelete unmaps a number; Generation 0 means whatever is there. Value: LUN,
-// as it was.
+// LunDelete unmaps a LUN. A Generation of 0 matches any LUN with that number. Value: the LUN before
+// its removal.
 type LunDelete struct {
 	Target     string `json:"target"`
 	Number     int    `json:"number"`
 	Generation uint64 `json:"generation,omitempty"`
 }
 
-// LunCreateVolume is VolumeCreate and LunCreate in one step: both or neither.
-// Value: Mapped.
+// LunCreateVolume performs VolumeCreate and LunCreate atomically. Value: Mapped.
 type LunCreateVolume struct {
 	Request  string    `json:"request"`
 	Volume   NewVolume `json:"volume"`
@@ -199,14 +197,15 @@ type ACLSet struct {
 	ACL    ACL    `json:"acl"`
 }
 
-// ACLAdd adds entries, and opens the target if ACL.Open. Value: Target.
+// ACLAdd adds entries to an access list. If ACL.Open is set, it opens the target to all initiators.
+// Value: Target.
 type ACLAdd struct {
 	Target string `json:"target"`
 	ACL    ACL    `json:"acl"`
 }
 
-// ACLRemove removes entries, and closes the target if ACL.Open; an entry that
-// is not there is fsm.ErrNotFound. Value: Target.
+// ACLRemove removes entries from an access list. If ACL.Open is set, it clears the target's Open
+// flag. Removing an entry that does not exist returns fsm.ErrNotFound. Value: Target.
 type ACLRemove struct {
 	Target string `json:"target"`
 	ACL    ACL    `json:"acl"`
@@ -260,7 +259,7 @@ func (v *NewVolume) version() uint32 {
 	return 1
 }
 
-// version of the payload of a command that has the list.
+// version returns the payload version of a command that contains the access list.
 func (a ACL) version() uint32 {
 	odd := func(name string) bool { _, err := CanonicalName(name); return err != nil }
 	if len(a.Accounts) > 0 || slices.ContainsFunc(a.Initiators, odd) {
@@ -274,7 +273,7 @@ func (*Machine) Kinds() []fsm.Kind {
 	row := func(n uint16, name string, mk func() any) fsm.Kind {
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 1, New: mk}
 	}
-	later := func(n uint16, name string, mk func() any) fsm.Kind { // with fields since cluster format 2
+	later := func(n uint16, name string, mk func() any) fsm.Kind { // for kinds that gained fields in cluster format 2
 		return fsm.Kind{Number: n, Name: name, Since: 1, MaxVersion: 2, Later: []uint32{2}, New: mk}
 	}
 	creating := func(n uint16, name string, mk func() any) fsm.Kind { // see NewVolume.version
@@ -330,8 +329,8 @@ func (*Machine) Kinds() []fsm.Kind {
 	return kinds
 }
 
-// NewIdentity makes the identity of a volume from random bytes. The proposer
-// calls it; a clash is found when the command is applied.
+// NewIdentity generates the identity of a volume from its UUID and random bytes. The proposer calls
+// it. A collision is detected when the command is applied.
 func NewIdentity(id uuid.UUID, rand io.Reader) (Identity, error) {
 	var b [4]byte
 	if _, err := io.ReadFull(rand, b[:]); err != nil {
@@ -345,15 +344,14 @@ func NewIdentity(id uuid.UUID, rand io.Reader) (Identity, error) {
 	}, nil
 }
 
-// CanonicalName folds an iSCSI name to the form in which names are compared
-// (RFC 3722): lower case. Underscores are let through because deployed names
-// have them.
+// CanonicalName converts an iSCSI name to lowercase, the form in which names are compared (RFC
+// 3722). It accepts underscores because deployed names contain them.
 func CanonicalName(s string) (string, error) {
 	s = strings.ToLower(s)
 	if len(s) > 223 {
 		return "", fmt.Errorf("iSCSI name of %d bytes: 223 are allowed (RFC 7143 4.2.7.1)", len(s))
 	}
-	// A target refuses a configuration with any other name, and then it serves nothing.
+	// A target would reject a configuration with an invalid name, and would then serve nothing.
 	if err := iscsi.CheckName(s); err != nil {
 		return "", err
 	}
@@ -365,7 +363,7 @@ func CanonicalName(s string) (string, error) {
 	return s, nil
 }
 
-// CanonicalInitiator is CanonicalName for a host, which may have a name of any form.
+// CanonicalInitiator is like CanonicalName, but for an initiator, whose name may have any form.
 func CanonicalInitiator(s string) (string, error) {
 	if err := iscsi.CheckInitiator(s); err != nil {
 		return "", err
@@ -373,8 +371,9 @@ func CanonicalInitiator(s string) (string, error) {
 	return strings.ToLower(s), nil
 }
 
-// CanonicalACL gives the form in which a list is stored: canonical names and
-// masked prefixes, sorted, each once. An address without a length is itself.
+// CanonicalACL returns the form in which an access list is stored: canonical names and masked
+// prefixes, sorted and without duplicates. An address without a prefix length matches only that
+// address.
 func CanonicalACL(a ACL) (ACL, error) {
 	out := ACL{Open: a.Open}
 	for _, n := range a.Initiators {
@@ -482,7 +481,7 @@ func validName(what, s string) error {
 	return nil
 }
 
-// Validate checks a volume to be made.
+// Validate checks the parameters of a new volume.
 func (v *NewVolume) Validate() error {
 	if err := validName("volume", v.Name); err != nil {
 		return err

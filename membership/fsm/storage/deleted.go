@@ -11,41 +11,45 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// FormatWithDeleted is the cluster format since which a deleted volume can be taken back. Until
-// it is in force a volume is erased when it is deleted.
+// FormatWithDeleted is the first cluster format in which a deleted volume can be undeleted. In
+// earlier formats, a volume is erased when it is deleted.
 const FormatWithDeleted = 2
 
-// Deleted is the state of a volume that can be taken back (State.Deleted). Nobody serves it, and
-// its copies stay as they were closed.
+// Deleted is the state of a volume that can be undeleted (State.Deleted). No node serves the
+// volume, and its replicas remain as they were when they were closed.
 const Deleted VolumeState = "deleted"
 
-// Keep says for how long a volume can be taken back after its deletion.
+// Keep specifies how long a deleted volume can be undeleted.
 type Keep struct {
-	At time.Time `json:"at"` // when it was deleted
-	// Until is when it is erased. Zero: not before an operator says so.
+	At time.Time `json:"at"` // time of the deletion
+	// Until is the time at which the volume is erased. If it is zero, the volume is kept until an
+	// operator erases it.
 	Until time.Time `json:"until,omitzero"`
 }
 
-// Kept is what is known of a deletion that can be taken back.
+// Kept describes a deletion that can be undone.
 type Kept struct {
 	Keep
-	// Index of the log names the deletion: a volume may be taken back and deleted again.
+	// Index is the Raft log index that identifies this deletion. It is needed because a volume may
+	// be undeleted and deleted again.
 	Index uint64 `json:"index,omitempty"`
-	// Left is the node that has left the cluster with the last copy in sync.
+	// Left is the node that held the last in-sync replica and has left the cluster, if any.
 	Left string `json:"left,omitempty"`
 }
 
-// VolumeUndelete takes a deleted volume back, with its data and identity, under Name. No LUN
-// points to it. Value: Volume.
+// VolumeUndelete restores a deleted volume under Name, with its data and identity. The restored
+// volume has no LUNs. Value: Volume.
 type VolumeUndelete struct {
 	Request string `json:"request"`
 	UUID    string `json:"uuid"`
 	Name    string `json:"name"`
-	// Node serves it from now on, if hosts share what it lies on: who did so before may have left.
+	// Node becomes the primary if the backing store is shared, because the previous primary may
+	// have left the cluster.
 	Node string `json:"node,omitempty"`
 }
 
-// VolumePurge has the copies of a deleted volume erased. Index is Kept.Index. Value: Gone.
+// VolumePurge makes the nodes erase the replicas of a deleted volume. Index must equal Kept.Index.
+// Value: Gone.
 type VolumePurge struct {
 	UUID  string `json:"uuid"`
 	Index uint64 `json:"index"`
@@ -71,7 +75,7 @@ func (c *VolumeUndelete) Validate() error {
 	return needRequest("undelete volume", c.Request)
 }
 
-// ListDeleted is the deleted volumes that can be taken back, the oldest deletion first.
+// ListDeleted returns the volumes that can be undeleted, oldest deletion first.
 func (s *State) ListDeleted() []Volume {
 	out := make([]Volume, 0, len(s.Deleted))
 	for _, v := range s.Deleted {
@@ -83,7 +87,8 @@ func (s *State) ListDeleted() []Volume {
 	return out
 }
 
-// MadeBy is the uuid of the volume that a request made or took back, empty if there is none.
+// MadeBy returns the UUID of the volume that a request created or undeleted, or "" if there is
+// none.
 func (s *State) MadeBy(request string) string {
 	for id, v := range s.Volumes {
 		if v.Request == request {
@@ -93,8 +98,9 @@ func (s *State) MadeBy(request string) string {
 	return ""
 }
 
-// marked notes in a volume that is being removed for how long it is to be kept. One that was
-// never ready has nothing to keep, and the word to erase it at once counts also afterwards.
+// marked records how long a volume that is being removed will be retained. A volume that never
+// became ready has no data to retain. A request to erase immediately also overrides an earlier
+// request to retain the volume.
 func (v *Volume) marked(c *VolumeRemove) {
 	switch {
 	case c.Keep == nil || v.State == Creating:
@@ -104,12 +110,12 @@ func (v *Volume) marked(c *VolumeRemove) {
 	}
 }
 
-// keep puts a volume that was removed aside.
+// keep stores a removed volume in State.Deleted.
 func (m *Machine) keep(index uint64, v *Volume) {
 	k := *v.Kept
 	k.Index = index
 
-	// A request that made it once may make another one now.
+	// Clear the request ID, so that the request that created this volume may now create another.
 	v.Kept, v.State, v.Changed, v.Request = &k, Deleted, index, ""
 	if m.s.Deleted == nil {
 		m.s.Deleted = map[string]*Volume{}
@@ -117,14 +123,14 @@ func (m *Machine) keep(index uint64, v *Volume) {
 	m.s.Deleted[v.Config.UUID] = v
 }
 
-// unkeep forgets a deleted volume: its copies are to be erased, or it is a volume again.
+// unkeep removes a volume from State.Deleted after it was purged or undeleted.
 func (m *Machine) unkeep(uuid string) {
 	if delete(m.s.Deleted, uuid); len(m.s.Deleted) == 0 {
-		m.s.Deleted = nil // one form of nothing, also after a snapshot
+		m.s.Deleted = nil // an empty map is always nil, as after a snapshot
 	}
 }
 
-// purge has the copies of a deleted volume erased.
+// purge marks the replicas of a deleted volume for erasure.
 func (m *Machine) purge(index uint64, v *Volume) *Gone {
 	g := v.gone(index)
 	m.s.Gone[v.Config.UUID] = g
@@ -132,7 +138,8 @@ func (m *Machine) purge(index uint64, v *Volume) *Gone {
 	return g
 }
 
-// gone names everybody who has a copy of v, or had one and may not have erased it.
+// gone returns the Gone record of v. It lists every node that has a replica, or had one and may not
+// have erased it yet.
 func (v *Volume) gone(index uint64) *Gone {
 	return &Gone{Name: v.Name, Epoch: v.Config.Epoch, Index: index,
 		Members: append(v.Config.Members(), slices.Sorted(maps.Keys(v.Dropped))...)}
@@ -170,7 +177,8 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 	v := old.Clone()
 	v.Name, v.State, v.Kept, v.Request = c.Name, Ready, nil, c.Request
 
-	// Whoever served it has closed it: its members begin as after a stop of all of them.
+	// The previous primary has closed the volume, so the members start as they would after all of
+	// them had stopped.
 	n := v.Config.Clone()
 	n.Incarnation = ""
 	if c.Node != "" && c.Node != n.Primary && v.Reaches() {
@@ -204,7 +212,7 @@ func notDeleted(op, uuid string) error {
 		Next: "run clusteradm volume list --deleted"}
 }
 
-// overwritten ends deleted volumes whose bytes lie where a new one is made.
+// overwritten purges the deleted volumes whose backing store the new volume n reuses.
 func (m *Machine) overwritten(index uint64, n *NewVolume) {
 	for _, v := range m.s.Deleted {
 		if n.LV != "" && n.LV == v.LV || v.liesOn(n.Store, n.Config.Primary) {
@@ -213,8 +221,9 @@ func (m *Machine) overwritten(index uint64, n *NewVolume) {
 	}
 }
 
-// leftBy takes a node that has left the cluster out of the deleted volumes: should it come back,
-// its copies are none. What was only there cannot be taken back.
+// leftBy removes a node that has left the cluster from the deleted volumes, so that its replicas
+// are not used if it returns. A volume whose only in-sync replica was on that node can no longer be
+// undeleted.
 func (m *Machine) leftBy(index uint64, node string) {
 	for id, old := range m.s.Deleted {
 		if !slices.Contains(old.Config.Members(), node) || old.Kept.Left != "" || old.Reaches() {

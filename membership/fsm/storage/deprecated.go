@@ -7,11 +7,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Encode is State as JSON, the volumes by themselves and by uuid, and left out of rest. Those that
-// were deleted and can be taken back are in neither.
-// Call it inside fsm.FSM.View.
+// Encode returns the State as JSON. The volumes are returned separately, by UUID, and are omitted
+// from rest. Neither result contains the volumes that can be undeleted. Call it inside
+// fsm.FSM.View.
 //
-// Deprecated: use an Encoder, which writes again what has changed.
+// Deprecated: use an Encoder, which re-encodes only the records that have changed.
 func (m *Machine) Encode() (rest json.RawMessage, volumes map[string]json.RawMessage, err error) {
 	if volumes, err = new(encoded[Volume]).next(m.s.Volumes); err != nil {
 		return nil, nil, fmt.Errorf("encode volume %w", err)
@@ -24,7 +24,7 @@ func (m *Machine) Encode() (rest json.RawMessage, volumes map[string]json.RawMes
 	return rest, volumes, nil
 }
 
-// NodeDead says that no process lives of an incarnation of a node.
+// NodeDead records that no process of the given incarnation of a node is running.
 //
 // Deprecated: use NodeChanged.
 func (m *Machine) NodeDead(node string, incarnation uint64) {

@@ -6,27 +6,28 @@ import (
 	"maps"
 )
 
-// Encoder writes one state after the other as JSON, and each record once: those of Machine.Shared
-// are other ones when they have changed. The zero value is ready.
+// Encoder encodes successive states as JSON, and encodes each record only once. It detects changes
+// by pointer, because a changed record in Machine.Shared is always a new object. The zero value is
+// ready to use.
 type Encoder struct {
 	volumes encoded[Volume]
 	targets encoded[Target]
 }
 
-// encoded is what an Encoder wrote last, by name. Others have the maps, too.
+// encoded holds an Encoder's last records and their JSON, by key. The maps are shared with callers.
 type encoded[T any] struct {
 	records map[string]*T
 	raw     map[string]json.RawMessage
 }
 
-// Encoded is a State as JSON, without the volumes that were deleted and can be taken back.
+// Encoded is a State as JSON, without the volumes that can be undeleted.
 type Encoded struct {
 	Volumes map[string]json.RawMessage // by uuid
 	Targets map[string]json.RawMessage // by IQN
-	Rest    json.RawMessage            // the State without them
+	Rest    json.RawMessage            // the State without volumes and targets
 }
 
-// Encode writes s.
+// Encode returns s as JSON.
 func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 	if out.Volumes, err = e.volumes.next(s.Volumes); err != nil {
 		return out, fmt.Errorf("encode volume %w", err)
@@ -42,7 +43,8 @@ func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 	return out, nil
 }
 
-// next encodes the records that were not there before. Nobody writes to records.
+// next returns the JSON of all records, and encodes only the new or replaced ones. The records must
+// not be modified.
 func (e *encoded[T]) next(records map[string]*T) (map[string]json.RawMessage, error) {
 	raw, both := maps.Clone(e.raw), 0
 	if raw == nil {

@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// ReplicasFound replaces the members of a volume that no node serves with those that the replicas
-// themselves remember. After a rollback the record does not know the replicas that were created
-// or moved in the discarded history. The volume is unproven afterwards, so VolumeForce still has
-// to choose the replica that serves. No replica is erased. Value: Volume.
+// ReplicasFound replaces the members of a volume that no node serves with the members stored in the
+// replicas' own metadata. After a rollback, the record does not list the replicas that were created
+// or moved in the discarded history. The volume is unproven afterward, so VolumeForce still has to
+// choose the replica that serves. No replica is erased. Value: Volume.
 type ReplicasFound struct {
 	Request string `json:"request"`
 	UUID    string `json:"uuid"`
@@ -18,7 +18,7 @@ type ReplicasFound struct {
 	Epoch uint64 `json:"epoch"`
 	// Members are the nodes that have a replica.
 	Members []string `json:"members"`
-	// Above is the highest epoch that one of the replicas remembers.
+	// Above is the highest epoch that any of the replicas has stored.
 	Above uint64 `json:"above"`
 }
 

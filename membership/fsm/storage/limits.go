@@ -7,19 +7,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// FormatWithLimits is the cluster format since which volumes have limits.
+// FormatWithLimits is the first cluster format in which volumes have I/O limits.
 const FormatWithLimits = 2
 
-// Limits are how much hosts may do with a volume; 0 is as much as it can.
+// Limits throttles the I/O of a volume. A limit of 0 means unlimited.
 type Limits struct {
-	IOPS  int64 `json:"iops,omitempty"`  // commands a second
-	Bytes int64 `json:"bytes,omitempty"` // a second
-	// Burst is how much of it a volume that was idle may make up for at once.
+	IOPS  int64 `json:"iops,omitempty"`  // commands per second
+	Bytes int64 `json:"bytes,omitempty"` // bytes per second
+	// Burst is how much unused allowance, measured in time, an idle volume may save up and then use
+	// at once.
 	Burst time.Duration `json:"burst_ns,omitempty"`
 }
 
-// The least that a limit may be, and the longest burst. Below the first a host that has all of its
-// commands under way takes some of them for lost, and resets the disk.
+// The lowest allowed limits and the longest allowed burst. Below these limits, a host with a full
+// command queue times out on some commands and resets the disk.
 const (
 	LeastIOPS  = 100
 	LeastBytes = 4 << 20

@@ -13,40 +13,43 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Members is what this machine needs of machine 1.
+// Members is the interface that this state machine needs from state machine 1 (members).
 type Members interface {
 	IsStorage(node string) bool // active member with the storage role
 }
 
-// formats is a Members that says the cluster format in force. Without it the first one is.
+// formats is implemented by a Members that reports the active cluster format. Format 1 is assumed
+// otherwise.
 type formats interface{ Format() uint32 }
 
-// Reservations is what this machine needs of machine 4.
+// Reservations is the interface that this state machine needs from state machine 4 (persistent
+// reservations).
 type Reservations interface {
-	VolumeGone(uuid string) // the volume was removed: what was reserved on it goes too
+	// VolumeGone deletes the reservations of a volume that was removed.
+	VolumeGone(uuid string)
 }
 
-// Machine is sub-machine 3. It has no lock of its own: fsm.FSM holds one.
+// Machine is sub-machine 3. It has no lock of its own, because fsm.FSM holds one.
 //
-// A record that is in the state is never written to: who changes one puts a copy in its place
-// (volume, target). So readers share the records (Shared), and one of a thousand volumes costs
-// what it costs alone.
+// Records are copy-on-write. A command never modifies a record that is in the state, but replaces
+// it with a copy (see the methods volume and target). Readers can therefore share the records (see
+// Shared), and changing one of a thousand volumes copies only that record.
 type Machine struct {
 	s        *State
 	members  Members
 	reserved Reservations
 	tenants  Tenants
 
-	shared atomic.Pointer[State] // s for readers; nil when it has changed since
+	shared atomic.Pointer[State] // cached view of s for readers; nil after s has changed
 }
 
-// New makes the machine with empty state; Bind comes before the first Apply.
+// New returns a state machine with empty state. Call Bind before the first Apply.
 func New(m Members) *Machine { return &Machine{s: newState(), members: m} }
 
-// Bind gives the machine the neighbour that needs it in turn.
+// Bind sets the reservations state machine, which in turn depends on this one.
 func (m *Machine) Bind(r Reservations) { m.reserved = r }
 
-// Serving is the primary of a volume and its epoch (pr.Volumes).
+// Serving returns the primary and the epoch of a volume. It implements pr.Volumes.
 func (m *Machine) Serving(uuid string) (primary string, epoch uint64, ok bool) {
 	v := m.s.Volumes[uuid]
 	if v == nil {
@@ -55,11 +58,12 @@ func (m *Machine) Serving(uuid string) (primary string, epoch uint64, ok bool) {
 	return v.Config.Primary, v.Config.Epoch, true
 }
 
-// State is a deep copy; call it inside fsm.FSM.View.
+// State returns a deep copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
 
-// Shared is State with the machine's own records, which costs next to nothing: they and the maps
-// stay as they are, and nobody may write to them. Call it inside fsm.FSM.View.
+// Shared is like State but much cheaper, because the result shares its records with the state
+// machine. The returned records and maps never change, and the caller must not modify them. Call it
+// inside fsm.FSM.View.
 func (m *Machine) Shared() *State {
 	x := m.shared.Load()
 	if x == nil {
@@ -74,13 +78,14 @@ func (m *Machine) Shared() *State {
 	return &s
 }
 
-// changed is called behind everything that writes to the state.
+// changed invalidates the cached view. It must be called after every write to the state.
 func (m *Machine) changed() { m.shared.Store(nil) }
 
-// SealingKey is State's, without a copy: it is asked for at every change.
+// SealingKey returns State.SealingKey without copying the state, because it is called on every
+// change.
 func (m *Machine) SealingKey() string { return m.s.SealingKey() }
 
-// Volume is a copy of one volume by uuid; call it inside fsm.FSM.View.
+// Volume returns a copy of the volume with the given UUID. Call it inside fsm.FSM.View.
 func (m *Machine) Volume(uuid string) (Volume, bool) {
 	v := m.s.Volumes[uuid]
 	if v == nil {
@@ -89,7 +94,7 @@ func (m *Machine) Volume(uuid string) (Volume, bool) {
 	return v.Clone(), true
 }
 
-// Gone tells whether a volume is deleted, and nodes have closed their copies or have still to.
+// Gone reports whether a volume has been deleted. The nodes may not have closed their replicas yet.
 func (m *Machine) Gone(uuid string) bool { return m.s.Gone[uuid] != nil || m.s.Deleted[uuid] != nil }
 
 // NodeUse implements fsm.NodeUser.
@@ -103,7 +108,7 @@ func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	return "", ""
 }
 
-// NodeUsers names the volumes with a copy on node.
+// NodeUsers returns the sorted names of the volumes that have a replica on node.
 func (m *Machine) NodeUsers(node string) []string {
 	var out []string
 	for _, v := range m.s.Volumes {
@@ -118,8 +123,9 @@ func (m *Machine) NodeUsers(node string) []string {
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Storage }
 
-// Version implements fsm.Machine. Version 2 brought accounts, target parameters and stores,
-// 3 copies on several nodes and workers, 4 what commands of cluster format 2 keep.
+// Version implements fsm.Machine. Version 2 added accounts, target parameters and backing stores.
+// Version 3 added replicas on several nodes, and workers. Version 4 added the state that the
+// commands of cluster format 2 store.
 func (*Machine) Version() uint32 { return 4 }
 
 // SectionVersion implements fsm.Sectioned.
@@ -144,7 +150,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 		if s.Volumes == nil || s.Targets == nil || s.Gone == nil {
 			return nil, fmt.Errorf("volumes, targets or gone is missing")
 		}
-		if version < 3 { // one copy each, on the primary
+		if version < 3 { // each volume had one replica, on the primary
 			for _, v := range s.Volumes {
 				if v.State != Creating {
 					v.Copies = []string{v.Config.Primary}
@@ -252,8 +258,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	return nil, fmt.Errorf("storage: command %T has no handler", cmd)
 }
 
-// volume is a volume's record, to be changed: a copy that has taken its place. A command asks
-// for it once.
+// volume replaces a volume's record with a copy and returns that copy, which the caller may modify.
+// A command calls it once.
 func (m *Machine) volume(op, uuid string) (*Volume, error) {
 	if v := m.s.Volumes[uuid]; v != nil {
 		return m.s.renewVolume(v), nil
@@ -261,7 +267,7 @@ func (m *Machine) volume(op, uuid string) (*Volume, error) {
 	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: uuid, Why: "no such volume", Next: "run clusteradm volume list"}
 }
 
-// target is volume for targets.
+// target is like volume, but for a target.
 func (m *Machine) target(op, iqn string) (*Target, error) {
 	if t := m.s.Targets[iqn]; t != nil {
 		if err := m.ownDisk(op, t); err != nil {
@@ -272,7 +278,7 @@ func (m *Machine) target(op, iqn string) (*Target, error) {
 	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: iqn, Why: "no such target", Next: "run clusteradm target list"}
 }
 
-// checkNew tells whether n can be made.
+// checkNew returns an error if the volume n cannot be created.
 func (m *Machine) checkNew(n *NewVolume) error {
 	const op = "create volume"
 	if old := m.s.VolumeByName(n.Name); old != nil {
@@ -333,9 +339,9 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 	return v
 }
 
-// made finds the volume that request made, nil if none. A request id makes one
-// volume at most, and meeting it again for another is refused: the search must
-// not depend on the order of a map.
+// made returns the volume that request created, or nil. A request ID creates at most one volume,
+// and reusing the ID for another volume is refused. Otherwise the result of the search would depend
+// on map iteration order.
 func (m *Machine) made(op, request, name string) (*Volume, error) {
 	for _, v := range m.s.Volumes {
 		if v.Request != request {
@@ -376,8 +382,9 @@ func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
 		return v.Clone(), nil
 	}
 	node := cmp.Or(c.Node, v.Config.Primary)
-	// Somebody else may have raised the epoch since this member saw the record. What was
-	// said before it became a member is of a copy that it had earlier.
+	// Another command may have raised the epoch since this member read the record, so an older
+	// epoch is accepted. A report from before the node became a member is refused, because it
+	// refers to an earlier replica on that node.
 	since := uint64(1)
 	if o := v.Config.Other(node); o != nil {
 		since = o.Since
@@ -516,7 +523,7 @@ func (m *Machine) targetCreate(index uint64, c *TargetCreate) (any, error) {
 	return t.Clone(), nil
 }
 
-// next gives a generation; none is given twice, also not to a successor of a
+// next returns a new generation number. A number is never reused, even for the successor of a
 // removed LUN or target.
 func (m *Machine) next() uint64 {
 	m.s.Generation++
@@ -537,7 +544,8 @@ func (m *Machine) targetDelete(c *TargetDelete) (any, error) {
 	return nil, nil
 }
 
-// number picks or checks a LUN number.
+// number returns the lowest free LUN number if want is NextFree. Otherwise it checks that want is
+// free.
 func (t *Target) number(op string, want int) (int, error) {
 	if want == NextFree {
 		for n := 1; n <= MaxLUN; n++ {
@@ -628,8 +636,8 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 	case l != nil && old != nil && l.Volume == old.Config.UUID:
 		return Mapped{Volume: old.Clone(), LUN: *l}, nil
 	case l != nil || old != nil:
-		// Half of it is there: the LUN was deleted since, or the id was used
-		// for something else.
+		// Only the volume or only the LUN matches the request. Either the LUN has been deleted
+		// since, or the request ID was used for something else.
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Volume.Name, Why: "request id " + c.Request + " was used before"}
 	}
 	n, err := t.number(op, c.Number)
@@ -659,8 +667,8 @@ func (m *Machine) acl(iqn string, fn func(*ACL) (ACL, error)) (any, error) {
 	return t.Clone(), nil
 }
 
-// boundTo refuses entries of an access list whose account the target does not have: nobody
-// could log in by them.
+// boundTo returns an error if an access list entry names an account that is not bound to the
+// target, because no initiator could log in through that entry.
 func boundTo(iqn string, auth *Auth, accounts map[string]string) error {
 	for _, initiator := range slices.Sorted(maps.Keys(accounts)) {
 		if a := accounts[initiator]; !slices.Contains(auth.Incoming, a) {

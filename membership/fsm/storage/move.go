@@ -7,14 +7,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// A volume of LVM2 on disks that several hosts share has one copy, which any of them can serve (Volume.LV). Nothing on
-// these disks refuses an old writer: so another node serves it only when the one before cannot any more (SAFETY §1.3).
+// A volume on a shared LVM2 logical volume (Volume.LV) has one replica, which any node with access
+// to the disks can serve. The disks do not reject writes from a former primary, so another node may
+// serve the volume only after the former primary can no longer write (SAFETY §1.3).
 
-// FormatWithMoves is the cluster format since which such volumes are served.
+// FormatWithMoves is the first cluster format that supports volumes on shared logical volumes.
 const FormatWithMoves = 2
 
-// VolumeMove has another node serve such a volume. It is refused unless no storage worker lives on the primary, or the
-// primary itself (By) says that it has closed the volume, in Epoch, for the node that was asked for (VolumePrefer).
+// VolumeMove makes another node the primary of a volume on a shared logical volume. It is accepted
+// in two cases only. Either no storage worker is running on the primary, or the primary itself (By)
+// reports that it closed the volume in Epoch to hand it over to the requested node (VolumePrefer).
 // Value: Volume.
 type VolumeMove struct {
 	Request string `json:"request"`
@@ -35,16 +37,18 @@ func (c *VolumeMove) Validate() error {
 	return needRequest("move volume", c.Request)
 }
 
-// Reaches tells whether every storage node may be able to serve the volume, since it has no copies of its own.
+// Reaches reports whether the volume is on a shared logical volume. Such a volume has no local
+// replicas, so any storage node may be able to serve it.
 func (v *Volume) Reaches() bool { return v.LV != "" }
 
-// Shown tells whether a storage node has ports for the volume: it has a copy, or may be able to serve it.
+// Shown reports whether a storage node exposes target ports for the volume. It does if it has a
+// replica or may be able to serve the volume.
 func (v *Volume) Shown(node string) bool {
 	return v.Reaches() || slices.Contains(v.Config.Members(), node)
 }
 
-// Paths are the nodes through which hosts reach the volume: those that have a copy, and of storage, the storage nodes,
-// those that may be able to serve it.
+// Paths returns the nodes through which hosts reach the volume. These are the nodes that have a
+// replica and, for a shared logical volume, all storage nodes listed in storage.
 func (v *Volume) Paths(storage []string) []string {
 	out := v.Config.Members()
 	for _, n := range storage {
@@ -55,7 +59,7 @@ func (v *Volume) Paths(storage []string) []string {
 	return out
 }
 
-// VolumeOfLV is the volume on a shared logical volume, nil if there is none.
+// VolumeOfLV returns the volume on the given shared logical volume, or nil.
 func (s *State) VolumeOfLV(lv string) *Volume {
 	for _, v := range s.Volumes {
 		if lv != "" && v.LV == lv {
@@ -98,11 +102,11 @@ func (m *Machine) volumeMove(index uint64, c *VolumeMove) (any, error) {
 	return v.Clone(), nil
 }
 
-// moveTo has a node serve a volume that nobody else has open.
+// moveTo makes node the primary of a volume that no other node has open.
 func (v *Volume) moveTo(index uint64, request, node string) {
 	was, n := v.Config.Primary, v.Config.Clone()
 	n.Primary, n.ISR, n.Others, n.Incarnation, n.Preferred = node, []string{node}, nil, "", ""
 	delete(v.Dropped, node)
-	v.without(index, request, was, n) // it may have files beside the volume
+	v.without(index, request, was, n) // the old primary may have local files for the volume
 	v.Copies, v.Stay = []string{node}, false
 }

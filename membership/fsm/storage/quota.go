@@ -9,7 +9,7 @@ import (
 // FormatWithTenants is the cluster format that introduced tenants and restricted host tokens.
 const FormatWithTenants = 3
 
-// Tenants is what this machine needs of the access machine.
+// Tenants is the interface that this state machine needs from the access state machine.
 type Tenants interface {
 	// Quota returns the quota of a tenant in bytes, where 0 means no limit.
 	Quota(tenant string) (bytes int64, exists bool)

@@ -12,32 +12,33 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// What a volume's copies are changed by. The members of a volume change its
-// configuration by VolumeCAS, administrators and the leader by the commands below;
-// each of those that changes Config gives it the next epoch, so whoever serves
-// notices and goes on under what the record says (SAFETY §1.8).
+// This file has the commands that change a volume's replicas. The members of a volume change its
+// configuration with VolumeCAS, while administrators and the leader use the commands below. Every
+// command that changes Config also increments the epoch, so the primary notices the change and
+// continues with the new configuration (SAFETY §1.8).
 
-// VolumePrefer says which in-sync member shall be the primary (Config.Preferred): the
-// one that is hands over to it. An empty Node: whoever is. With Stay the wish outlives
-// its fulfilment: the volume comes back to Node after a failover. Value: Volume.
+// VolumePrefer sets the in-sync member that should be the primary (Config.Preferred). The current
+// primary then hands the volume over to it. An empty Node clears the preference. With Stay, the
+// preference persists after the handover, so the volume returns to Node after a failover. Value:
+// Volume.
 type VolumePrefer struct {
 	UUID string `json:"uuid"`
 	Node string `json:"node"`
 	Stay bool   `json:"stay,omitempty"`
 }
 
-// VolumeResize asks for Size bytes, more than there are (Config.Want). The primary
-// commits the new size once every in-sync copy has it (SAFETY §4). Until then another
-// Size takes the place of the wish, and that of today takes it back; so it is since cluster
-// format 2, as the growth of a volume on a store that the user named. Value: Volume.
+// VolumeResize requests that the volume grow to Size bytes (Config.Want). The primary commits the
+// new size once every in-sync replica has grown (SAFETY §4). Until then, a different Size replaces
+// the pending request, and the current size cancels it. Reducing or canceling a request needs
+// cluster format 2, and so does growing a volume on a user-specified backing store. Value: Volume.
 type VolumeResize struct {
 	UUID string `json:"uuid"`
 	Size int64  `json:"size"`
 }
 
-// ReplicaAdd gives a volume one more member, which gets a copy and then joins the
-// in-sync set by the primary's VolumeCAS. Replaces names a member that is to be
-// removed then. Repeating it with the same Request is no change. Value: Volume.
+// ReplicaAdd adds a member to a volume. The member receives a replica, and the primary then adds it
+// to the in-sync set with VolumeCAS. Replaces names a member to be removed at that point. Repeating
+// the command with the same Request has no effect. Value: Volume.
 type ReplicaAdd struct {
 	Request  string `json:"request"`
 	UUID     string `json:"uuid"`
@@ -45,8 +46,8 @@ type ReplicaAdd struct {
 	Replaces string `json:"replaces,omitempty"`
 }
 
-// ReplicaRemove takes a member away; it erases its copy by {uuid, epoch} and says so
-// (ReplicaErased). The primary and the last in-sync member are refused.
+// ReplicaRemove removes a member. The node erases its replica, identified by {uuid, epoch}, and
+// confirms that with ReplicaErased. The primary and the last in-sync member cannot be removed.
 // Value: Volume.
 type ReplicaRemove struct {
 	Request string `json:"request"`
@@ -54,39 +55,40 @@ type ReplicaRemove struct {
 	Node    string `json:"node"`
 }
 
-// ReplicaErased says that a removed member has no copy of Epoch or older any more.
-// Value: nil.
+// ReplicaErased reports that a removed member no longer has a replica of Epoch or older. Value:
+// nil.
 type ReplicaErased struct {
 	UUID  string `json:"uuid"`
 	Node  string `json:"node"`
 	Epoch uint64 `json:"epoch"`
 }
 
-// VolumeForce makes Node the only in-sync member of a new Lineage, whatever its copy
-// lacks (SAFETY §1.25). Refused while a member that may still serve, or take over, is
-// not known to be dead: its machine was reset, its worker process is gone, or an
-// operator said so. Value: Volume.
+// VolumeForce makes Node the only in-sync member of a new Lineage, even if its replica is missing
+// writes (SAFETY §1.25). It is refused while any member that could still serve or take over the
+// volume is not known to be dead. A member is known to be dead if its node was reset, its worker
+// process has exited, or an operator has confirmed it manually. Value: Volume.
 type VolumeForce struct {
 	Request  string    `json:"request"`
 	UUID     string    `json:"uuid"`
-	Epoch    uint64    `json:"epoch"` // that the operator saw
+	Epoch    uint64    `json:"epoch"` // the epoch that the operator saw
 	Node     string    `json:"node"`
-	Lineage  string    `json:"lineage"` // a new one, random
+	Lineage  string    `json:"lineage"` // new and random
 	Operator string    `json:"operator"`
 	Reason   string    `json:"reason"`
 	Now      time.Time `json:"now"`
 }
 
-// WorkerSet says which storage worker process lives on a node, and that every other
-// one is dead: a pidfd polled readable, or its lock was free. An empty Worker: none
-// lives. Node incarnation, control incarnation and Seq together only rise; what is
-// older than the record is no change, because it tells of a worker that has died
-// since. Value: Worker.
+// WorkerSet records which storage worker process is running on a node, and that every other worker
+// of that node is dead. The evidence is that its pidfd became readable or that its lock was free.
+// An empty Worker means that no worker is running.
+//
+// The tuple of node incarnation, control incarnation and Seq only increases. A command older than
+// the record has no effect, because it describes a worker that has since died. Value: Worker.
 type WorkerSet struct {
 	Node        string `json:"node"`
 	Incarnation uint64 `json:"incarnation"` // of the node
 	Control     uint64 `json:"control"`     // incarnation of the control process
-	Seq         uint64 `json:"seq"`         // of that process
+	Seq         uint64 `json:"seq"`         // sequence number within the control process
 	Worker      string `json:"worker"`      // incarnation of the worker process
 }
 
@@ -137,24 +139,26 @@ func (c *WorkerSet) Validate() error {
 	return nil
 }
 
-// Worker is which storage worker process lives on a node.
+// Worker records which storage worker process is running on a node.
 type Worker struct {
-	// Incarnation of the process; every other one of the node is dead. Empty: all are.
+	// Incarnation identifies the running process. All other workers of the node are dead. If it is
+	// empty, all workers are dead.
 	Incarnation string `json:"incarnation"`
-	// Node, Control and Seq order what is said of it (WorkerSet).
+	// Node, Control and Seq order the reports about the node's worker (see WorkerSet).
 	Node    uint64 `json:"node_incarnation"`
 	Control uint64 `json:"control"`
 	Seq     uint64 `json:"seq"`
 }
 
-// Before tells whether w was said earlier than what these numbers are of.
+// Before reports whether w is older than the report with the given incarnations and sequence
+// number.
 func (w *Worker) Before(node, control, seq uint64) bool {
 	return cmp.Or(cmp.Compare(w.Node, node), cmp.Compare(w.Control, control), cmp.Compare(w.Seq, seq)) < 0
 }
 
 func (w *Worker) older(o *Worker) bool { return w.Before(o.Node, o.Control, o.Seq) }
 
-// Worker is what is known of the storage worker of a node; call it inside fsm.FSM.View.
+// Worker returns the record of a node's storage worker. Call it inside fsm.FSM.View.
 func (m *Machine) Worker(node string) (Worker, bool) {
 	w := m.s.Workers[node]
 	if w == nil {
@@ -163,8 +167,9 @@ func (m *Machine) Worker(node string) (Worker, bool) {
 	return *w, true
 }
 
-// Alive is the storage worker that lives on each node of which anything is known; ""
-// where none does. Any other incarnation of these nodes is dead (SAFETY §1.15).
+// Alive returns the incarnation of the running storage worker for each node that has a record, or
+// "" for a node where none is running. Every other worker incarnation on these nodes is dead
+// (SAFETY §1.15).
 func (s *State) Alive() map[string]string {
 	out := make(map[string]string, len(s.Workers))
 	for n, w := range s.Workers {
@@ -173,18 +178,18 @@ func (s *State) Alive() map[string]string {
 	return out
 }
 
-// Forced is the last forced promotion of a volume, for people.
+// Forced describes the last forced promotion of a volume, for display to operators.
 type Forced struct {
 	Node     string    `json:"node"`
 	Operator string    `json:"operator"`
 	Reason   string    `json:"reason"`
 	At       time.Time `json:"at"`
-	Lineage  string    `json:"lineage"` // that was given up
-	Epoch    uint64    `json:"epoch"`   // of the new one's beginning
+	Lineage  string    `json:"lineage"` // the abandoned lineage
+	Epoch    uint64    `json:"epoch"`   // first epoch of the new lineage
 }
 
-// LastChange is the log index of the last change of any volume that there is; call it
-// inside fsm.FSM.View.
+// LastChange returns the Raft log index of the latest change to any existing volume. Call it inside
+// fsm.FSM.View.
 func (m *Machine) LastChange() (index uint64) {
 	for _, v := range m.s.Volumes {
 		index = max(index, v.Changed)
@@ -192,13 +197,14 @@ func (m *Machine) LastChange() (index uint64) {
 	return index
 }
 
-// Made tells whether a node's copy exists: until then an empty store is right.
+// Made reports whether node has created its replica. Until it has, an empty backing store is
+// expected.
 func (v *Volume) Made(node string) bool { return slices.Contains(v.Copies, node) }
 
-// goal is the size that the volume has or shall have.
+// goal returns the size of the volume, or the requested size if a resize is pending.
 func (v *Volume) goal() int64 { return max(v.Config.Size, v.Config.Want) }
 
-// changeTo gives the volume its next configuration.
+// changeTo installs c as the volume's configuration, with the next epoch.
 func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	c.Epoch = v.Config.Epoch + 1
 	old := v.Config
@@ -206,8 +212,8 @@ func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	v.keepAges(&old)
 }
 
-// checkCAS tells why by may not change the configuration of v to n, "" if it may. The
-// epoch and the form of n were checked before.
+// checkCAS returns the reason why the member by may not change the configuration of v to n, or ""
+// if it may. The epoch and the form of n have already been validated.
 func (m *Machine) checkCAS(v *Volume, by string, n *replica.Config) string {
 	old := &v.Config
 	switch {
@@ -342,8 +348,8 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	return v.Clone(), nil
 }
 
-// without gives the volume the configuration n, in which node is no member any more, and has its
-// copy erased.
+// without installs the configuration n, in which node is no longer a member, and marks the node's
+// replica for erasure.
 func (v *Volume) without(index uint64, request, node string, n replica.Config) {
 	if n.Preferred == node {
 		n.Preferred, v.Stay = "", false
@@ -370,8 +376,8 @@ func (m *Machine) replicaErased(index uint64, c *ReplicaErased) (any, error) {
 	return nil, nil
 }
 
-// dead tells whether nothing that runs on node can serve v any more, or take it over:
-// no storage worker lives there.
+// dead reports whether node is known to have no running storage worker, so that it can neither
+// serve nor take over a volume.
 func (m *Machine) dead(node string) bool {
 	w := m.s.Workers[node]
 	return w != nil && w.Incarnation == ""
@@ -410,7 +416,8 @@ func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
 	n.Lineage, n.Primary, n.ISR, n.Others, n.Incarnation, n.Preferred = c.Lineage, c.Node, []string{c.Node}, nil, "", ""
 	for _, o := range v.Config.Members() {
 		if o != c.Node {
-			// What they have is of another history: all of it is compared.
+			// The other replicas belong to a different history, so all of their data must be
+			// compared.
 			n.Others = append(n.Others, replica.Other{Node: o, State: core.NewCopy, Since: v.Config.Epoch + 1})
 		}
 	}
@@ -425,7 +432,8 @@ func (m *Machine) workerSet(c *WorkerSet) (any, error) {
 	return *m.newest(c.Node, n), nil
 }
 
-// newest keeps n as what is known of the worker of node, unless something newer is.
+// newest stores n as the worker record of node unless the existing record is newer. It returns the
+// record that is kept.
 func (m *Machine) newest(node string, n *Worker) *Worker {
 	if w := m.s.Workers[node]; w != nil && n.older(w) {
 		return w
@@ -437,8 +445,8 @@ func (m *Machine) newest(node string, n *Worker) *Worker {
 	return n
 }
 
-// NodeChanged implements fsm.NodeWatcher: of a node whose machine was off or reset no process
-// of that incarnation, and of older ones, lives.
+// NodeChanged implements fsm.NodeWatcher. If a node was powered off or reset, no process of that
+// incarnation or an older one is still running.
 func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	defer m.changed()
 	if e.What == fsm.NodeRemoved {
@@ -453,7 +461,8 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	}
 }
 
-// NextReset is what an operator does about a node that may still serve a volume. Scripts read it.
+// NextReset returns the hint for an operator about a node that may still be serving a volume.
+// Scripts parse this text.
 func NextReset(node string) string {
 	return "reset " + node + " and say so with clusteradm fence_manual " + node + ", or have it fenced with clusteradm fence run " + node
 }

@@ -6,7 +6,7 @@ import (
 	fsmmembers "github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// Sealed implements members.Secrets: those of the accounts.
+// Sealed implements members.Secrets. It returns the sealed secrets of the accounts.
 func (m *Machine) Sealed() []fsmmembers.Sealed {
 	var out []fsmmembers.Sealed
 	for _, a := range m.s.Accounts {

@@ -6,9 +6,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// laterResize is the cluster format since which a wish can be replaced by a smaller one, and
-// a volume on a store that the user named can grow. Older programs refuse both, and every
-// node must do the same with an entry.
+// laterResize is the first cluster format in which a pending resize can be replaced by a smaller
+// one, and in which a volume on a user-specified backing store can grow. Older versions refuse
+// both, and every node must apply a Raft log entry in the same way.
 const laterResize = 2
 
 func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
@@ -44,7 +44,7 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 		}
 	}
 
-	// No host has seen what is wanted and not committed.
+	// The pending size can be replaced, because no host sees a size before it is committed.
 	n := v.Config.Clone()
 	if n.Want = c.Size; c.Size == n.Size {
 		n.Want = 0

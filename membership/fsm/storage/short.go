@@ -1,8 +1,10 @@
 package storage
 
-// copyGone notes whether a copy is removed because its node is lost: then the volume is to have
-// another one when a node can take it, and status says so. Who removes the copy of a node that
-// lives wants fewer. Older programs know nothing of it. It comes before Replacing forgets the node.
+// copyGone updates Volume.Short when the replica on node is removed. If the node was lost, the
+// volume should get a new replica when a node can hold one, and the status reports that. An
+// operator who removes the replica of an active node wants fewer replicas. Older versions do not
+// know Short, so it is tracked only from cluster format 2. Call copyGone before the node is removed
+// from Replacing.
 func (m *Machine) copyGone(v *Volume, node string) {
 	in, ok := m.members.(formats)
 	if !ok || in.Format() < 2 {

@@ -1,6 +1,6 @@
-// Package storage is sub-machine 3: volumes with their replica configuration
-// and frozen identity, targets, the LUN map and access lists. It is pure; the
-// storage workers enforce from a copy.
+// Package storage is sub-machine 3 of the cluster state. It holds the volumes with their replica
+// configuration and immutable identity, the targets, the LUN map and the access lists. The package
+// is pure. The storage workers enforce the configuration from their own copy of the state.
 package storage
 
 import (
@@ -12,62 +12,69 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 )
 
-// VolumeState of a volume.
+// VolumeState is the lifecycle state of a volume.
 type VolumeState string
 
-// The states.
+// The states of a volume.
 const (
-	Creating VolumeState = "creating" // replicas make their stores
+	Creating VolumeState = "creating" // the nodes are creating the backing stores
 	Ready    VolumeState = "ready"
-	Removing VolumeState = "removing" // primaries drain, then VolumeRemoved
+	Removing VolumeState = "removing" // the primary drains I/O, then sends VolumeRemoved
 )
 
-// Identity is what initiators know a volume by; frozen at creation.
+// Identity holds the values by which initiators identify a volume. It is fixed at creation.
 type Identity struct {
-	Product string `json:"product"` // 8 characters, unique: first half of the INQUIRY product id, the name is the second
-	NAA     string `json:"naa"`     // 32 hex digits, NAA type 6 with a locally administered OUI
-	Serial  string `json:"serial"`  // VPD 80h
+	// Product has 8 characters and is unique. It is the first half of the INQUIRY product ID, and
+	// the volume name is the second half.
+	Product string `json:"product"`
+	NAA     string `json:"naa"`    // 32 hex digits, NAA type 6 with a locally administered OUI
+	Serial  string `json:"serial"` // VPD 80h
 }
 
-// Volume is a volume.
+// Volume is the record of a volume in the cluster state.
 type Volume struct {
 	Name     string         `json:"name"`
 	State    VolumeState    `json:"state"`
 	Identity Identity       `json:"identity"`
 	Config   replica.Config `json:"config"`
-	Created  uint64         `json:"created"`         // log index
-	Changed  uint64         `json:"changed"`         // log index of the last change
-	Request  string         `json:"request"`         // of its creation
-	LastCAS  string         `json:"last_cas"`        // request id of the last change of Config
-	Store    string         `json:"store,omitempty"` // of the only copy (NewVolume.Store); never erased by us
-	// Integrity: its copies keep checksums (NewVolume.Integrity).
+	Created  uint64         `json:"created"`  // log index
+	Changed  uint64         `json:"changed"`  // log index of the last change
+	Request  string         `json:"request"`  // ID of the creating request
+	LastCAS  string         `json:"last_cas"` // request ID of the last change to Config
+	// Store is the backing store of the only replica (NewVolume.Store). Blockhouse never erases it.
+	Store string `json:"store,omitempty"`
+	// Integrity is true if the replicas keep checksums (NewVolume.Integrity).
 	Integrity bool `json:"integrity,omitempty"`
 
 	// Since section version 3.
 
-	// Copies are the members whose copy exists (Made).
+	// Copies lists the members whose replica exists (see Made).
 	Copies []string `json:"copies,omitempty"`
-	// Dropped are the nodes that shall erase their copy, with the epoch of its removal:
-	// a copy of a later epoch is another one.
+	// Dropped maps each node that must erase its replica to the epoch in which the replica was
+	// removed. A replica from a later epoch is a different replica.
 	Dropped map[string]uint64 `json:"dropped,omitempty"`
-	// Replacing names the member that takes the place of another once it is in sync.
+	// Replacing maps a member to the new member that replaces it once the new member is in sync.
 	Replacing map[string]string `json:"replacing,omitempty"`
-	Stay      bool              `json:"stay,omitempty"`   // Config.Preferred is kept when it is fulfilled
+	Stay      bool              `json:"stay,omitempty"`   // keep Config.Preferred after the handover
 	Forced    *Forced           `json:"forced,omitempty"` // the last forced promotion
 
 	// Since section version 4.
 
-	// Ages are how old the in-sync copies were when somebody looked last (VolumeAges).
+	// Ages holds the last reported data generation of each in-sync replica (see VolumeAges).
 	Ages map[string]uint64 `json:"ages,omitempty"`
-	// Short is how many copies went with their nodes, and were not given again (copyGone).
+	// Short is the number of replicas that were lost with their nodes and have not been replaced
+	// (see copyGone).
 	Short int `json:"short,omitempty"`
-	// Kept is how long it is kept while it is being deleted, and afterwards; nil: not at all.
+	// Kept specifies how long the volume is retained. It is set during and after the deletion, and
+	// is nil if the volume is not retained.
 	Kept *Kept `json:"kept,omitempty"`
-	// Limits are how much hosts may do with it.
+	// Limits throttles the volume's I/O.
 	Limits Limits `json:"limits,omitzero"`
-	// Disk is which hosts have it as their disk; nil: none ever had.
+	// Disk records the hosts that have the volume attached as a disk. It is nil if the volume was
+	// never attached.
 	Disk *Disk `json:"disk,omitempty"`
-	// LV is the UUID of the logical volume that is its store, if several hosts share that (VolumeMove).
+	// LV is the UUID of the logical volume that is the backing store, if several hosts share it
+	// (see VolumeMove).
 	LV string `json:"lv,omitempty"`
 
 	// Since FormatWithCacheMode.
@@ -80,11 +87,11 @@ type Volume struct {
 
 	// Owner is the tenant that owns the volume, or empty. It never changes.
 	Owner string `json:"owner,omitempty"`
-	// Labels are notes of users and programs. They have no effect on the volume.
+	// Labels are annotations set by users and applications. They have no effect on the volume.
 	Labels map[string]string `json:"labels,omitempty"`
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (v *Volume) Clone() Volume {
 	c := *v
 	c.Config = v.Config.Clone()
@@ -102,38 +109,39 @@ func (v *Volume) Clone() Volume {
 	return c
 }
 
-// Gone is what is left of a removed volume: replicas erase by {uuid, epoch}
-// (SAFETY §4), never because they cannot find a record.
+// Gone is the tombstone of a removed volume. A node erases a replica only when it is named by
+// {uuid, epoch} (SAFETY §4), and never merely because it finds no record.
 type Gone struct {
 	Name    string   `json:"name"`
 	Epoch   uint64   `json:"epoch"`
-	Members []string `json:"members"` // nodes with a copy
+	Members []string `json:"members"` // nodes with a replica
 	Index   uint64   `json:"index"`
 }
 
-// Target is an iSCSI target of the whole cluster.
+// Target is a cluster-wide iSCSI target.
 type Target struct {
 	IQN   string `json:"iqn"` // canonical (CanonicalName)
 	TID   int    `json:"tid"` // number for tgtadm, from 1
 	Alias string `json:"alias,omitempty"`
 	ACL   ACL    `json:"acl"`
 	Auth  Auth   `json:"auth,omitzero"`
-	// Params are negotiation limits by their name in RFC 7143, and tgtadm's own
-	// (nop_interval …); what is not here has its default.
+	// Params holds the negotiation limits under their RFC 7143 names, and tgtadm's own parameters
+	// such as nop_interval. A parameter that is not listed has its default value.
 	Params map[string]string `json:"params,omitempty"`
-	// Offline takes no login, for drains.
+	// Offline makes the target refuse logins. It is used for draining.
 	Offline bool `json:"offline,omitempty"`
-	// LUNs by number.
+	// LUNs holds the LUNs by number.
 	LUNs map[int]*LUN `json:"luns"`
-	// Generation rises with each change of ACL or LUN map.
+	// Generation increases with each change to the ACL or the LUN map.
 	Generation uint64 `json:"generation"`
 	Created    uint64 `json:"created"` // log index
 	Request    string `json:"request,omitempty"`
-	// Disk is the volume (uuid) that it was made for, as the disk of hosts (Disk). Since section version 4.
+	// Disk is the UUID of the volume for which the target was created so that hosts can attach it
+	// (see Disk). Since section version 4.
 	Disk string `json:"disk,omitempty"`
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (t *Target) Clone() Target {
 	c := *t
 	c.ACL, c.Auth, c.Params = t.ACL.Clone(), t.Auth.Clone(), maps.Clone(t.Params)
@@ -145,40 +153,42 @@ func (t *Target) Clone() Target {
 	return c
 }
 
-// Numbers is the LUN numbers in use, sorted.
+// Numbers returns the LUN numbers in use, sorted.
 func (t *Target) Numbers() []int { return slices.Sorted(maps.Keys(t.LUNs)) }
 
 // LUN is one entry of a LUN map.
 type LUN struct {
-	Target     string `json:"target"`
-	Number     int    `json:"number"`
-	Volume     string `json:"volume"`     // uuid
-	Generation uint64 `json:"generation"` // never given twice; the gate compares it with the session's (SAFETY §4)
+	Target string `json:"target"`
+	Number int    `json:"number"`
+	Volume string `json:"volume"` // uuid
+	// Generation is never reused. The gate compares it with the generation that the session holds
+	// (SAFETY §4).
+	Generation uint64 `json:"generation"`
 	ReadOnly   bool   `json:"read_only,omitempty"`
 	Removable  bool   `json:"removable,omitempty"`
 	NoCache    bool   `json:"no_cache,omitempty"` // every write is durable before its status (WCE 0)
 	Request    string `json:"request,omitempty"`
 }
 
-// ACL says who may log in to a target. The zero ACL lets nobody in.
+// ACL specifies which initiators may log in to a target. The zero value denies all logins.
 type ACL struct {
-	Open       bool     `json:"open,omitempty"`       // everybody
+	Open       bool     `json:"open,omitempty"`       // allow all initiators
 	Initiators []string `json:"initiators,omitempty"` // canonical names, sorted
 	CIDRs      []string `json:"cidrs,omitempty"`      // canonical prefixes, sorted
 
-	// Accounts are, by name out of Initiators, the one account that may log in under it.
+	// Accounts maps a name in Initiators to the only account with which that initiator may log in.
 	// Since section version 4.
 	Accounts map[string]string `json:"accounts,omitempty"`
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (a ACL) Clone() ACL {
 	a.Initiators, a.CIDRs, a.Accounts = slices.Clone(a.Initiators), slices.Clone(a.CIDRs), maps.Clone(a.Accounts)
 	return a
 }
 
-// Allows tells whether an initiator at an address may log in: always if open,
-// else it must be in every list that is not empty, and one list must not be.
+// Allows reports whether an initiator may log in from an address. An open ACL allows all logins.
+// Otherwise at least one list must be non-empty, and the initiator must match every non-empty list.
 func (a ACL) Allows(initiator string, addr netip.Addr) bool {
 	if a.Open {
 		return true
@@ -204,7 +214,7 @@ func (a ACL) Allows(initiator string, addr netip.Addr) bool {
 	return false
 }
 
-// State is all of machine 3.
+// State is the complete state of state machine 3.
 type State struct {
 	Volumes    map[string]*Volume `json:"volumes"` // by uuid
 	Targets    map[string]*Target `json:"targets"` // by iqn
@@ -213,12 +223,13 @@ type State struct {
 	// Since section version 2.
 	Accounts  map[string]*Account `json:"accounts,omitempty"` // by name
 	Discovery Auth                `json:"discovery,omitzero"`
-	// Since section version 3: the storage worker that lives on each node (Alive).
+	// Workers records the running storage worker of each node (see Alive). Since section version 3.
 	Workers map[string]*Worker `json:"workers,omitempty"`
-	// Since section version 4: volumes that were deleted and can be taken back, by uuid.
-	// Storage workers do not hear of them, and leave their copies alone.
+	// Deleted holds the volumes that can be undeleted, by UUID. They are not sent to storage
+	// workers, which leave their replicas untouched. Since section version 4.
 	Deleted map[string]*Volume `json:"deleted,omitempty"`
-	// Hosts are machines outside of the cluster that may attach disks, by name; the map is replaced as a whole.
+	// Hosts holds the hosts outside the cluster that may attach disks, by name. The map is replaced
+	// as a whole and never modified.
 	Hosts map[string]*Host `json:"hosts,omitempty"`
 }
 
@@ -226,7 +237,7 @@ func newState() *State {
 	return &State{Volumes: map[string]*Volume{}, Targets: map[string]*Target{}, Gone: map[string]*Gone{}}
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := newState()
 	c.Generation, c.Hosts = s.Generation, maps.Clone(s.Hosts)
@@ -268,22 +279,23 @@ func (s *State) Clone() *State {
 	return c
 }
 
-// renewVolume puts a copy in the place of a volume's record, which others may be reading.
+// renewVolume replaces a volume's record with a copy and returns the copy, because readers may
+// still be using the original.
 func (s *State) renewVolume(v *Volume) *Volume {
 	c := v.Clone()
-	c.Forced, c.Disk = v.Forced, v.Disk // are replaced as a whole, too
+	c.Forced, c.Disk = v.Forced, v.Disk // shared, because these are also copy-on-write
 	s.Volumes[c.Config.UUID] = &c
 	return &c
 }
 
-// renewTarget is renewVolume for targets.
+// renewTarget is like renewVolume, but for a target.
 func (s *State) renewTarget(t *Target) *Target {
 	c := t.Clone()
 	s.Targets[c.IQN] = &c
 	return &c
 }
 
-// VolumeByName finds a volume, nil if there is none. It is part of s.
+// VolumeByName returns the volume with the given name, or nil. The result is part of s.
 func (s *State) VolumeByName(name string) *Volume {
 	for _, v := range s.Volumes {
 		if v.Name == name {
@@ -293,7 +305,7 @@ func (s *State) VolumeByName(name string) *Volume {
 	return nil
 }
 
-// ListVolumes is the volumes ordered by name.
+// ListVolumes returns the volumes sorted by name.
 func (s *State) ListVolumes() []Volume {
 	out := make([]Volume, 0, len(s.Volumes))
 	for _, v := range s.Volumes {
@@ -303,7 +315,7 @@ func (s *State) ListVolumes() []Volume {
 	return out
 }
 
-// ListTargets is the targets ordered by tid.
+// ListTargets returns the targets sorted by TID.
 func (s *State) ListTargets() []Target {
 	out := make([]Target, 0, len(s.Targets))
 	for _, t := range s.Targets {
@@ -313,8 +325,8 @@ func (s *State) ListTargets() []Target {
 	return out
 }
 
-// LUNsOf is the LUN map entries that point to a volume, by target and number. Who asks for
-// many volumes asks for AllLUNs.
+// LUNsOf returns the LUNs that map a volume, sorted by target and number. Use AllLUNs to look up
+// many volumes.
 func (s *State) LUNsOf(volume string) []LUN {
 	var out []LUN
 	for _, t := range s.Targets {
@@ -328,7 +340,7 @@ func (s *State) LUNsOf(volume string) []LUN {
 	return out
 }
 
-// AllLUNs is LUNsOf for every volume that has some, by uuid.
+// AllLUNs returns the result of LUNsOf for every volume that has LUNs, by UUID.
 func (s *State) AllLUNs() map[string][]LUN {
 	out := make(map[string][]LUN, len(s.Volumes))
 	for _, t := range s.Targets {
