@@ -12,12 +12,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// The table of routes decides who may call a handler. This file has the rules that depend on the
-// volume or on an option of the request.
+// The route table decides which principals may call a handler. This file has the rules that depend
+// on the volume or on an option of the request.
 
 func principalOf(r *http.Request) api.Principal { return web.CallerOf(r).Principal }
 
-// requireAdmin returns an error unless who is an administrator. The action completes "may not".
+// requireAdmin returns an error unless the principal is an administrator. In the error message,
+// action follows the words "may not".
 func requireAdmin(who api.Principal, action string) error {
 	if who.Role.Includes(api.RoleAdmin) {
 		return nil
@@ -38,7 +39,7 @@ func (m *Admin) tenantExists(name string) (exists bool) {
 }
 
 // visibleVolume returns a volume by its name or UUID. The error is the same for a volume that does
-// not exist and for a volume that who may not see.
+// not exist and for a volume that the principal may not see.
 func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.Volume, error) {
 	v := s.FindVolume(name)
 	if v == nil || !who.Sees(v.Owner) {
@@ -56,7 +57,7 @@ func (m *Admin) findVolume(who api.Principal, name string) (storage.Volume, erro
 	return v.Clone(), nil
 }
 
-// showVolume returns the API document of a volume as who may see it.
+// showVolume returns the API document of a volume, limited to what the principal may see.
 func showVolume(p status.Picture, who api.Principal, name string) (api.Volume, error) {
 	v, err := visibleVolume(p.Storage, who, name)
 	if err != nil {
@@ -84,8 +85,8 @@ func tenantNotFound(name string) error {
 // tenantRetention is how long a volume that a tenant deleted is kept if storage.keep_deleted is 0.
 const tenantRetention = 24 * time.Hour
 
-// keepFor returns how long a volume that who deletes can be undeleted. A tenant's deletion is always
-// reversible, so that a stolen token cannot erase data.
+// keepFor returns how long a volume that the principal deletes can be undeleted. A tenant's
+// deletion is always reversible, so that a stolen token cannot erase data.
 func (m *Admin) keepFor(who api.Principal) *storage.Keep {
 	keep := m.Lead.Keep()
 	if keep == nil && who.Tenant != "" {

@@ -1,28 +1,29 @@
-// Package admin answers the API for the nouns of storage: volumes and their copies, targets,
-// LUNs, portals, reservations. One file a noun. What they need of the control process is
-// part.Needs, and each file adds its noun to the control process (noun).
+// Package admin implements the API handlers of the storage features: volumes and their replicas,
+// targets, LUNs, portals and reservations. Each feature has its own file, which registers the
+// feature with the control process by calling noun. The handlers reach the control process through
+// part.Needs.
 package admin
 
 import (
 	"github.com/blockhouse-san/blockhouse/node/part"
 )
 
-// Admin answers for the nouns of storage.
+// Admin holds the state that the storage handlers share.
 type Admin struct {
 	part.Needs
 
-	queue queue // of changes
+	queue queue // limits concurrent changes
 	// naming is held from the check of a volume's name until the Raft log has recorded the name.
 	naming nameLock
 }
 
-// nouns are those of storage, which their own files have added.
+// nouns lists the storage features that the files of this package have registered.
 var nouns []func(m *Admin) part.Part
 
-// noun adds one. Its file calls it from init.
+// noun registers a feature. The feature's file calls it from init.
 func noun(plug func(m *Admin) part.Part) { nouns = append(nouns, plug) }
 
-// Parts are the nouns of storage.
+// Parts returns the storage features.
 func (m *Admin) Parts() (out []part.Part) {
 	for _, plug := range nouns {
 		out = append(out, plug(m))

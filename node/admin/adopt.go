@@ -24,7 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// PathStrays is where a node names the copies on its disk that are of no volume; not for users.
+// PathStrays is the internal route on which a node lists the replicas on its disk that belong to no
+// known volume.
 const PathStrays = "/v1/cluster/strays"
 
 func (m *Admin) lostRoutes(mux *web.Router) {
@@ -42,7 +43,7 @@ func (m *Admin) lostRoutes(mux *web.Router) {
 	m.change(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)
 }
 
-// strays are the copies on this node's disk of which the log knows nothing.
+// strays returns the replicas on this node's disk that the cluster state has no record of.
 func (m *Admin) strays() (map[string]backup.Stray, error) {
 	boot, err := env.BootID()
 	if err != nil {
@@ -55,7 +56,8 @@ func (m *Admin) strays() (map[string]backup.Stray, error) {
 	})
 }
 
-// allStrays returns the strays of every active storage node by node, and the nodes that did not respond.
+// allStrays returns the stray replicas of every active storage node, by node, and the nodes that
+// did not respond.
 func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
 	var ask []host.Peer
 	m.Cluster().Read(func(v machines.View) {
@@ -94,13 +96,14 @@ func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup
 	return out, silent
 }
 
-// lostVolume is one whose record was lost, and the newest of its copies.
+// lostVolume is a volume whose record was lost, together with its newest replica.
 type lostVolume struct {
 	api.LostVolume
 	newest backup.Stray
 }
 
-// lost are the volumes of which nodes have files and the log knows nothing, by name.
+// lost returns the volumes that have files on some node but no record in the cluster state, sorted
+// by name.
 func lost(found map[string]map[string]backup.Stray) (out []lostVolume) {
 	by := map[string]*lostVolume{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
@@ -131,7 +134,7 @@ func lost(found map[string]map[string]backup.Stray) (out []lostVolume) {
 	return out
 }
 
-// volumeAdopt makes a volume again of files whose record was lost.
+// volumeAdopt recreates the lost record of a volume from the volume's files.
 func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	q, err := web.Decode[api.VolumeAdopt](r)
 	if err != nil {
@@ -151,7 +154,7 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	c, label := l.newest.Config, l.newest.Label
 	nodes := slices.Clone(l.Replicas)
 	nodes = slices.DeleteFunc(nodes, func(n string) bool { return !slices.Contains(c.Members(), n) })
-	if len(nodes) == 0 { // they have other names now
+	if len(nodes) == 0 { // the nodes have been renamed
 		nodes = l.Replicas
 	}
 	if label.Name == "" {
@@ -186,7 +189,8 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	return a, err
 }
 
-// lostOne finds a lost volume by name or uuid. As is the name that it is to have; empty: its own.
+// lostOne returns the lost volume with the given name or UUID. The argument as is the new name of
+// the volume, or empty to keep the old name.
 func (m *Admin) lostOne(ctx context.Context, name, as string) (*lostVolume, error) {
 	strays, silent := m.allStrays(ctx)
 	if len(silent) > 0 {

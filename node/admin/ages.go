@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// recordAges has the log remember how old the in-sync copies are of volumes that a node
-// serves. Until every program knows the record of it, nothing is remembered.
+// recordAges stores in the cluster state the data generations of the in-sync replicas of the
+// volumes that a node serves. It stores nothing until the cluster format supports that record.
 func (m *Admin) recordAges(ctx context.Context, from string, q link.Request) (uint64, error) {
 	var b link.AgesRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {

@@ -31,7 +31,8 @@ func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCach
 	return a, err
 }
 
-// refuseLoggedIn refuses to turn the write cache on below a host that has read that there is none.
+// refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
+// enabled for a host that has already read that there is no write cache.
 func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
 	p := m.Picture(r.Context())
 	luns := p.Storage.LUNsOf(v.Config.UUID)
@@ -53,7 +54,8 @@ func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
 		"volume %s stays write-through while %s is logged in to its target: that host sends no flushes until it logs in again", v.Name, host)
 }
 
-// cacheWarning says that a new volume uses the page cache although direct I/O is configured.
+// cacheWarning returns a warning if a new volume uses the page cache although direct I/O is
+// configured.
 func cacheWarning(v *api.Volume) string {
 	if v.PageCache == "" {
 		return ""

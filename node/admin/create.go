@@ -287,7 +287,7 @@ func (m *Admin) lostStorageNodes() map[string]placement.Spot {
 	return lost
 }
 
-// creationWarning returns what the creator of a volume may not expect.
+// creationWarning returns the warnings to show to the creator of a volume.
 func (m *Admin) creationWarning(p status.Picture, v *api.Volume) string {
 	var state string
 	switch {

@@ -23,7 +23,8 @@ func (m *Admin) deletedRoutes(mux *web.Router) {
 	m.change(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
 }
 
-// backUntil ends the answer to a deletion: how to take the volume back, if that is possible.
+// backUntil returns the end of the response to a deletion, which explains how to undelete the
+// volume. It returns "" if the volume cannot be undeleted.
 func (m *Admin) backUntil(who api.Principal, id string) (text string) {
 	m.Cluster().Read(func(v machines.View) {
 		if d := v.Storage.Shared().Deleted[id]; d != nil {
@@ -37,7 +38,8 @@ func (m *Admin) backUntil(who api.Principal, id string) (text string) {
 	return text
 }
 
-// deleted finds a deleted volume by name or uuid. Several may have had one name.
+// deleted returns the deleted volume with the given name or UUID. It returns an error if several
+// deleted volumes had that name.
 func (m *Admin) deleted(name, verb string) (found storage.Volume, err error) {
 	var all []storage.Volume
 	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
@@ -86,7 +88,8 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 	}
 	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.Name)}
 	if was, known := m.Record(d.Config.Primary); d.Reaches() && !(was.Active() && was.Roles.Storage) {
-		if c.Node, err = m.successor(r.Context(), &d, ""); err != nil && !known { // else it waits for that node
+		// if the node is known, the volume waits for it
+		if c.Node, err = m.successor(r.Context(), &d, ""); err != nil && !known {
 			return nil, err
 		}
 	}
@@ -98,7 +101,8 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 	return m.back(r.Context(), d.Config.UUID)
 }
 
-// madeBy is the uuid of the volume that a request has made or taken back, empty if there is none.
+// madeBy returns the UUID of the volume that a request created or undeleted, or "" if there is
+// none.
 func (m *Admin) madeBy(request string) (id string) {
 	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
 	return id
@@ -115,8 +119,9 @@ func (m *Admin) awaitServed(ctx context.Context, id string) {
 	}
 }
 
-// back answers for a volume that was taken back: when it is served, or after a while. One whose
-// copies are away is back all the same, and says what it waits for.
+// back returns the response for an undeleted or adopted volume, once the volume is served or the
+// wait has timed out. If the replicas are unavailable, the request still succeeds, with a warning
+// that explains what the volume is waiting for.
 func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
 	m.awaitServed(ctx, id)
 	a, err := status.Volume(m.Picture(ctx), id)

@@ -18,7 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// resumes is how long the copies that are left have to serve the volume: leases of before end.
+// resumes is how long goOn waits for the remaining replicas to serve the volume. Earlier leases
+// have to expire first.
 const resumes = 8 * time.Second
 
 func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
@@ -30,10 +31,14 @@ func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
 	return x
 }
 
-// goOn has the copies that run serve a volume again, on the word of an operator who gives those up
-// that are dead, and by name those that cannot be opened. After a power cut of all machines the ones
-// that are back wait for the one that is not. None of them is overruled: they find out which has the
-// most. It tells what came of it, "" if they still wait, and gives the volume as it is then.
+// goOn makes the running replicas serve a volume again, on an operator's request. The operator
+// gives up the dead replicas, and must name in givenUp any replica that cannot be opened. The
+// typical case is a power failure of all nodes, after which the nodes that returned wait for one
+// that did not. No running replica is overruled, because the replicas determine among themselves
+// which has the newest data.
+//
+// goOn returns the current record and a description of the outcome, which is "" if the replicas are
+// still waiting.
 func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenUp []string) (*storage.Volume, string, error) {
 	p := m.plightOf(v)
 	unnamed := slices.ContainsFunc(p.Shut, func(n string) bool { return !slices.Contains(givenUp, n) })
@@ -72,11 +77,14 @@ func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenU
 	return &nv, "", nil
 }
 
-// StandAlone takes the other members out of a volume's in-sync set, so that the copy on
-// node can be made the truth, and gives the volume as it is then. That is safe where nobody
-// serves it and nobody may begin to: every other in-sync copy is dead, waits or is shut. Where
-// that is not so, or where node itself is out of sync, nothing is changed: a copy that may take
-// over has every acknowledged write. A restored volume that waits for the truth is served by nobody.
+// StandAlone removes all other members from a volume's in-sync set, so that the replica on node can
+// be force-promoted. It returns the current record.
+//
+// This is safe only if no node serves the volume or could start to serve it. Every other in-sync
+// replica must therefore be dead, waiting or impossible to open. If that does not hold, or if node
+// itself is out of sync, StandAlone changes nothing, because a replica that could take over has
+// every acknowledged write. A restored volume that is still unproven is not served by any node, so
+// it qualifies.
 func (m *Admin) StandAlone(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
 	p := m.plightOf(v)
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
@@ -86,21 +94,23 @@ func (m *Admin) StandAlone(ctx context.Context, v *storage.Volume, node string) 
 	if nv, err := m.narrow(ctx, v, replica.Narrow(&v.Config, node, []string{node})); err == nil {
 		return &nv
 	}
-	return v // the force itself says what is in the way
+	return v // VolumeForce will report the obstacle
 }
 
-// narrow commits a configuration with fewer members in sync.
+// narrow commits a configuration with fewer in-sync members.
 func (m *Admin) narrow(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
 	res, err := m.Apply(ctx, storage.VolumeCAS{Request: uuid.NewString(), Epoch: v.Config.Epoch, Config: n, By: n.Primary})
 	return web.Value[storage.Volume](res, err)
 }
 
-// heardTime is how long the copies of a volume that nobody serves have to say how they are.
+// heardTime is how long refuseAwaited waits for the replicas of an unserved volume to report their
+// state.
 const heardTime = 5 * time.Second
 
-// refuseAwaited refuses to take an in-sync copy away for which the others may wait: it may have writes
-// that they lack, and then only an operator who knows that may give it up. That nobody is known to
-// wait proves nothing: a node that was admitted a moment ago has not said yet how its copy is.
+// refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
+// for. That replica may hold writes that the others are missing, so only an operator who knows this
+// may give it up. It is not enough that no replica is known to be waiting, because a node that was
+// just admitted has not yet reported the state of its replica.
 func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
 	heard, cancel := context.WithTimeout(ctx, heardTime)
 	defer cancel()
@@ -119,11 +129,11 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 		"volume %s is not served, and its copy on %s may have writes that the others lack: it stays", v.Name, node)
 }
 
-// spare tells whether it is known that no copy waits for the one on node to come back.
+// spare reports whether it is certain that no replica is waiting for the replica on node to return.
 func (m *Admin) spare(v *storage.Volume, node string) bool {
 	c := &v.Config
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
-		return true // the record itself keeps the last one
+		return true // the state machine protects the last in-sync replica
 	}
 	x := m.plightOf(v)
 	if x.Stuck() {
@@ -132,8 +142,9 @@ func (m *Admin) spare(v *storage.Volume, node string) bool {
 	return slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
 }
 
-// refuseStuck refuses to move or to take apart a volume that nobody serves, because its in-sync copies
-// wait for each other or for some that are away. It names what leads out.
+// refuseStuck refuses a handover or a replica removal if the volume is not served because its
+// in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
+// to recover.
 func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 	if x := m.plightOf(v); !x.Stuck() {
 		return nil
@@ -141,7 +152,7 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 	p := m.Picture(ctx)
 	act, cmd := status.WayOut(&p, &v.Config, v.Name)
 	if act == "" {
-		return nil // somebody can take it over meanwhile
+		return nil // a node has become able to take over
 	}
 	return api.Errorf(api.CodeRefused, cmd,
 		"volume %s is not served: its copies wait for each other, or for one that may have more. What helps: %s", v.Name, act)

@@ -16,12 +16,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// PathCopies is where a node reports what its replicas remember. It is not for users.
+// PathCopies is the internal route on which a node reports the metadata of its replicas.
 const PathCopies = "/v1/cluster/copies"
 
-// Copies asks every active storage node what its replicas of volumes remember. The result is by
-// volume UUID and then by node. It omits nodes that neither have a replica nor should have one.
-// silent are the nodes that did not answer.
+// Copies queries every active storage node for the metadata of its replicas of volumes. The result
+// is keyed by volume UUID and then by node. It omits nodes that neither have a replica nor should
+// have one. The silent result lists the nodes that did not respond.
 func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Copy, silent []string) {
 	own := map[string]bool{}
 	for _, v := range volumes {
@@ -61,8 +61,8 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[s
 	return out, silent
 }
 
-// RecordReplicas makes nodes the members of a volume that no node serves, and returns the new record.
-// epoch is the highest epoch that one of their replicas remembers.
+// RecordReplicas makes nodes the members of a volume that no node serves, and returns the new
+// record. The epoch is the highest that any of their replicas has stored.
 func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []string, epoch uint64) (*storage.Volume, error) {
 	res, err := m.Apply(ctx, storage.ReplicasFound{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
 		Members: nodes, Above: epoch})
@@ -70,8 +70,8 @@ func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []s
 	return &nv, err
 }
 
-// RecordSize raises the size in the record of a volume to the size that a replica remembers, if the
-// volume grew in a discarded history. It returns the current record.
+// RecordSize raises the size in the record of a volume to the size stored in a replica's metadata,
+// if the volume grew in a discarded history. It returns the current record.
 func (m *Admin) RecordSize(ctx context.Context, v *storage.Volume, size int64) (*storage.Volume, error) {
 	if size <= v.Config.Size {
 		return v, nil
@@ -103,7 +103,8 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	if err != nil {
 		return nil, err
 	}
-	// A recorded replica that the found one does not remember was removed in that history.
+	// A recorded replica that is not in the metadata of the found replica was removed in the
+	// discarded history.
 	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !slices.Contains(found.Config.Members(), n) })
 	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/part"
 )
 
-// The leader has another node serve a shared volume whose own is dead, or has lost its way to the disks.
+// The leader moves a shared volume to another node if its primary is dead or has lost access to the
+// disks.
 
 func init() {
 	noun(func(m *Admin) part.Part {
@@ -30,7 +31,7 @@ func init() {
 	})
 }
 
-// mover moves the shared volumes that are stuck for one reason.
+// mover moves the shared volumes that are stuck for one particular reason.
 type mover struct {
 	m     *Admin
 	stuck func(machines.View, map[string]lease.Seen, *storage.Volume) bool
@@ -48,7 +49,7 @@ func (r *mover) run(ctx context.Context) {
 	}
 }
 
-// due are the volumes to move now.
+// due returns the volumes to move now.
 func (r *mover) due() (out []storage.Volume) {
 	now, leases := r.m.Clock.Now(), r.m.Table.Leases()
 	r.m.Cluster().Read(func(v machines.View) {
@@ -62,14 +63,14 @@ func (r *mover) due() (out []storage.Volume) {
 	return out
 }
 
-// deadOwner tells whether a volume's node was evicted, and is dead.
+// deadOwner reports whether a volume's primary was evicted and is known to be dead.
 func deadOwner(v machines.View, _ map[string]lease.Seen, x *storage.Volume) bool {
 	w, known := v.Storage.Worker(x.Config.Primary)
 	r, _ := v.Members.Get(x.Config.Primary)
 	return x.State != storage.Creating && known && w.Incarnation == "" && !r.Active()
 }
 
-// takeOver has another node serve a volume of a dead one.
+// takeOver moves a volume from its dead primary to another node.
 func (m *Admin) takeOver(ctx context.Context, v *storage.Volume) error {
 	to, err := m.successor(ctx, v, "")
 	if err != nil {
@@ -85,15 +86,16 @@ func (m *Admin) takeOver(ctx context.Context, v *storage.Volume) error {
 	return nil
 }
 
-// lostDisks tells whether a volume's node is well, and does not reach the disks.
+// lostDisks reports whether a volume's primary holds a valid lease but cannot access the disks.
 func lostDisks(_ machines.View, leases map[string]lease.Seen, x *storage.Volume) bool {
 	l := leases[x.Config.Primary]
 	r := l.Report(x.Config.UUID)
 	return x.State == storage.Ready && x.Config.Preferred == "" && l.Left > 0 && r != nil && r.Lost
 }
 
-// giveAway has a volume's node give it to one that reaches the disks. As with every handover, that one gets it when the
-// first has closed the disks and given the lock back: where a disk hangs, the volume stays.
+// giveAway requests a handover from a volume's primary to a node that can access the disks. As in
+// every handover, the new node gets the volume only after the primary has closed the disks and
+// released the lock. If a disk hangs, the volume therefore does not move.
 func (m *Admin) giveAway(ctx context.Context, v *storage.Volume) error {
 	if err := m.locksGoOn(ctx, v, 0); err != nil {
 		return err
@@ -110,31 +112,33 @@ func (m *Admin) giveAway(ctx context.Context, v *storage.Volume) error {
 	return nil
 }
 
-// The times of moves. Disks that are away for a moment move nothing, and disks that fail everywhere move a volume ever
-// more seldom.
+// The timing of moves. A brief loss of the disks does not cause a move. If the disks fail on every
+// node, the interval between moves keeps growing.
 const (
-	moveAgain = 10 * time.Second // after that nodes are asked again that could not take a volume: they look at all disks
+	// moveAgain is the delay before a failed move is retried. Each attempt makes the candidate
+	// nodes scan all disks.
+	moveAgain = 10 * time.Second
 	lostFor   = 6 * time.Second
 	lostAgain = 15 * time.Second
 	lostLast  = time.Hour
 )
 
-// turns says when volumes move.
+// turns schedules the moves of volumes.
 type turns struct {
-	after time.Duration // for how long one must be stuck
-	pause time.Duration // from its first move to the next one; later pauses are longer
+	after time.Duration // how long a volume must be stuck before it moves
+	pause time.Duration // delay between the first two moves; later delays are longer
 	of    map[string]*turn
 }
 
-// turn is what is known of a volume that is stuck, or was.
+// turn is the scheduling state of a volume that is or was stuck.
 type turn struct {
 	stuck bool
-	next  env.Boot // no move before that
+	next  env.Boot // earliest time of the next move
 	pause time.Duration
-	told  bool // that nobody takes it
+	told  bool // a failed move has been logged
 }
 
-// due tells whether a volume is to move now.
+// due reports whether a volume should move now.
 func (t *turns) due(id string, now env.Boot, stuck bool) bool {
 	x := t.of[id]
 	switch {
@@ -158,7 +162,7 @@ func (t *turns) due(id string, now env.Boot, stuck bool) bool {
 	return now >= x.next
 }
 
-// moved notes what came of a move, and tells whether it failed for the first time.
+// moved records the result of a move, and reports whether this was the first failure.
 func (t *turns) moved(id string, now env.Boot, err error) (first bool) {
 	x := t.of[id]
 	if err != nil {

@@ -54,7 +54,7 @@ func checkName(s *storage.Machine, who api.Principal, name, owner, next string) 
 	}
 	switch other := s.Shared().VolumeNamedLike(name); {
 	case other == nil:
-	case !who.Sees(other.Owner): // it is older than the tenant
+	case !who.Sees(other.Owner): // the other volume predates the tenant
 		return api.Errorf(api.CodeExists, next, "volume name %s is not available", name)
 	case other.Name == name:
 		return nil // the state machine refuses it

@@ -18,7 +18,7 @@ func init() {
 	noun(func(m *Admin) part.Part { return part.Part{Routes: m.portalRoutes, Problems: portalProblems} })
 }
 
-// portalRoutes are the handlers of portals.
+// portalRoutes registers the handlers for portals.
 func (m *Admin) portalRoutes(mux *web.Router) {
 	part.ReadList(m.Picture, mux, api.PathPortals, "PortalList", portals)
 	mux.Change("POST "+api.PathPortals, m.portalAdd)
@@ -47,7 +47,7 @@ func (m *Admin) portalTakeover(r *http.Request) (any, error) {
 	return web.Done(res, err, "address "+a.Unmap().String()+" of "+node+": takeover "+q.Mode)
 }
 
-// asked is the node that a request came to.
+// asked returns the node that first received a request.
 func (m *Admin) asked(r *http.Request) string {
 	if n := r.Header.Get(web.Forwarded); n != "" {
 		return n
@@ -103,8 +103,8 @@ func (m *Admin) portalRemove(r *http.Request) (any, error) {
 	return web.Done(res, err, "portal "+a+" of "+node+" is removed; sessions that came through it stay")
 }
 
-// portalProblems names each portal that is not open, and each address that belongs to no machine
-// and that its node cannot take.
+// portalProblems returns a problem for each portal that is not open, and for each floating address
+// that the responsible node cannot take over.
 func portalProblems(p status.Picture) (out []api.Problem) {
 	if p.Stale {
 		return nil
@@ -123,7 +123,8 @@ func portalProblems(p status.Picture) (out []api.Problem) {
 			add("no node has the address "+host, x.Holder+" cannot take it: "+x.Error,
 				"mend that on "+x.Holder+", it is tried again every second; or give the address up",
 				"clusteradm portal takeover "+x.Node+" "+host+" none")
-		case x.From == "cluster" && p.Leases[x.Node].Left > 0: // those of the file are the worker's error
+		// a portal from the config file is reported as a worker error
+		case x.From == "cluster" && p.Leases[x.Node].Left > 0:
 			add("portal "+x.Address+" of "+x.Node+" is not open", x.Error,
 				"mend that on "+x.Node+", it is tried again every second; or take the portal away",
 				"clusteradm portal rm "+x.Node+" "+x.Address)
@@ -132,11 +133,11 @@ func portalProblems(p status.Picture) (out []api.Problem) {
 	return out
 }
 
-// portals joins the records with what the nodes say of them. Pure.
+// portals combines the portal records with the states that the nodes report. It is a pure function.
 func portals(p status.Picture) []api.Portal {
 	out := []api.Portal{}
 	type at struct{ node, state, err string }
-	moved := map[string]at{} // addresses that nodes took over, or should have
+	moved := map[string]at{} // addresses that a node took over or failed to take over
 	for _, r := range p.Members.List() {
 		for _, x := range p.Leases[r.Name].Workers["storage"].Portals {
 			if x.From == "takeover" && (x.State == "open" || moved[x.Address].state != "open") {
@@ -162,7 +163,8 @@ func portals(p status.Picture) []api.Portal {
 		}
 		for i, a := range r.Addresses.ISCSI {
 			x := api.Portal{Node: r.Name, Address: a, From: "file", State: "unknown"}
-			// The address is the one that others reach; the node says the file's.
+			// The record has the address that other nodes reach, while the node reports the address
+			// from its configuration file. The two are therefore matched by position.
 			if says && len(file) == len(r.Addresses.ISCSI) {
 				x.State, x.Error = file[i].State, file[i].Error
 			}
@@ -186,7 +188,8 @@ func portals(p status.Picture) []api.Portal {
 					switch {
 					case h.state == "open":
 						out[i].Holder = h.node
-					case h.state == "failed" && !p.Stale && r.Takeover[a] == members.TakeoverServe: // it is on no machine
+					// no node has the address
+					case h.state == "failed" && !p.Stale && r.Takeover[a] == members.TakeoverServe:
 						out[i].State, out[i].Error, out[i].Holder = h.state, h.err, h.node
 					}
 				}

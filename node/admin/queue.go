@@ -10,24 +10,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// queue lets a few changes at a time begin, in the order in which they came. A CSI driver or a
-// script asks for a hundred volumes at once: side by side they kept the processors from control,
-// and leases ran out. One after the other they are done just as soon.
+// queue limits the number of concurrent changes, and starts them in arrival order. A CSI driver or
+// a script may request a hundred volumes at once. Running them all concurrently starved the control
+// process of CPU time, and leases expired. Queued changes finish just as quickly.
 type queue struct {
 	once   sync.Once
-	places chan struct{} // whoever waits to send is served in order
+	places chan struct{} // blocked senders proceed in FIFO order
 }
 
 const (
 	// queuePlaces is how many changes run at a time.
 	queuePlaces = 4
-	// queuePatience is how long a change keeps its place, and longer than any works. One that
-	// still runs waits, for a node that is slow or gone, and others need not wait for that.
+	// queuePatience is how long a change may hold its slot. It is longer than the actual work of
+	// any change. A change that is still running by then is waiting for a slow or lost node, and
+	// should not delay other changes.
 	queuePatience = 2 * time.Second
 )
 
-// enter waits for a place until ctx ends. The place is free again after leave, or after
-// queuePatience.
+// enter waits for a free slot or until ctx is done. The slot is released when leave is called, or
+// after queuePatience.
 func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 	q.once.Do(func() { q.places = make(chan struct{}, queuePlaces) })
 	select {
@@ -44,8 +45,9 @@ func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 	}, nil
 }
 
-// change is web.Router.Change for what is asked for by the hundred: volumes, targets and LUNs.
-// What concerns nodes, fences and workers never waits for these.
+// change is like web.Router.Change, but queues the requests. It is for objects that clients request
+// in bulk: volumes, targets and LUNs. Requests about nodes, fencing and workers never wait in this
+// queue.
 func (m *Admin) change(mux *web.Router, pattern string, h web.Handler) {
 	mux.Change(pattern, func(r *http.Request) (any, error) {
 		leave, err := m.queue.enter(r.Context())

@@ -18,19 +18,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// eraseTime is how long a node has for erasing what is left of a copy.
+// eraseTime is how long remake waits for a node to erase the remains of a replica.
 const eraseTime = 20 * time.Second
 
-// useless tells whether the copy of a node serves nobody: it is not in sync, and the node says
-// that it cannot be opened, or that its disk fails.
+// useless reports whether the replica on node is out of sync and, according to the node, cannot be
+// opened or has a failing disk.
 func (m *Admin) useless(v *storage.Volume, node string) bool {
 	r := m.Table.Leases()[node].Report(v.Config.UUID)
 	return v.Config.Other(node) != nil && r != nil && (r.State == "error" || r.State == "failed")
 }
 
-// remake gives a node a new copy in the place of a useless one, as after its disk was replaced.
-// The old one goes first: a store that is missing is never made anew as long as the record
-// says that data lie there.
+// remake replaces an unusable replica with a new one on the same node, for example after a disk
+// replacement. It removes the old replica first, because a missing backing store is never recreated
+// while the record shows that it holds data.
 func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
 	if err := m.guardLastData(r, v, node); err != nil {
 		return nil, err
@@ -63,8 +63,8 @@ func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spo
 	return web.Done(res, nil, fmt.Sprintf("the copy of volume %s on %s is made anew; its progress: clusteradm volume status %s", v.Name, node, v.Name))
 }
 
-// diskTakes has a node write to the folder of its volumes. One whose program is too old to be
-// asked is trusted.
+// diskTakes makes a node perform a test write in its volume directory. A node whose version does
+// not support the test is assumed to be healthy.
 func (m *Admin) diskTakes(ctx context.Context, node string) error {
 	if node == m.Self().Node {
 		return tryDisk(m.Config.VolumeDir())
@@ -87,11 +87,11 @@ func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Message: "the disk takes writes"}, nil
 }
 
-// tryDisk writes a block to a file that has no name, and has it written down.
+// tryDisk writes a block to an unnamed temporary file in dir and syncs it.
 func tryDisk(dir string) error {
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EISDIR) {
-		return nil // such a file system is not asked
+		return nil // skip the test on a filesystem without O_TMPFILE
 	}
 	if err != nil {
 		return &os.PathError{Op: "write to", Path: dir, Err: err}

@@ -22,17 +22,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// PathDrain is where a node that is about to stop has its volumes moved away.
+// PathDrain is the route on which a node that is about to stop requests the handover of its
+// volumes.
 const PathDrain = "/v1/cluster/drain"
 
-// Between nodes; not for users.
+// Internal routes between nodes.
 const (
 	PathStoreProbe = "/v1/cluster/store-probe"
 	PathDiskProbe  = "/v1/cluster/disk-probe"
 	PathScrub      = "/v1/cluster/scrub"
 )
 
-// replicaRoutes are the handlers of volumes on several nodes.
+// replicaRoutes registers the handlers for replicated volumes.
 func (m *Admin) replicaRoutes(mux *web.Router) {
 	for p, h := range map[string]func(*http.Request) (any, error){
 		"POST " + api.PathVolumes + "/{name}/handover":          ofVolume(m, m.volumeHandover),
@@ -48,7 +49,7 @@ func (m *Admin) replicaRoutes(mux *web.Router) {
 	} {
 		mux.Handle(p, mux.OnLeader(false, web.Handler(h)))
 	}
-	// Of this very node, whoever leads.
+	// These routes are handled locally and are not forwarded to the leader.
 	mux.Handle("POST "+PathStoreProbe, web.Handler(m.storeProbeHandler))
 	mux.Handle("POST "+PathDiskProbe, web.Handler(m.diskProbeHandler))
 	mux.Handle("POST "+PathScrub, web.Handler(m.scrubHandler))
@@ -59,8 +60,8 @@ func (m *Admin) volumeOf(r *http.Request) (storage.Volume, error) {
 	return m.findVolume(principalOf(r), r.PathValue("name"))
 }
 
-// ofVolume is a handler that gets its request's body and the record of the volume in
-// the path.
+// ofVolume returns a handler that calls h with the decoded request body and the record of the
+// volume named in the path.
 func ofVolume[Q any](m *Admin, h func(r *http.Request, v *storage.Volume, q Q) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		q, err := web.Decode[Q](r)
@@ -75,7 +76,8 @@ func ofVolume[Q any](m *Admin, h func(r *http.Request, v *storage.Volume, q Q) (
 	}
 }
 
-// awaitVolume waits until ok says that the record is as wanted.
+// awaitVolume waits until ok returns true for the volume's record. It returns false if the volume
+// does not exist or ctx is done.
 func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.Volume) bool) bool {
 	for {
 		_, _, next := m.Cluster().Changed()
@@ -90,7 +92,7 @@ func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.V
 		}
 		select {
 		case <-next:
-		case <-time.After(10 * time.Millisecond): // reports come with renewals, not with the log
+		case <-time.After(10 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
 		case <-ctx.Done():
 			return false
 		}
@@ -115,7 +117,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 				return nil, err
 			}
 		}
-		q.Stay = false // it comes back by another handover
+		q.Stay = false // only another handover moves a shared volume back
 	}
 	if q.To == "" {
 		spots, _ := m.Lead.Spots()
@@ -141,7 +143,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 				back.Node = from
 			}
 		}
-		if !q.Stay { // else it moves when it can
+		if !q.Stay { // with Stay, the volume moves as soon as it can
 			if _, err := m.Apply(r.Context(), back); err != nil {
 				m.Log.Warn("cannot take a handover back", zap.String("volume", v.Name), zap.Error(err))
 			}
@@ -189,7 +191,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		case err != nil && q.Replaces != "" && m.useless(v, q.Replaces):
 			return m.remake(r, v, spots, q.Replaces)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
-			return nil, err // those that are online have no place for it
+			return nil, err // the online nodes have no space for the replica
 		case err != nil:
 			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no storage node without a copy of volume %s is online", v.Name).
 				WithReason(api.ReasonNoNodes)
@@ -217,7 +219,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	return web.Done(res, nil, text)
 }
 
-// copyBar says why a volume gets no further copy on a node.
+// copyBar returns an error if the volume cannot get another replica on the requested node.
 func copyBar(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
 	switch n := len(has); {
@@ -263,7 +265,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 	case q.Reason == "":
 		q.Reason = "no other copy comes back"
 	}
-	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // else the command below refuses it
+	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
 	if asSeen {
 		found, err := m.recordUnrecorded(r.Context(), v, q.Node)
 		if err != nil {
@@ -310,8 +312,8 @@ type DrainRequest struct {
 	Node string `json:"node"`
 }
 
-// Drain has the volumes that this node serves moved to other in-sync members before it
-// stops, so that their initiators see a short pause and no failover.
+// Drain hands the volumes that this node serves over to other in-sync members before the node
+// stops, so that their initiators see a short pause instead of a failover.
 func (m *Admin) Drain(ctx context.Context) {
 	me := m.Self().Node
 	serves := false
@@ -338,7 +340,7 @@ func (m *Admin) Drain(ctx context.Context) {
 	}
 }
 
-// DrainHandler is the leader's part of Drain.
+// DrainHandler handles a Drain request on the leader.
 func (m *Admin) DrainHandler(r *http.Request) (any, error) {
 	q, err := web.Decode[DrainRequest](r)
 	if err != nil {
@@ -389,7 +391,8 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: fmt.Sprintf("%d volumes are handed over", len(moved))}, nil
 }
 
-// RemoveCopies takes a node that leaves out of the volumes that others have too.
+// RemoveCopies removes the replicas of a node that is leaving the cluster. Each affected volume
+// must have a replica on another node.
 func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
 	_, vols := m.Lead.Spots()
 	for id, v := range vols {
@@ -403,7 +406,7 @@ func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
 	return nil
 }
 
-// tellConfig makes events of a change that a member has made to a volume's record.
+// tellConfig emits the events for a change that a member made to a volume's replica configuration.
 func (m *Admin) tellConfig(name string, was, is *replica.Config) {
 	data := func(node string) map[string]any {
 		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}

@@ -22,8 +22,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// ApplyReserve replicates a worker's request on the reservations of a volume. The
-// machine says whether it counts; the worker reads the outcome from its copy.
+// ApplyReserve commits a worker's request about the reservations of a volume to the Raft log. The
+// state machine decides whether the request takes effect. The worker reads the outcome from its own
+// copy of the state.
 func (m *Admin) ApplyReserve(ctx context.Context, from string, q link.Request) (uint64, error) {
 	var b link.ReserveRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
@@ -42,7 +43,7 @@ func (m *Admin) ApplyReserve(ctx context.Context, from string, q link.Request) (
 		return 0, err
 	}
 	fault.Crash(fault.ReserveDecided)
-	if d.Changed && d.Index == res.Index { // not the repeat of one that was decided
+	if d.Changed && d.Index == res.Index { // not a retry of a request that was already applied
 		if b.Request.Kind == pr.KindModes {
 			m.modesEvent(b, d)
 		} else {
@@ -114,7 +115,7 @@ func init() {
 	})
 }
 
-// reservationRoutes are the handlers of SCSI reservations.
+// reservationRoutes registers the handlers for SCSI reservations.
 func (m *Admin) reservationRoutes(mux *web.Router) {
 	part.ReadList(m.Picture, mux, api.PathReservations, "ReservationList", status.Reservations)
 }

@@ -38,7 +38,7 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	case now.Config.Size < q.Size:
 		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "another size was asked for volume %s meanwhile", v.Name)
 	}
-	m.Settle(r.Context(), now.Changed) // who was told "done" finds it done
+	m.Settle(r.Context(), now.Changed) // the new size must be visible when the client gets the response
 	if now.Config.Size != v.Config.Size {
 		m.Event("volume.resized", fmt.Sprintf("volume %s has %d bytes now, it had %d", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
@@ -47,8 +47,9 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	return a, err
 }
 
-// checkResize refuses a size that the volume's stores cannot have. Without one the volume
-// gets all of a store that the user named.
+// checkResize returns an error if the volume's backing stores cannot have the requested size. If
+// *size is 0 and the volume is on a user-specified backing store, it sets *size to the size of that
+// store.
 func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) error {
 	if *size == 0 && v.Store == "" {
 		return api.Errorf(api.CodeUsage, "clusteradm volume resize "+v.Name+" --size 2GiB", "volume resize: --size is missing")
@@ -74,7 +75,7 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	}
 
 	if active, _ := m.Cluster().Formats(nil); active < 2 {
-		return nil // the record refuses it
+		return nil // the state machine refuses the resize
 	}
 	got, err := m.probeOn(r.Context(), v.Config.Primary,
 		StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
@@ -105,7 +106,8 @@ func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int6
 	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
 }
 
-// lookAt is the size of a store that may be in use: nothing is locked or written.
+// lookAt returns the size of a backing store that may be in use. It takes no lock and writes
+// nothing.
 func lookAt(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) {
 	switch u.Scheme {
 	case storeurl.File, storeurl.Block:

@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// volumeScrub has all of a volume compared with its checksums where it is served. Of
-// several copies that is their comparison: each is read through its checksums, and what
-// is damaged is mended from another one.
+// volumeScrub makes the primary verify the whole volume against its checksums. If several replicas
+// are in sync, it compares them instead. The comparison verifies the checksums of each replica as
+// it reads, and repairs damaged blocks from another replica.
 func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
 	switch {
 	case q.From != "":
@@ -33,8 +33,8 @@ func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScru
 	return m.pass(r.Context(), v, link.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
 }
 
-// volumeVerify has the in-sync copies of a volume compared with each other, with
-// q.From as the right one.
+// volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
+// replica on that node is authoritative.
 func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
 	if q.From != "" {
 		if err := requireAdmin(principalOf(r), "overwrite replicas with the one on "+q.From); err != nil {
@@ -54,7 +54,7 @@ func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScr
 	return m.pass(r.Context(), v, s, "comparison of the copies", show)
 }
 
-// comparedText is what the end of a comparison is told with.
+// comparedText returns the message of the event that is emitted when a comparison ends.
 func comparedText(name string, v *replica.Verify) string {
 	out := fmt.Sprintf("the comparison of the copies of volume %s is %s after %d of %d bytes: %d bytes were damaged or differed, and were replaced",
 		name, v.State, v.Done, v.Size, v.Differ-v.Open)
@@ -64,8 +64,9 @@ func comparedText(name string, v *replica.Verify) string {
 	return out
 }
 
-// pass has the primary's worker begin or end a pass over a volume, called what, and
-// returns when it has. show is the command that tells of it.
+// pass requests that the primary's worker start or stop a scrub or comparison, and returns once the
+// worker has done so. In messages, what is the name of the operation, and show is the command that
+// displays its progress.
 func (m *Admin) pass(ctx context.Context, v *storage.Volume, s link.Scrub, what, show string) (any, error) {
 	s.UUID = v.Config.UUID
 	node := v.Config.Primary
@@ -113,7 +114,7 @@ func (m *Admin) pass(ctx context.Context, v *storage.Volume, s link.Scrub, what,
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
 }
 
-// tellWorker hands a wish to the storage worker of a node.
+// tellWorker sends a scrub request to the storage worker of a node.
 func (m *Admin) tellWorker(ctx context.Context, node string, s link.Scrub) error {
 	if node == m.Self().Node {
 		return m.scrub(s)

@@ -19,17 +19,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/placement"
 )
 
-// Volumes on logical volumes that hosts share (storage.VolumeMove): who can serve them, and when they may move.
+// This file decides which nodes can serve a volume on a shared logical volume, and when such a
+// volume may move (see storage.VolumeMove).
 
-// logical are the logical volumes that this node can open for a moment.
+// logical returns the means by which this node briefly opens shared logical volumes.
 func (m *Admin) logical() lvmap.Here {
 	x := lvmap.Here{DLM: filepath.Join(m.Config.RunDir, dlm.SocketName), Note: "clusterd"}
 	m.Cluster().Read(func(v machines.View) { x.Cluster = v.Members.State().Name })
 	return x
 }
 
-// lookLV sees whether a store is a logical volume that hosts share; "": it is none. Why it cannot be seen its opening
-// will say.
+// lookLV returns the UUID of the backing store if it is a shared logical volume, and "" otherwise.
+// It ignores a failed lookup, because opening the store reports that error later.
 func lookLV(ctx context.Context, u *storeurl.URL) string {
 	if u = u.Base(); u.Scheme != storeurl.LVM {
 		return ""
@@ -41,7 +42,8 @@ func lookLV(ctx context.Context, u *storeurl.URL) string {
 	return s.Shared
 }
 
-// refuseUnsure says at once that a shared volume stays with a lost node, which may still write to it.
+// refuseUnsure returns an error without waiting if a shared volume cannot move because its primary
+// is lost and may still write to it.
 func (m *Admin) refuseUnsure(v *storage.Volume) error {
 	var w storage.Worker
 	var known, active bool
@@ -57,8 +59,9 @@ func (m *Admin) refuseUnsure(v *storage.Volume) error {
 		"volume %s stays with %s, which is lost and may still write to it: reset it, and say so", v.Name, v.Config.Primary)
 }
 
-// locksGoOn waits for a while until the locks are given that a shared volume needs to be opened, and says why they are not.
-// Who serves it goes on without; once he has closed it nobody could open it, and he could not either.
+// locksGoOn waits up to patience until the lockspace needed to open a shared volume grants locks.
+// If it does not, the error gives the reason. The current primary keeps serving while the lockspace
+// is stopped, but once it has closed the volume, no node could open the volume again.
 func (m *Admin) locksGoOn(ctx context.Context, v *storage.Volume, patience time.Duration) error {
 	for end := m.Clock.Now().Add(patience); ; {
 		var err error
@@ -72,7 +75,7 @@ func (m *Admin) locksGoOn(ctx context.Context, v *storage.Volume, patience time.
 func standStill(v *storage.Volume, locks *lockspace.State) error {
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
-		return nil // opening it says so
+		return nil // opening the store reports the error
 	}
 	group := u.Base().Group
 	sp := locks.Spaces[lockspace.Own(lockd.Space(group))]
@@ -83,7 +86,8 @@ func standStill(v *storage.Volume, locks *lockspace.State) error {
 		"the locks of group %s stand still (%s): volume %s stays where it is served", group, sp.Why, v.Name)
 }
 
-// unopened says why a node does not serve a shared volume that it was given; "": it was not.
+// unopened returns the reason why node does not serve a shared volume that was handed over to it.
+// It returns "" if node has not become the primary.
 func (m *Admin) unopened(id, node string) string {
 	var now storage.Volume
 	m.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(id) })
@@ -94,12 +98,12 @@ func (m *Admin) unopened(id, node string) string {
 	return cmp.Or(why, "it has not opened it in time")
 }
 
-// successor is the node that is to serve a shared volume next: to, or the one that serves the fewest. It reaches the
-// disks.
+// successor returns the next primary of a shared volume. This is the node to or, if to is empty,
+// the node that serves the fewest volumes. The chosen node must be able to access the disks.
 func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
 	spots, _ := m.Lead.Spots()
 	spots = slices.DeleteFunc(spots, func(s placement.Spot) bool {
-		r, _ := m.Record(s.Node) // who is no host takes no cluster locks
+		r, _ := m.Record(s.Node) // a node needs the host role to take cluster locks
 		return !s.Online || !r.Roles.Host || s.Node == v.Config.Primary || to != "" && s.Node != to
 	})
 	slices.SortStableFunc(spots, func(a, b placement.Spot) int { return cmp.Compare(a.Primaries, b.Primaries) })

@@ -23,23 +23,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// StoreProbe asks a node to open a store, as its worker will.
+// StoreProbe is a request that a node open a backing store in the same way as its worker will.
 type StoreProbe struct {
 	Store     string `json:"store"`
 	BlockSize int    `json:"block_size"`
-	// Look asks for the size alone, also of a store that is in use. Since cluster format 2.
+	// Look requests only the size, and works even if the store is in use. Since cluster format 2.
 	Look bool `json:"look,omitempty"`
 }
 
-// StoreProbed is the answer to a StoreProbe.
+// StoreProbed is the response to a StoreProbe.
 type StoreProbed struct {
 	Size int64 `json:"size"`
-	// LV is the UUID of a logical volume that hosts share.
+	// LV is the UUID of the backing store if it is a shared logical volume.
 	LV string `json:"lv,omitempty"`
 }
 
-// probe opens the store to see that it can be opened and how large it is. What
-// wraps it is left out: that is for the worker.
+// probe checks that the backing store can be opened, and returns its size. It opens only the base
+// store and leaves the wrappers to the worker.
 func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 	u, err := storeurl.Parse(q.Store)
 	if err != nil {
@@ -75,8 +75,8 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 	return StoreProbed{size, lv}, nil
 }
 
-// sameFile is the volume of this node whose store is the same file or device as
-// path, by whatever name.
+// sameFile returns the name of the volume on this node whose backing store is the same file or
+// device as path, even under a different name.
 func (m *Admin) sameFile(path string) (name string) {
 	st, err := os.Stat(path)
 	if err != nil {
@@ -98,7 +98,7 @@ func (m *Admin) sameFile(path string) (name string) {
 	return name
 }
 
-// probeOn has a node probe a store.
+// probeOn probes a backing store on the given node.
 func (m *Admin) probeOn(ctx context.Context, node string, q StoreProbe) (StoreProbed, error) {
 	if node == m.Self().Node {
 		return m.probe(ctx, q)
@@ -118,9 +118,9 @@ func (m *Admin) storeProbeHandler(r *http.Request) (any, error) {
 	return m.probe(r.Context(), q)
 }
 
-// probeStore completes a request for a volume on a store: the URL in its one
-// form, the node that the user asked, and the size of the store. It returns the UUID of the
-// logical volume if the store is a shared one.
+// probeStore completes a request for a volume on a backing store. It fills in the canonical URL,
+// the size of the store and, as the default node, the node that received the request. It returns
+// the UUID of the logical volume if the store is a shared one.
 func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err error) {
 	if q.Store == "" {
 		return lv, nil
@@ -155,13 +155,13 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 			q.Node = m.Self().Node
 		}
 	}
-	if u.Base().Scheme == storeurl.LVM { // one that is shared may be served by another node than was asked for
+	if u.Base().Scheme == storeurl.LVM { // a node other than the requested one may serve a shared LV
 		seen, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize, Look: true})
 		if err == nil {
 			lv = seen.LV
 		}
 	}
-	// A store that serves is not opened a second time.
+	// A backing store that is in use must not be opened a second time.
 	var other *storage.Volume
 	m.Cluster().Read(func(v machines.View) {
 		s := v.Storage.State()
@@ -191,8 +191,8 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 	return lv, nil
 }
 
-// storeFailed says which node of a new volume cannot make or serve its store, and why;
-// empty while that may still come.
+// storeFailed returns a node that cannot create or serve its backing store for a new volume, and
+// the reason. Both results are empty if no node has reported a failure.
 func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
 	leases := m.Table.Leases()
 	for _, n := range v.Config.ISR {
@@ -203,8 +203,8 @@ func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
 	return "", ""
 }
 
-// takeBack removes a volume that cannot be made, with its LUNs: nobody has written to it. It
-// tells whether nothing is left.
+// takeBack removes a volume whose creation failed, along with its LUNs. This is safe because no
+// host has written to it. takeBack reports whether the volume was removed completely.
 func (m *Admin) takeBack(v *storage.Volume) bool {
 	ctx, cancel := context.WithTimeout(m.Context, m.Config.Times().TTL)
 	defer cancel()
@@ -244,8 +244,8 @@ func (m *Admin) takeBack(v *storage.Volume) bool {
 	}
 }
 
-// TellChecks makes events of what a node's reports say that they did not say
-// before.
+// TellChecks emits events for the checksum errors and the finished scrubs and comparisons that are
+// new in a node's volume reports.
 func (m *Admin) TellChecks(node string, before, now []link.VolumeReport) {
 	if link.Same(before, now) {
 		return
@@ -254,7 +254,7 @@ func (m *Admin) TellChecks(node string, before, now []link.VolumeReport) {
 	for _, r := range before {
 		old[r.UUID] = r
 	}
-	// A short pass is over before anybody was told that it runs.
+	// A short pass can finish without ever being reported as running.
 	ended := func(was, is string, began, begins time.Time) bool {
 		return is != "" && is != "running" && (was == "running" || !began.Equal(begins))
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// targetName completes a short name to an IQN.
+// targetName expands a short name to an IQN.
 func (m *Admin) targetName(name string) (string, error) {
 	if name == "" {
 		return "", api.Errorf(api.CodeUsage, "clusteradm target create NAME", "a target needs a name")
@@ -33,8 +33,8 @@ func (m *Admin) targetName(name string) (string, error) {
 	return c, nil
 }
 
-// TargetIQN finds the target that a user means: its IQN or what follows its last
-// dot or colon.
+// TargetIQN returns the IQN of the target that a user named. The name is either the full IQN or a
+// suffix that follows a dot or colon.
 func (m *Admin) TargetIQN(name string) (string, error) {
 	var hits []string
 	m.Cluster().Read(func(v machines.View) {
@@ -135,7 +135,7 @@ func (m *Admin) aclChange(r *http.Request) (any, error) {
 
 func init() { noun(func(m *Admin) part.Part { return part.Part{Routes: m.targetRoutes} }) }
 
-// targetRoutes are the handlers of targets, their LUNs and who may use them.
+// targetRoutes registers the handlers for targets, their LUNs and their access lists.
 func (m *Admin) targetRoutes(mux *web.Router) {
 	part.ReadList(m.Picture, mux, api.PathTargets, "TargetList", status.Targets)
 	mux.Read(api.PathTargets+"/{iqn}", func(r *http.Request) (any, error) {
@@ -152,7 +152,7 @@ func (m *Admin) targetRoutes(mux *web.Router) {
 	mux.Change("POST "+api.PathLUNs+"/{iqn}/{n}", m.lunSet)
 }
 
-// clusterName stands in the names of targets.
+// clusterName returns the cluster's name, which is part of generated target names.
 func (m *Admin) clusterName() (name string) {
 	m.Cluster().Read(func(v machines.View) { name, _, _, _ = v.Members.Cluster() })
 	return name

@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/web"
 )
 
-// ApplyVolume replicates what the storage worker of a node asks for a volume
-// of which it has, or had, a copy (link.VolumeRequest).
+// ApplyVolume commits a storage worker's request (link.VolumeRequest) to the Raft log. The request
+// concerns a volume of which the worker's node has or had a replica.
 func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (uint64, error) {
 	if q.Kind == link.VolumeAges {
 		return m.recordAges(ctx, from, q)
@@ -30,13 +30,13 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
 	}
-	if q.Kind == link.VolumeErased { // also when the volume itself is gone
+	if q.Kind == link.VolumeErased { // accepted even if the volume no longer exists
 		res, err := m.Apply(ctx, storage.ReplicaErased{UUID: b.UUID, Node: from, Epoch: b.Epoch})
 		return res.Index, err
 	}
 	if q.Kind == link.VolumeRead {
-		// A worker gets a state only when something in it changed: the last change is what
-		// it waits for.
+		// A worker receives a new state only when the state has changed, so return the index of the
+		// last change for the worker to wait for.
 		i, err := m.Raft.ReadIndex(ctx)
 		if err == nil {
 			err = m.Cluster().Wait(ctx, i)
@@ -79,7 +79,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 		c = storage.VolumeCache{UUID: b.UUID, WriteThrough: true}
 	case link.VolumeGrown:
 		if b.Size <= v.Config.Size {
-			return m.Cluster().Index(), nil // somebody has asked for it before
+			return m.Cluster().Index(), nil // the volume has already grown
 		}
 		if err := m.refuseSegments(ctx, &v, b.Size); err != nil {
 			return 0, err
@@ -97,13 +97,14 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q link.Request) (u
 	return res.Index, err
 }
 
-// MaxSize of a volume: 8 PiB, 44-bit block numbers of 512 bytes.
+// MaxSize is the largest size of a volume: 8 PiB, or 2^44 blocks of 512 bytes.
 const MaxSize = 1 << 53
 
-// maxReplicas: more copies cost each write more and protect against nothing new.
+// maxReplicas is the highest number of replicas. More replicas would make every write more
+// expensive without protecting against any new kind of failure.
 const maxReplicas = 3
 
-// checkSize refuses a size that no volume can have.
+// checkSize returns an error if size is not a valid volume size.
 func checkSize(size int64) error {
 	if size > 0 && size <= MaxSize {
 		return nil
@@ -119,14 +120,15 @@ func roundUp(size int64, block int) int64 {
 	return (size + int64(block) - 1) / int64(block) * int64(block)
 }
 
-// VotersIn is the part of status that tells of votes.
+// VotersIn returns the part of the cluster status that describes the nodes and their votes.
 func VotersIn(p status.Picture) *api.Status {
 	nodes := status.Nodes(p)
 	return &api.Status{Nodes: nodes, Quorum: status.Quorum(p, nodes)}
 }
 
-// voteWarning says when several copies do not help, because the cluster stops with the
-// first node that is lost. A node that has just joined gets its vote within seconds.
+// voteWarning returns a warning if multiple replicas do not improve availability because the
+// cluster loses quorum with the first failed node. It counts nodes that have just joined, because
+// they get their vote within seconds.
 func voteWarning(s *api.Status, replicas int) string {
 	q := &s.Quorum
 	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.SoonVoters(s)) > 2 {
@@ -135,7 +137,7 @@ func voteWarning(s *api.Status, replicas int) string {
 	return fmt.Sprintf("%d copies do not survive the loss of a node yet: the cluster has %d votes and needs a third one to decide who takes over; join a third node, a witness is enough (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
 }
 
-// served tells whether the primary has reported that it serves the volume.
+// served reports whether the primary has reported that it is serving the volume.
 func (m *Admin) served(id, primary string) bool {
 	r := m.Table.Leases()[primary].Report(id)
 	return r != nil && r.State == "serving"
@@ -169,7 +171,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		}
 		select {
 		case <-next:
-		case <-time.After(20 * time.Millisecond): // reports come with renewals, not with the log
+		case <-time.After(20 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
 		case <-ctx.Done():
 			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
 				"volume %s is recorded, but %s has not made its store yet", v.Name, v.Config.Primary)
@@ -177,7 +179,8 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 	}
 }
 
-// refuseServed keeps the data of a service, also while that is stopped.
+// refuseServed refuses the deletion of a volume that a service uses, even if the service is
+// stopped.
 func (m *Admin) refuseServed(id string) (err error) {
 	m.Cluster().Read(func(v machines.View) {
 		x, _ := v.Storage.Volume(id)
@@ -212,7 +215,8 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, m.explainInUse(who, &v, err)
 	}
-	// The primary drains and says so; then the record goes, and replicas erase or keep.
+	// Wait until the primary confirms that it has drained the I/O. The record is then removed, and
+	// the replicas are erased or retained.
 	for {
 		_, _, next := m.Cluster().Changed()
 		var there bool
@@ -242,7 +246,7 @@ func init() {
 	})
 }
 
-// volumeRoutes are the handlers of volumes and their copies.
+// volumeRoutes registers the handlers for volumes and their replicas.
 func (m *Admin) volumeRoutes(mux *web.Router) {
 	mux.Read(api.PathVolumes, m.listVolumes)
 	mux.Read(api.PathCapacity, m.capacity)
@@ -255,7 +259,8 @@ func (m *Admin) volumeRoutes(mux *web.Router) {
 	m.lostRoutes(mux)
 }
 
-// placement.ThinWarning is that of a volume in its nodes' own folders, which had so many bytes.
+// thinWarning returns the result of placement.ThinWarning for a volume that is stored in its nodes'
+// own volume directories. The argument had is the previous size in bytes.
 func (m *Admin) thinWarning(v *api.Volume, had int64) string {
 	if v.Store != "" {
 		return ""
@@ -264,7 +269,7 @@ func (m *Admin) thinWarning(v *api.Volume, had int64) string {
 	return placement.ThinWarning(spots, v.Replicas, had, v.Size)
 }
 
-// warnings puts what there is to say on one line.
+// warnings joins the non-empty warnings into one line.
 func warnings(ws ...string) string {
 	return strings.Join(slices.DeleteFunc(ws, func(w string) bool { return w == "" }), "; ")
 }
