@@ -36,9 +36,8 @@ func accountView() view[api.Account] {
 	}
 }
 
-// readSecret takes a secret from a file, from standard input ("-"), or from a
-// terminal without showing it. It never comes from the command line, where every
-// user of the host could read it.
+// readSecret reads a secret from a file, from standard input ("-"), or from a terminal with echo
+// off. A secret is never taken from the command line, where every user of the host could read it.
 func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) {
 	if file != "" && file != "-" {
 		b, err := textfile.ReadFile(file, textfile.MaxSecret)
@@ -76,7 +75,7 @@ func oneLine(cmd string, b []byte) (string, error) {
 	return string(b), nil
 }
 
-// hidden reads a line from a terminal whose echo is off meanwhile.
+// hidden reads a line from a terminal with echo turned off.
 func (a *app) hidden(ctx context.Context, f *os.File, prompt string) (string, error) {
 	old, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	if err != nil {
@@ -88,7 +87,7 @@ func (a *app) hidden(ctx context.Context, f *os.File, prompt string) (string, er
 		return "", fmt.Errorf("read a secret: %w", err)
 	}
 	defer func() {
-		_ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, old) // the terminal is gone
+		_ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, old) // fails only if the terminal is gone
 		fmt.Fprintln(a.Err)
 	}()
 	fmt.Fprint(a.Err, prompt)

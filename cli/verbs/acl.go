@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// aclText writes an ACL in a cell.
+// aclText formats an ACL for a table cell.
 func aclText(l api.ACL) string {
 	var s []string
 	if l.Open {
@@ -37,7 +37,7 @@ type aclRow struct {
 	Target string `json:"target"`
 	Kind   string `json:"kind"` // open, initiator, address
 	Value  string `json:"value"`
-	// Account is the only one that may log in under the initiator's name.
+	// Account is the only account with which this initiator may log in.
 	Account string `json:"account,omitempty"`
 }
 
@@ -70,21 +70,20 @@ func aclView() view[aclRow] {
 	}
 }
 
-// parseACL sorts entries into initiator names (RFC 7143 §4.2.7: iqn., eui., naa.)
-// and addresses.
+// parseACL splits entries into initiator names (RFC 7143 §4.2.7: iqn., eui., naa.) and addresses.
 func parseACL(cmd string, entries []string) (api.ACL, error) {
 	var l api.ACL
 	for _, e := range entries {
 		low := strings.ToLower(e)
 		if strings.HasPrefix(low, "iqn.") || strings.HasPrefix(low, "eui.") || strings.HasPrefix(low, "naa.") {
-			l.Initiators = append(l.Initiators, low) // names compare case-folded
+			l.Initiators = append(l.Initiators, low) // names are case-insensitive
 			continue
 		}
-		if e == "ALL" && cmd != aclRemove { // tgt's word
+		if e == "ALL" && cmd != aclRemove { // tgt's keyword for all initiators
 			return l, usagef("clusteradm acl open TARGET", "%s: %q is no address; acl open lets everybody in", cmd, e)
 		}
 		plain := e
-		if in, rest, ok := strings.Cut(e, "]"); ok && strings.HasPrefix(in, "[") { // of an IPv6 address, as in URLs
+		if in, rest, ok := strings.Cut(e, "]"); ok && strings.HasPrefix(in, "[") { // IPv6 brackets, as in URLs
 			plain = in[1:] + rest
 		}
 		if p, err := netip.ParsePrefix(plain); err == nil {
@@ -92,7 +91,7 @@ func parseACL(cmd string, entries []string) (api.ACL, error) {
 			continue
 		}
 		ip, err := netip.ParseAddr(plain)
-		if err != nil && cmd == aclRemove { // tgtadm -Q takes names of any form
+		if err != nil && cmd == aclRemove { // tgtadm -Q accepts names of any form
 			l.Initiators = append(l.Initiators, low)
 			continue
 		}
@@ -141,7 +140,8 @@ func (a *app) aclCmd() *cobra.Command {
 		}
 		ts := l.Items
 		if len(args) == 1 {
-			t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0])) // which knows short names
+			// this route accepts short names
+			t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
 			if err != nil {
 				return err
 			}

@@ -27,26 +27,29 @@ const DefaultSocket = "/run/blockhouse/clusterd.sock"
 
 const defaultTimeout = 30 * time.Second
 
-// EnvSocket names the variable that replaces DefaultSocket.
+// EnvSocket is the environment variable that overrides DefaultSocket.
 const EnvSocket = "BLOCKHOUSE_SOCKET"
 
-// exitInterrupted is the shell's number for a program that ended by SIGINT.
+// exitInterrupted is the shell's exit status for a process killed by SIGINT.
 const exitInterrupted = 130
 
-// Face is a legacy command that the same binary serves under another name.
+// Face is a compatibility command that the same binary provides under a legacy name.
 type Face struct {
-	Name  string                                                                           `json:"name"` // argv[0]
-	Short string                                                                           `json:"short"`
-	Of    string                                                                           `json:"binary"` // the binary that a link of this name leads to
-	Main  func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
-	// Yields: where another package has a program of that name, that one runs.
+	Name  string `json:"name"` // argv[0]
+	Short string `json:"short"`
+	// the binary that a link with this name points to
+	Of   string                                                                           `json:"binary"`
+	Main func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
+	// Yields means that if another package has installed a command with this name, that command
+	// runs instead.
 	Yields bool `json:"-"`
-	// Leaves: there, "compat install" makes no link.
+	// Leaves means that "compat install" creates no link if another package has installed a command
+	// with this name.
 	Leaves bool `json:"-"`
 }
 
-// IO is where a command reads and writes, and what it learns from outside. The
-// zero value of each function means the real one.
+// IO holds a command's streams and its access to the environment. A nil function selects the real
+// implementation.
 type IO struct {
 	In       io.Reader
 	Out, Err io.Writer
@@ -55,7 +58,7 @@ type IO struct {
 	Faces    []Face
 }
 
-// app is one run of clusteradm.
+// app holds the state of one invocation of clusteradm.
 type app struct {
 	IO
 	name string // argv[0], for messages
@@ -69,8 +72,8 @@ type app struct {
 	cl *api.Client
 }
 
-// Run runs clusteradm with args (without argv[0]) and returns its exit status.
-// It ends early, with 130, when ctx ends.
+// Run runs clusteradm with args (without argv[0]) and returns its exit status. It returns early,
+// with status 130, when ctx is done.
 func Run(ctx context.Context, name string, args []string, o IO) int {
 	o.Out, o.Err = gfs.HideSecrets(args, o.Out, o.Err)
 	a := newApp(name, o)
@@ -92,19 +95,20 @@ func (a *app) finish(ctx context.Context, err error, args []string) int {
 	if ctx.Err() != nil {
 		return exitInterrupted
 	}
-	if a.format == "" { // the flags were not understood; -o may still be among them
+	if a.format == "" { // flag parsing failed, but args may still contain -o
 		a.format = scanFormat(args)
 	}
 	return a.report(forRoot(err, os.Geteuid(), append([]string{a.name}, args...)))
 }
 
-// forRoot gives an error about a file that this user may not use the code of that, and the command to type next.
+// forRoot converts a file permission error into an API error with api.CodeDenied. Unless the user
+// is root, the error suggests repeating the command with sudo.
 func forRoot(err error, uid int, command []string) error {
 	var known *api.Error
 	if errors.As(err, &known) || !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	next := "" // root may not either: the file's system is read-only, or it is no file of this machine
+	next := "" // root can be denied too, on a read-only or remote filesystem
 	if uid != 0 {
 		next = "sudo"
 		for _, w := range command {
@@ -120,12 +124,12 @@ func forRoot(err error, uid int, command []string) error {
 // shellQuoted returns text as one word of a shell command.
 func shellQuoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
-// special tells whether a shell may take a character for something else.
+// special reports whether r may have a special meaning to a shell.
 func special(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:=,@%+", r)
 }
 
-// unread is why a file cannot be read that somebody has named for a command.
+// unread returns the error for a file that the user named for a command and that cannot be read.
 func unread(cmd string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%s: %w", cmd, err)
@@ -160,13 +164,13 @@ func (a *app) close() {
 	}
 }
 
-// exitStatus ends a command whose output is already complete.
+// exitStatus is an error that only sets the exit status, for a command whose output is already
+// complete.
 type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-// report writes err in the form that the user asked for and gives its exit
-// status.
+// report prints err in the requested output format and returns the exit status.
 func (a *app) report(err error) int {
 	e := api.AsError(err)
 	e.Message, e.Next = printable.Shorten(e.Message), printable.Shorten(e.Next)
@@ -187,8 +191,8 @@ func (a *app) report(err error) int {
 	return e.Code.Exit()
 }
 
-// scanFormat finds -o json in arguments that cobra did not accept, so that a
-// script that asked for JSON gets its usage errors as JSON too.
+// scanFormat finds -o json or -o yaml in arguments that cobra rejected, so that a script that
+// requested JSON also gets its usage errors as JSON.
 func scanFormat(args []string) string {
 	for i, s := range args {
 		var v string
@@ -213,7 +217,7 @@ func usagef(next, format string, v ...any) error {
 	return api.Errorf(api.CodeUsage, next, format, v...)
 }
 
-// root builds the tree.
+// root builds the command tree.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "clusteradm",
@@ -231,7 +235,7 @@ Start with "clusteradm demo up" (three nodes on this machine, no root) or
 	root.SetOut(a.Out)
 	root.SetErr(a.Err)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if words := c.Flags().Args(); c.HasSubCommands() && len(words) > 0 { // a mistyped verb has no flags
+		if words := c.Flags().Args(); c.HasSubCommands() && len(words) > 0 { // report the mistyped verb, not its flags
 			return unknownVerb(c, words[0])
 		}
 		text := err.Error()
@@ -280,10 +284,10 @@ Start with "clusteradm demo up" (three nodes on this machine, no root) or
 	return root
 }
 
-// nouns make the commands that their own files have added.
+// nouns holds the command constructors that the files of this package have registered.
 var nouns []func(*app) *cobra.Command
 
-// noun adds the command of a noun. Its file calls it from init.
+// noun registers the command of a noun. The noun's file calls it from init.
 func noun(command func(*app) *cobra.Command) { nouns = append(nouns, command) }
 
 var formats = []string{"table", "wide", "json", "yaml", "name"}
@@ -318,8 +322,8 @@ func contains(s []string, v string) bool {
 	return false
 }
 
-// group makes c a noun: alone it is a usage error, and an unknown verb gets a
-// suggestion.
+// group makes c a noun with the given verbs. The noun without a verb is a usage error, and an
+// unknown verb produces a suggestion.
 func (a *app) group(c *cobra.Command, verbs ...*cobra.Command) *cobra.Command {
 	for _, v := range verbs {
 		sameDeed(v)
@@ -337,7 +341,8 @@ func (a *app) group(c *cobra.Command, verbs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// unknownVerb is the error for a word that c has no command for, with the one that was meant.
+// unknownVerb returns the error for a word that is not a subcommand of c, and suggests the closest
+// match.
 func unknownVerb(c *cobra.Command, word string) error {
 	next := c.CommandPath() + " --help"
 	if s := c.SuggestionsFor(word); len(s) > 0 {
@@ -346,7 +351,7 @@ func unknownVerb(c *cobra.Command, word string) error {
 	return usagef(next, "%sunknown command %q", of(c), word)
 }
 
-// removals are words for one deed: whichever a noun has, it takes the others, too.
+// removals lists synonymous verbs. A noun that has one of them also accepts the others.
 var removals = []string{"remove", "delete", "rm"}
 
 func sameDeed(c *cobra.Command) {
@@ -360,12 +365,12 @@ func sameDeed(c *cobra.Command) {
 	}
 }
 
-// what names a command in a message that already begins with the program.
+// what returns the name of a command for a message that already begins with the binary's name.
 func what(c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), c.Root().Name()+" ")
 }
 
-// of begins a message about a group of commands; nothing for the program itself.
+// of returns the message prefix for a command group, or "" for the root command.
 func of(c *cobra.Command) string {
 	if !c.HasParent() {
 		return ""
@@ -373,7 +378,7 @@ func of(c *cobra.Command) string {
 	return what(c) + ": "
 }
 
-// verb makes a command that takes exactly the named arguments.
+// verb returns a command that takes exactly the arguments named in use.
 func (a *app) verb(use, short string, run func(ctx context.Context, args []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: argsOf(use),
@@ -386,7 +391,8 @@ func (a *app) verb(use, short string, run func(ctx context.Context, args []strin
 	}
 }
 
-// argsOf checks the number of arguments by the words in use after the verb.
+// argsOf returns a validator that checks the number of arguments against the words that follow the
+// verb in use.
 func argsOf(use string) cobra.PositionalArgs {
 	var need, may []string
 	for _, w := range strings.Fields(use)[1:] {
@@ -412,7 +418,7 @@ func argsOf(use string) cobra.PositionalArgs {
 	}
 }
 
-// client gives the API client that the flags ask for.
+// client returns the API client that the flags select.
 func (a *app) client() (*api.Client, error) {
 	if a.cl != nil {
 		return a.cl, nil
@@ -435,7 +441,7 @@ func get[T any](ctx context.Context, a *app, path string) (T, error) {
 	return api.Get[T](ctx, c, path)
 }
 
-// hostStatus is the status of the cluster, with the name and the version of the clusterd that was asked.
+// hostStatus returns the cluster status, with the node name and version of the queried clusterd.
 func (a *app) hostStatus(ctx context.Context) (api.Status, error) {
 	c, err := a.client()
 	if err != nil {
@@ -461,8 +467,8 @@ func (a *app) delete(ctx context.Context, path string) (api.Done, error) {
 	return api.Delete(ctx, c, path)
 }
 
-// confirm asks before something is lost. Without a terminal it refuses: a
-// script must say --yes, and a pipe must not answer by accident.
+// confirm prompts for confirmation before a destructive action. Without a terminal it refuses,
+// because a script must pass --yes and piped input must not confirm by accident.
 func (a *app) confirm(ctx context.Context, what string) error {
 	if a.yes {
 		return nil
@@ -485,9 +491,9 @@ func (a *app) confirm(ctx context.Context, what string) error {
 	return nil
 }
 
-// readLine reads one line byte by byte, so that nothing that follows it is
-// taken from a reader that others go on to use. It ends early when ctx ends:
-// SIGINT cancels ctx and would otherwise not interrupt the read of a terminal.
+// readLine reads one line byte by byte, so that it consumes nothing beyond the line from a reader
+// that is used again later. It returns early when ctx is done, because SIGINT cancels ctx but would
+// not otherwise interrupt a read from a terminal.
 func readLine(ctx context.Context, r io.Reader) (string, error) {
 	var b strings.Builder
 	var p [1]byte
@@ -519,7 +525,7 @@ func waitReadable(ctx context.Context, fd int) error {
 		p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 		n, err := unix.Poll(p, 100)
 		if n > 0 || err != nil && !errors.Is(err, unix.EINTR) {
-			return nil // readable, ended or in error: Read tells which
+			return nil // data, EOF or an error; Read reports which
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (a *app) auditCmd() *cobra.Command {
 		if limit < 1 {
 			return usagef("", "audit: --limit must be at least 1")
 		}
-		if words := strings.Fields(principal); len(words) > 0 { // as the column shows it: "user ann", "root on n1"
+		if words := strings.Fields(principal); len(words) > 0 { // accept the column's format: "user ann", "root on n1"
 			principal = strings.Trim(words[len(words)-1], "()")
 		}
 		if c.Flags().Changed("who") && strings.TrimSpace(principal) == "" {

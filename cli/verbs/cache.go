@@ -35,7 +35,7 @@ node serves it. Returning to write-back is refused while a host is logged in.`
 	return c
 }
 
-// cacheMode says in one cell how a volume caches writes.
+// cacheMode formats a volume's write cache mode for a table cell.
 func cacheMode(v api.Volume) string {
 	mode := writeBack
 	if v.WriteThrough {

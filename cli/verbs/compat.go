@@ -42,7 +42,7 @@ linked only where this host has no such programs: "compat NAME" runs ours in any
 		}
 		c.AddCommand(&cobra.Command{
 			Use: f.Name, Short: f.Short, DisableFlagParsing: true,
-			// The face has its own flags, exit codes and messages.
+			// A compatibility command has its own flags, exit codes and messages.
 			PersistentPreRunE: func(*cobra.Command, []string) error { return nil },
 			RunE: func(_ *cobra.Command, args []string) error {
 				if st := f.Main(f.Name, args, a.In, a.Out, a.Err); st != 0 {
@@ -55,8 +55,9 @@ linked only where this host has no such programs: "compat NAME" runs ours in any
 	return c
 }
 
-// installLinks makes one symbolic link a face. Links that are right already are
-// left; anything else of that name is refused before the first link is made.
+// installLinks creates one symbolic link per compatibility command, and keeps links that are
+// already correct. If any other file has one of the names, it fails before it creates the first
+// link.
 func (a *app) installLinks(dir string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -76,7 +77,7 @@ func (a *app) installLinks(dir string) error {
 		}
 		to := filepath.Join(filepath.Dir(self), f.Of)
 		if _, err := os.Stat(to); err != nil {
-			to = self // every binary of ours serves every face
+			to = self // each of our binaries provides every compatibility command
 		}
 		path := filepath.Join(dir, f.Name)
 		got, err := os.Readlink(path)
@@ -102,7 +103,8 @@ func (a *app) installLinks(dir string) error {
 	return nil
 }
 
-// Installed is the path of a program of that name that another package has brought, empty if there is none.
+// Installed returns the path of a command with the given name that another package has installed,
+// or "" if there is none.
 func Installed(name string) string {
 	self, err := os.Executable()
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 type completer = func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective)
 
-// complete offers the names of a list as the first argument. A daemon that does
-// not answer at once gives no names: a TAB must not hang.
+// complete returns a completer that offers the names in a list for the first argument. It offers
+// nothing if the daemon does not respond within a second, because tab completion must not hang.
 func complete[T any](a *app, path string, name func(T) string) completer {
 	return func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -37,7 +37,7 @@ func complete[T any](a *app, path string, name func(T) string) completer {
 	}
 }
 
-// completeNodes offers node names for a flag, whatever the arguments are.
+// completeNodes offers node names for a flag, regardless of the arguments.
 func (a *app) completeNodes(c *cobra.Command, flag string) {
 	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	_ = c.RegisterFlagCompletionFunc(flag, func(c *cobra.Command, _ []string, s string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -45,7 +45,7 @@ func (a *app) completeNodes(c *cobra.Command, flag string) {
 	})
 }
 
-// alias gives c more names.
+// alias sets the aliases of c and returns c.
 func alias(c *cobra.Command, names ...string) *cobra.Command {
 	c.Aliases = names
 	return c

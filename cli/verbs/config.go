@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/rm"
 )
 
-// readConf reads a cluster.conf; - is standard input.
+// readConf reads a cluster.conf file. The name "-" means standard input.
 func (a *app) readConf(cmd, file string) ([]byte, error) {
 	b, err := a.readInput(file, clusterconf.MaxFile)
 	if pe := (*fs.PathError)(nil); errors.As(err, &pe) && pe.Op == "open" && !errors.Is(err, fs.ErrPermission) {
@@ -25,14 +25,14 @@ func (a *app) readConf(cmd, file string) ([]byte, error) {
 	if err != nil {
 		return nil, unread(cmd, err)
 	}
-	text, err := clusterconf.Decode(file, b) // it may go to the daemon in JSON, which has no other encoding
+	text, err := clusterconf.Decode(file, b) // the text may be sent to the daemon in JSON, which requires UTF-8
 	if err != nil {
 		return nil, usagef("", "%v", err)
 	}
 	return []byte(text), nil
 }
 
-// confNotes writes notes as compilers do, so that editors find the line.
+// confNotes prints notes in the format of compiler messages, so that editors can jump to the line.
 func (a *app) confNotes(file string, notes []api.ClusterConfNote) {
 	c := a.colours(a.Out)
 	tones := map[string]tone{string(clusterconf.Refused): bad, string(clusterconf.Changed): warn}
@@ -47,7 +47,7 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 	}
 	a.confNotes(d.File, d.Notes)
 	if d.Refused {
-		return nil // nothing is taken over, and not everything was compared
+		return nil // nothing is imported, and the comparison is incomplete
 	}
 	sign := map[string]string{api.ActionAdd: "+", api.ActionChange: "~", api.ActionNone: "="}
 	for i, ch := range d.Changes {

@@ -132,7 +132,7 @@ the new expiry, so the holder keeps its file.`
 		if err != nil {
 			return err
 		}
-		found := api.Credential{ID: args[0]} // the leader answers for an unknown one
+		found := api.Credential{ID: args[0]} // the leader reports an unknown ID
 		for _, x := range l.Items {
 			if strings.EqualFold(x.ID, args[0]) {
 				found = x
@@ -151,7 +151,8 @@ Revoking the token of a host also detaches its disks, which invalidates their CH
 	return a.group(&cobra.Command{Use: "credential", Short: "manage certificates and tokens"}, alias(list, "ls"), renew, revoke)
 }
 
-// revokeCredential revokes c. It asks first if that takes disks from a host.
+// revokeCredential revokes c. It prompts for confirmation first if the revocation detaches a host's
+// disks.
 func (a *app) revokeCredential(ctx context.Context, c api.Credential) error {
 	if c.Kind == api.KindHost {
 		if err := a.confirm(ctx, fmt.Sprintf("revoke the token of host %s and detach all its disks", clean(c.Name))); err != nil {

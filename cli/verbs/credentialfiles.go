@@ -16,10 +16,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// checkRemote completes --addr. Other commands test it to learn that the daemon is remote.
+// checkRemote fills in the defaults of --addr. Other commands check that flag to detect a remote
+// daemon.
 func (a *app) checkRemote(c *cobra.Command) error {
 	if a.certs == "" && c.Flags().Changed("certs") && !c.Flags().Changed("addr") {
-		// An unset variable in a script must not turn a token's request into one of root.
+		// An unset variable in a script must not make a request run as root instead of with a
+		// token.
 		return usagef("", "--certs is empty: give a token file, or leave the flag out to use the local socket")
 	}
 	if _, _, err := net.SplitHostPort(a.addr); a.addr != "" && err != nil {
@@ -75,7 +77,7 @@ func (a *app) tokenClient(file string) (*token.Client, error) {
 	}
 	c, err := token.Dial(t, func(next api.HostToken) {
 		if fi, err := os.Lstat(file); err != nil || !fi.Mode().IsRegular() {
-			return // a pipe, or a link that somebody else manages
+			return // a pipe, or a link that another tool manages
 		}
 		if now, err := token.Read(file); err != nil || now.Key != t.Key {
 			return // another command has stored a new token meanwhile

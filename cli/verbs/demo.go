@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/demo"
 )
 
-// upTimeout is how long demo up may take unless --timeout says otherwise: three
-// daemons start, elect and format on a machine that may be slow.
+// upTimeout is the default timeout of demo up. It allows three daemons to start, elect a leader and
+// format their disks on a slow machine.
 const upTimeout = 3 * time.Minute
 
 func (a *app) demoCmd() *cobra.Command {
@@ -93,7 +93,8 @@ undone.`
 	return c
 }
 
-// demoWrite is the load under which a demo is broken.
+// demoWrite returns the command that generates a write load while the user injects failures into
+// the demo.
 func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 	var span time.Duration
 	c := a.verb("write", "write to a disk of the demo while you break it, and read everything back", nil)
@@ -129,10 +130,10 @@ compared with what was acknowledged. "demo kill" in another terminal is what it 
 	return c
 }
 
-// program finds a program of ours beside this one, or in PATH; "" if there is
+// program returns the path of a Blockhouse binary next to this one or in PATH, or "" if there is
 // none.
 func program(self, name string) string {
-	// A link (compat) leads to where the others lie.
+	// Resolve a compatibility link to find the directory that has the other binaries.
 	if real, err := filepath.EvalSymlinks(self); err == nil {
 		self = real
 	}

@@ -56,7 +56,7 @@ func (a *app) diskCmd() *cobra.Command {
 		a.patient(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
 }
 
-// patient gives a command more time than others have, unless the user says how much.
+// patient gives a command a longer default timeout. An explicit --timeout still applies.
 func (a *app) patient(c *cobra.Command) *cobra.Command {
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if f := c.Flag("timeout"); f == nil || !f.Changed {
@@ -66,7 +66,8 @@ func (a *app) patient(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// host is this machine, which says what it does while that lasts.
+// host returns the hostdisk.Host for this machine, which prints its progress in an interactive
+// session.
 func (a *app) host() *hostdisk.Host {
 	_, noSocket := os.Lstat(a.socket)
 	_, noToken := os.Lstat(hostTokenFile)
@@ -148,7 +149,8 @@ holds anything.`
 	return c
 }
 
-// printScript gives a volume to a host on which nothing of ours runs, and prints what to run there.
+// printScript grants a volume to a host that runs no Blockhouse software, and prints the script to
+// run on that host.
 func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.Wish) error {
 	document := a.format == "json" || a.format == "yaml"
 	if !document {
@@ -172,7 +174,7 @@ func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.
 	return nil
 }
 
-// printAttached prints the device, for scripts, and what else there is to say beside it.
+// printAttached prints the device path on stdout for scripts, and further details on stderr.
 func (a *app) printAttached(d hostdisk.Disk) error {
 	switch a.format {
 	case "json", "yaml":
@@ -214,7 +216,7 @@ func (a *app) printAttached(d hostdisk.Disk) error {
 	return nil
 }
 
-// attachAll brings the disks of this host back after a reboot. Its cluster may still be starting.
+// attachAll reattaches the disks of this host after a reboot. The cluster may still be starting.
 func (a *app) attachAll(ctx context.Context, c hostdisk.Cluster) error {
 	wishes, err := a.host().Wishes()
 	if err != nil {
@@ -240,9 +242,10 @@ func (a *app) attachAll(ctx context.Context, c hostdisk.Cluster) error {
 	return nil
 }
 
-// eachUntilThere attaches disks, each as often as it may still help while ctx lasts, and returns the last
-// errors of those that are not there. They take turns, and each turn has its share of the time: a disk
-// that cannot come keeps no other one away.
+// eachUntilThere attaches disks, and retries each until it succeeds, fails permanently or ctx is
+// done. It returns the last error of each disk that is not attached. The disks are tried in turn,
+// and each attempt gets a share of the remaining time, so that an unavailable disk does not block
+// the others.
 func eachUntilThere(ctx context.Context, left []hostdisk.Wish, pause time.Duration,
 	attach func(context.Context, hostdisk.Wish) error) map[string]error {
 	failed := map[string]error{}
@@ -271,7 +274,7 @@ func eachUntilThere(ctx context.Context, left []hostdisk.Wish, pause time.Durati
 	}
 }
 
-// wait returns false if ctx ends before d is over.
+// wait sleeps for d. It returns false if ctx is done first.
 func wait(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -325,15 +328,17 @@ stays.
 	return c
 }
 
-// checkedDisk is a disk with what is wrong with it.
+// checkedDisk is a disk together with its faults.
 type checkedDisk struct {
 	hostdisk.Disk `yaml:",inline"`
 	Faults        []hostdisk.Fault `json:"faults" yaml:"faults"`
-	// ServedBy is the process of disk serve that has it, "?" if its number is not known.
+	// ServedBy is the PID of the disk serve process that holds the disk, or "?" if the PID is
+	// unknown.
 	ServedBy string `json:"served_by,omitempty" yaml:"served_by,omitempty"`
 }
 
-// checkDisk looks for what is wrong with a disk of this host, be it its kernel's or that of a program.
+// checkDisk checks a disk of this host for faults, whether it is attached through the kernel or by
+// disk serve.
 func (a *app) checkDisk(ctx context.Context, cl *api.Client, volume string) (x checkedDisk, err error) {
 	if has, err := a.host().Has(volume); err == nil && !has {
 		g, err := heldNow(ctx, cl, volume)

@@ -22,23 +22,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// heldDisk is a volume that this process has as the disk of its host. The target that was made for that has a
-// name that no other process gets: when the disk is taken away, what this one still has to write finds no way.
+// heldDisk is a volume that this process holds as a disk of its host. The target created for it has
+// a name that is never given to another process. Once the disk is detached, the pending writes of
+// this process therefore cannot reach the volume.
 type heldDisk struct {
 	cl    *api.Client
 	ask   api.DiskAttach
 	grant api.DiskGrant
-	claim io.Closer // nobody else of this machine takes it for dead
+	claim io.Closer // shows other local processes that the holder is alive
 }
 
-// Times of talks about a held disk.
+// Timeouts of the requests about a held disk.
 const (
-	lookTime = 10 * time.Second // one question whether it is still ours
-	backTime = 15 * time.Second // to give it back
-	lastTime = 2 * time.Second  // the same, in a hurry
+	lookTime = 10 * time.Second // for one check that this process still holds the disk
+	backTime = 15 * time.Second // for detaching the disk
+	lastTime = 2 * time.Second  // for detaching it after another interrupt
 )
 
-// holdDisk gets a volume for this process. That of a process of this host that was killed is taken over.
+// holdDisk attaches a volume for this process. It takes the volume over from a killed process on
+// this host.
 func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (*heldDisk, error) {
 	name := make([]byte, 8)
 	if _, err := rand.Read(name); err != nil {
@@ -67,7 +69,8 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 	return h, nil
 }
 
-// heldNow is the grant of the process of this host that has a volume, nil if none has. It may be dead.
+// heldNow returns the grant of the process on this host that holds a volume, or nil if there is
+// none. That process may be dead.
 func heldNow(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant, error) {
 	g, err := api.Post[api.DiskGrant](ctx, cl, api.PathDisks, api.DiskAttach{Volume: volume, Held: true})
 	if gone(err) || err == nil && g.Process == "" {
@@ -76,12 +79,13 @@ func heldNow(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant
 	return &g, err
 }
 
-// gone tells whether the cluster says that a host does not have a disk.
+// gone reports whether err means that the disk is not attached to the host.
 func gone(err error) bool {
 	return err != nil && slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
 
-// claimDisk proves that no process of this machine has a disk, or says which one has.
+// claimDisk claims a disk on this machine, which proves that no other local process holds it.
+// Otherwise the error names the process that does.
 func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 	c, err := export.ClaimWithSecret(g.WWID, g.Initiator, g.Secret)
 	var served *export.ServedError
@@ -95,7 +99,7 @@ func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 	return c, err
 }
 
-// checkServed looks whether the program of this host lives that got a volume.
+// checkServed checks whether the process on this host that was granted a volume is still running.
 func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
 	x.Volume, x.Size = g.Volume, g.Size
 	c, err := export.ClaimWithSecret(g.WWID, g.Initiator, g.Secret)
@@ -119,7 +123,7 @@ func (h *heldDisk) drop() {
 	}
 }
 
-// offer says how the disk is reached, and has it looked after.
+// offer sets the paths to the disk in o, and the callback that monitors the grant.
 func (h *heldDisk) offer(o *export.Options) {
 	o.Name, o.Look = h.grant.Volume, h.look
 	o.Disk = multipath.Options{Paths: pathsTo(&h.grant), NoPathTimeout: -1, Session: h.session()}
@@ -137,7 +141,7 @@ func pathsTo(g *api.DiskGrant) (out []multipath.Target) {
 	return out
 }
 
-// look is export.Options.Look.
+// look implements export.Options.Look.
 func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
@@ -157,8 +161,9 @@ func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 	return pathsTo(&g), nil
 }
 
-// lockedOut reports whether a target refuses the disk's secret and none accepts it. The cluster no
-// longer answers a replaced token, although the secret stays valid until the new token is used.
+// lockedOut reports whether a target refuses the disk's secret and none accepts it. The cluster
+// rejects requests with a replaced token, although the secret stays valid until the new token is
+// used.
 func (h *heldDisk) lockedOut(ctx context.Context) (refused bool) {
 	for _, p := range h.grant.Portals {
 		probe, cancel := context.WithTimeout(ctx, lookTime/time.Duration(len(h.grant.Portals)))
@@ -172,7 +177,8 @@ func (h *heldDisk) lockedOut(ctx context.Context) (refused bool) {
 	return refused
 }
 
-// admitOthers lets other hosts have the disk, too, if a gfs2 for several of them is on it.
+// admitOthers allows other hosts to attach the disk too, if it contains a clustered GFS2
+// filesystem.
 func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	ReadAt(ctx context.Context, p []byte, off int64) error
 }) error {
@@ -191,20 +197,21 @@ func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	return err
 }
 
-// takesLocks tells whether a block is the superblock of a gfs2 that several hosts can mount: without locks they
-// would destroy it.
+// takesLocks reports whether block is the superblock of a GFS2 filesystem that several hosts can
+// mount. Without cluster locks, several hosts would corrupt the filesystem.
 func takesLocks(block []byte) bool {
 	var sb ondisk.Superblock
 	return binary.BigEndian.Uint32(block) == ondisk.Magic && sb.Decode(block) == nil &&
 		ondisk.CString(sb.LockProto[:]) != "lock_nolock"
 }
 
-// end gives the disk back, if it is still ours, and adds to err that this was in vain.
+// end detaches the disk if this process still holds it. It returns err, extended with an
+// explanation if detaching failed.
 func (h *heldDisk) end(ctx context.Context, err error) error {
 	return h.endOrHurry(context.WithoutCancel(ctx), err)
 }
 
-// endOrHurry is end that has only lastTime more when hurry has ended.
+// endOrHurry is like end, but continues only for lastTime once hurry is done.
 func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	defer h.drop()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(hurry), backTime)
@@ -213,7 +220,8 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	defer last.Stop()
 	defer context.AfterFunc(hurry, func() { last.Reset(lastTime) })()
 	back := detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
-	for back != nil && api.AsError(back).Reason != api.ReasonRevoked && wait(ctx, time.Second) { // its cluster may be electing
+	// the cluster may be electing a leader
+	for back != nil && api.AsError(back).Reason != api.ReasonRevoked && wait(ctx, time.Second) {
 		back = detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
 	}
 	if back == nil {
@@ -233,7 +241,7 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	return api.Errorf(api.AsError(back).Code, next, "%s", text)
 }
 
-// detachServed gives a volume back that a process of this host has.
+// detachServed detaches a volume that a process on this host holds.
 func detachServed(ctx context.Context, cl *api.Client, volume, process string) error {
 	_, err := api.Delete(ctx, cl, api.PathDisks+"/"+url.PathEscape(volume)+"/-?process="+process)
 	if gone(err) {
@@ -242,14 +250,14 @@ func detachServed(ctx context.Context, cl *api.Client, volume, process string) e
 	return err
 }
 
-// detachDead gives a volume back that a process of this host had which was killed, and tells whether there
-// was one. It is refused while the process lives.
+// detachDead detaches a volume that was held by a killed process on this host, and reports whether
+// there was such a process. Unless force is set, it fails while the process is running.
 func detachDead(ctx context.Context, cl *api.Client, volume string, force bool) (done bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
 	g, err := heldNow(ctx, cl, volume)
 	if err != nil || g == nil {
-		return false, nil // whoever goes on finds out
+		return false, nil // the caller's next request reports any error
 	}
 	c, err := claimDisk(g)
 	if err != nil && !force {

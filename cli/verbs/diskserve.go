@@ -24,7 +24,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// ServedDisk is what disk serve tells when programs can use the disk.
+// ServedDisk is the document that disk serve prints once applications can use the disk.
 type ServedDisk struct {
 	Disk      string `json:"disk" yaml:"disk"`                     // volume, or IQN/LUN
 	Size      int64  `json:"size" yaml:"size"`                     // bytes
@@ -116,7 +116,7 @@ its URL, with the portals of all nodes: iscsi://192.0.2.1,192.0.2.2/IQN/LUN. Nob
 	return c
 }
 
-// serveError tells what to do about a disk that could not be offered.
+// serveError adds an error code and a hint to the error of a disk that could not be exported.
 func serveError(o *export.Options, err error) error {
 	var refused *iscsi.LoginError
 	switch {
@@ -132,17 +132,17 @@ func serveError(o *export.Options, err error) error {
 	return fmt.Errorf("disk serve: %w", err)
 }
 
-// refusedLogin tells whether a target has said that this host may not log in.
+// refusedLogin reports whether err means that a target refused this host's login.
 func refusedLogin(err error) bool {
 	var refused *iscsi.LoginError
 	return errors.As(err, &refused) && refused.Status.Class() == 2
 }
 
-// serveDisk offers the disk, tells that it is there, and takes it back when life ends. ctx is for the beginning. h
-// is nil if nobody says who has the disk.
+// serveDisk exports the disk, reports that it is ready, and stops the export when life is done. ctx
+// applies only to the startup. h is nil if the disk was not attached through the cluster.
 func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDisk) error {
 	x, err := export.Open(ctx, *o)
-	for h != nil && refusedLogin(err) && wait(ctx, time.Second) { // a busy node does not know the new target yet
+	for h != nil && refusedLogin(err) && wait(ctx, time.Second) { // a busy node may not have the new target yet
 		x, err = export.Open(ctx, *o)
 	}
 	if err != nil {
@@ -164,7 +164,7 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	if err == nil {
 		err = printOne(a, d, servedView())
 	}
-	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // somebody else started it
+	_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // fails harmlessly if systemd did not start us
 	ended := false
 	if err == nil {
 		select {
@@ -175,7 +175,7 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	}
 
 	_, _ = daemon.SdNotify(false, daemon.SdNotifyStopping)
-	hurry, stop := signal.NotifyContext(context.WithoutCancel(life), syscall.SIGINT, syscall.SIGTERM) // another ^C
+	hurry, stop := signal.NotifyContext(context.WithoutCancel(life), syscall.SIGINT, syscall.SIGTERM) // a second ^C
 	defer stop()
 	over := a.ifSlow(hurry, fmt.Sprintf("disk serve: waits up to %v for programs to leave %s, and for a node to "+
 		"flush it; another ^C or SIGTERM gives up, and what was not flushed may be lost",
@@ -191,12 +191,13 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 		over()
 	}
 	if err != nil {
-		return exitStatus(a.report(fmt.Errorf("disk serve: %w", err))) // also after a signal
+		return exitStatus(a.report(fmt.Errorf("disk serve: %w", err))) // report the error even after a signal
 	}
 	return nil
 }
 
-// ifSlow says what is waited for, unless over is called or ctx ends within a second.
+// ifSlow prints text, which describes what is being waited for, unless over is called or ctx is
+// done within a second.
 func (a *app) ifSlow(ctx context.Context, text string) (over func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -1,11 +1,11 @@
-// Package verbs is the modern noun-verb tree of clusteradm: one file a noun.
-// It asks clusterd through package api and prints what it answers; it holds no
-// logic of the cluster. Only the noun fs works on a device by itself.
+// Package verbs implements the noun-verb command tree of clusteradm, with one file per noun. It
+// sends requests to clusterd through package api and prints the responses. It contains no cluster
+// logic. Only the noun fs works directly on a device.
 //
-// Conventions, which docs/manual/clusteradm.md tells the user: data on stdout, progress and
-// errors on stderr; -o json prints the very types of package api; exit codes
-// are those of api.Code.Exit; nothing prompts without a terminal; every command
-// has a deadline.
-//
-// It may be imported by cli only.
+// The commands follow these conventions, which docs/manual/clusteradm.md documents for users:
+//   - Data goes to stdout. Progress and errors go to stderr.
+//   - With -o json, a command prints the types of package api unchanged.
+//   - Exit codes come from api.Code.Exit.
+//   - No command prompts without a terminal.
+//   - Every command has a deadline.
 package verbs

@@ -19,8 +19,8 @@ func (a *app) docsCmd() *cobra.Command {
 				return fmt.Errorf("docs %s: %w", kind, err)
 			}
 			root := c.Root()
-			root.DisableAutoGenTag = true // no date: the same pages from the same source
-			// The default of --socket must not carry this user's environment.
+			root.DisableAutoGenTag = true // omit the date, so that the pages are reproducible
+			// The documented default of --socket must not depend on this user's environment.
 			if f := root.PersistentFlags().Lookup("socket"); f != nil {
 				f.DefValue = DefaultSocket
 			}
@@ -34,14 +34,15 @@ func (a *app) docsCmd() *cobra.Command {
 		return c
 	}
 	man := gen("man", func(root *cobra.Command, dir string) error {
-		// The date is that of $SOURCE_DATE_EPOCH, or today's.
+		// The pages carry the date in $SOURCE_DATE_EPOCH, or today's date.
 		if err := doc.GenManTree(root, &doc.GenManHeader{Section: "8", Source: "Blockhouse", Manual: "Blockhouse"}, dir); err != nil {
 			return err
 		}
 		return completeMan(root, filepath.Join(dir, "clusteradm.8"))
 	})
 	md := gen("md", func(root *cobra.Command, dir string) error { return doc.GenMarkdownTree(root, dir) })
-	// Not beside the others: programs take each page of that folder for one of a command.
+	// The API reference is generated separately, because tools treat every page in the directory of
+	// the command reference as the page of a command.
 	web := gen("api", func(_ *cobra.Command, dir string) error {
 		f, err := os.Create(filepath.Join(dir, "api.md"))
 		if err != nil {
@@ -52,7 +53,7 @@ func (a *app) docsCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "docs", Short: "write the reference pages", Hidden: true}, man, md, web)
 }
 
-// completeMan adds to the program's own page what is true of all commands.
+// completeMan adds the sections that apply to all commands to the main man page.
 func completeMan(root *cobra.Command, path string) error {
 	page, err := os.ReadFile(path)
 	if err != nil {
@@ -75,7 +76,7 @@ func completeMan(root *cobra.Command, path string) error {
 	return os.WriteFile(path, []byte(b.String()), 0o644)
 }
 
-// roff keeps hyphens from becoming dashes, which nobody can search for or paste.
+// roff escapes hyphens so that they are not rendered as dashes, which break searching and pasting.
 func roff(s string) string { return strings.ReplaceAll(s, "-", `\-`) }
 
 const manTail = `.SH EXIT STATUS

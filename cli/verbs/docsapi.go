@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// callers says in the reference whom routes are for.
+// callers describes, for the API reference, which principals may call each class of route.
 var callers = []struct {
 	who  api.Who
 	text string
@@ -27,7 +27,7 @@ var callers = []struct {
 	{api.ForRoot, "root on the node that receives the request, on its socket"},
 }
 
-// writeAPI writes the reference of the HTTP API, from the table that it is served by.
+// writeAPI generates the HTTP API reference from the route table that the server uses.
 func writeAPI(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString("# The HTTP API\n\nIt speaks JSON, on the socket of each node and with mutual TLS on port 7420:\n\n")
@@ -48,7 +48,7 @@ func writeAPI(w io.Writer) error {
 	return nil
 }
 
-// document names the type of v, List[Node] without the path of its package.
+// document returns the type name of v without package paths, for example List[Node].
 func document(v any) string {
 	if v == nil {
 		return ""

@@ -25,7 +25,8 @@ func (a *app) eventsCmd() *cobra.Command {
 		if follow {
 			err = cl.Events(c.Context(), a.printEvent)
 			if c.Context().Err() != nil {
-				return nil // ^C is the normal end
+				// C is the normal way to exit
+				return nil
 			}
 			if err == nil {
 				return api.Errorf(api.CodeUnreachable, "the same command again", "events: clusterd ended the stream")

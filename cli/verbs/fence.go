@@ -38,7 +38,7 @@ func fenceEventView() view[api.FenceEvent] {
 			{head: "EVENT", cell: func(f api.FenceEvent) string { return f.Event }},
 			{head: "METHOD", cell: func(f api.FenceEvent) string { return dash(f.Method) }},
 			{head: "OPERATOR", cell: func(f api.FenceEvent) string { return dash(f.Operator) }},
-			{head: "REASON", cell: func(f api.FenceEvent) string { // an agent's output has lines
+			{head: "REASON", cell: func(f api.FenceEvent) string { // an agent's output may have several lines
 				return dash(strings.ReplaceAll(strings.TrimSpace(f.Reason), "\n", "; "))
 			}},
 			{head: "EPOCH", wide: true, right: true, cell: func(f api.FenceEvent) string { return strconv.FormatUint(f.Epoch, 10) }},

@@ -16,23 +16,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
 
-// The texts of fence_ack_manual after manual.Warning and manual.Prompt, which
-// operators and scripts know.
+// The messages that fence_ack_manual prints after manual.Warning and manual.Prompt. Operators and
+// scripts rely on them.
 const (
 	ackAborted = "Aborted."
 	ackDone    = "Done"
 )
 
-// ack is one operator's word that a node was reset.
+// ack is an operator's manual confirmation that a node was reset.
 type ack struct {
 	node   string // name
-	addr   string // -s of old releases: the node by its address
+	addr   string // -s of old releases, which selects the node by address
 	reset  string // --yes-i-reset-it
 	reason string
-	// script is the legacy face: the word comes from stdin whatever stdin is,
-	// as the original script took it.
+	// script is set for the compatibility command. Like the original script, it reads the
+	// confirmation from stdin even if stdin is not a terminal.
 	script bool
-	prefix string // of errors: "fence_manual: "
+	prefix string // error prefix, such as "fence_manual: "
 }
 
 func (a *app) fenceManualCmd() *cobra.Command {
@@ -41,7 +41,7 @@ func (a *app) fenceManualCmd() *cobra.Command {
 	return c
 }
 
-// ackCmd makes fence ack, fence_manual and fence_ack_manual.
+// ackCmd builds the commands fence ack, fence_manual and fence_ack_manual.
 func (a *app) ackCmd(name string) *cobra.Command {
 	var k ack
 	c := a.verb(name+" [NODE]", "tell the cluster that you have reset a lost node", nil)
@@ -81,8 +81,8 @@ func (k *ack) setNode(args []string) error {
 	return nil
 }
 
-// runAck finds the open fence, asks, and commits. Asking has no deadline: the
-// operator may walk to the machine.
+// runAck finds the open fence, prompts for confirmation, and commits the confirmation. The prompt
+// has no deadline, because the operator may need to walk to the machine.
 func (a *app) runAck(ctx context.Context, k ack) error {
 	f, err := a.openFence(ctx, &k)
 	if err != nil {
@@ -106,7 +106,7 @@ func (a *app) runAck(ctx context.Context, k ack) error {
 	return nil
 }
 
-// openFence gives the open fence of the node that k names, and completes k.node.
+// openFence returns the open fence of the node that k names, and fills in k.node.
 func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
@@ -140,8 +140,9 @@ func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 	return api.Fence{}, a.noFence(ctx, k, l.Items)
 }
 
-// fencedNode gives a node whose fence is closed: it is cut off, but perhaps not known to
-// be dead, and then the word still counts. clusterd knows.
+// fencedNode returns a Fence for a node that is already fenced. Such a node has lost access to the
+// storage but may not be known to be dead, in which case a manual confirmation still has an effect.
+// clusterd decides that.
 func (a *app) fencedNode(ctx context.Context, node string) (api.Fence, bool) {
 	nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes)
 	if err != nil {
@@ -155,7 +156,7 @@ func (a *app) fencedNode(ctx context.Context, node string) (api.Fence, bool) {
 	return api.Fence{}, false
 }
 
-// noFence says why there is nothing to acknowledge and what to run instead.
+// noFence returns an error that explains why there is nothing to confirm and what to run instead.
 func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 	why, next := "", "clusteradm status"
 	if nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes); err == nil {
@@ -177,8 +178,7 @@ func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 	return api.Errorf(api.CodeRefused, next, "%sno open fence for %s%s: nothing waits for you", k.prefix, k.node, why)
 }
 
-// askAck gets the operator's confirmation and returns what FenceAck.Confirm
-// takes.
+// askAck obtains the operator's confirmation and returns the value for FenceAck.Confirm.
 func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 	if k.reset != "" {
 		if k.reset != k.node {
@@ -196,10 +196,10 @@ func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 	}
 	out := a.Out
 	if a.format == "json" || a.format == "yaml" {
-		out = a.Err // the document stands alone on stdout
+		out = a.Err // stdout must contain only the document
 	}
 	fmt.Fprint(out, manual.Warning(k.node))
-	// As the shell's read -p: the prompt is for a person, and stands on stderr.
+	// Like the shell's read -p, print the prompt on stderr, and only for a terminal.
 	tty := isTerminal(a.In)
 	if tty {
 		fmt.Fprint(a.Err, manual.Prompt)
@@ -232,7 +232,8 @@ func nodeByAddress(nodes []api.Node, addr string) string {
 	return ""
 }
 
-// operator names who speaks: the person behind sudo, at this host.
+// operator returns user@host for the person who runs the command. Under sudo, the user is the one
+// who invoked sudo.
 func operator(env func(string) string) string {
 	name := ""
 	if os.Geteuid() == 0 {
@@ -252,9 +253,9 @@ func operator(env func(string) string) string {
 	return name + "@" + host
 }
 
-// FenceAckFace is fence_ack_manual and fence_manual under argv[0]: the flags of
-// the old script, and the word from stdin even without a terminal, because old
-// scripts pipe it.
+// FenceAckFace implements the compatibility commands fence_ack_manual and fence_manual. It accepts
+// the flags of the original script. It reads the confirmation from stdin even without a terminal,
+// because old scripts pipe it in.
 func FenceAckFace(ctx context.Context, argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	return fenceAckFace(ctx, argv0, args, IO{In: stdin, Out: stdout, Err: stderr})
 }
@@ -296,7 +297,7 @@ func fenceAckFace(ctx context.Context, argv0 string, args []string, o IO) int {
 	}
 	st := a.finish(ctx, c.ExecuteContext(ctx), args)
 	if st == api.CodeUsage.Exit() {
-		return 1 // as the script
+		return 1 // like the original script
 	}
 	return st
 }

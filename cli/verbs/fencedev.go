@@ -86,7 +86,7 @@ func fenceTestView(t api.FenceTested) view[api.FenceTestResult] {
 	}
 }
 
-// keyValue takes NAME=VALUE apart.
+// keyValue splits NAME=VALUE.
 func keyValue(cmd, s string) (string, string, error) {
 	k, v, ok := strings.Cut(s, "=")
 	if !ok || k == "" {
@@ -130,7 +130,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		}
 		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
 		if err != nil && len(q.Secret) > 0 && strings.Contains(err.Error(), `unknown field "secret"`) {
-			// The leader runs release 0.2.0, which has accepted this command before the upgrade began.
+			// The leader runs release 0.2.0, which accepted this command before the upgrade began.
 			a.warn("the leader's version stores and shows these options in clear: " + strings.Join(q.Secret, ", ") +
 				"; repeat the command with --replace after the upgrade")
 			q.Secret = nil
@@ -218,7 +218,7 @@ are off before either is on again. PLUG is what the device calls the node.
 	return a.group(&cobra.Command{Use: "method", Short: "how nodes are fenced"}, set, alias(list, "ls"), wipe)
 }
 
-// parseMethod reads NAME=DEVICE[:PLUG],….
+// parseMethod parses NAME=DEVICE[:PLUG],….
 func parseMethod(s string) (api.FenceMethod, error) {
 	name, uses, err := keyValue("fence method set", s)
 	if err != nil {

@@ -38,7 +38,7 @@ name the lost nodes: --yes-i-reset-them n2,n3 (none, if all answer and cannot go
 for ever: clusteradm fence history.`
 	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 --reason 'the other room burnt'"
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		ctx := c.Context() // asking has no deadline: the operator may walk to the machines
+		ctx := c.Context() // no deadline, because the operator may need to walk to the machines
 		if a.addr != "" {
 			return usagef("", "%s: it is asked on the node itself, not with --addr", name)
 		}
@@ -73,8 +73,8 @@ for ever: clusteradm fence history.`
 	return c
 }
 
-// askForce gets the operator's confirmation that the machines in lost are off, and returns what
-// Force.Confirm takes. reset is the value of --yes-i-reset-them.
+// askForce obtains the operator's confirmation that the nodes in lost are powered off, and returns
+// the value for Force.Confirm. reset is the value of --yes-i-reset-them.
 func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.ForcePlan) (string, error) {
 	again := fmt.Sprintf("clusteradm %s --yes-i-reset-them %s", name, lost)
 	if reset != "" {

@@ -18,13 +18,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/savemeta"
 )
 
-// fsCmd works on a device by itself; only status and mount need the daemon.
+// fsCmd returns the fs commands. They work directly on a device, and only status and mount need the
+// daemon.
 func (a *app) fsCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "fs", Short: "GFS2 filesystems: mounted, and their structures on a device"},
 		a.fsStatusCmd(), a.fsMountCmd(), a.fsUmountCmd(), a.fsDfCmd(), a.fsJournalsCmd(), a.fsDumpCmd(), a.fsEditCmd(), a.fsSaveCmd(), a.fsRestoreCmd())
 }
 
-// fsError gives errors of gfs/... their exit status and the next command.
+// fsError adds an exit status and a suggested command to an error from the gfs packages.
 func fsError(cmd string, err error) error {
 	code, next := api.CodeInternal, ""
 	switch {
@@ -173,7 +174,7 @@ The file holds no content of files, links and extended attributes, wherever it l
 dinodes and in journals neither. It holds names; --no-names replaces them.
 
   clusteradm fs savemeta /dev/vg/lv /tmp/lv.meta --no-names`
-	c.RunE = func(c *cobra.Command, args []string) error { // no deadline: it reads as long as it has to
+	c.RunE = func(c *cobra.Command, args []string) error { // no deadline, because reading can take a long time
 		d, err := gfs.Open(c.Context(), args[0], false)
 		if err != nil {
 			return fsError("fs savemeta", err)
@@ -198,8 +199,8 @@ dinodes and in journals neither. It holds names; --no-names replaces them.
 	return c
 }
 
-// saveTo writes a new file, readable by its owner only, and leaves none behind
-// that is not whole.
+// saveTo writes the metadata to a new file that only its owner can read. It removes the file if
+// writing fails.
 func saveTo(path string, f *gfsfs.FS, o savemeta.Options) (savemeta.Stats, error) {
 	w, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -258,7 +259,7 @@ func (a *app) restoreMeta(ctx context.Context, file, target string) (savemeta.St
 		return savemeta.Stats{}, err
 	}
 	defer in.Close()
-	// Before a file is made or anything lost.
+	// Validate the input before creating a file or overwriting any data.
 	h, st, err := savemeta.Check(in)
 	if err != nil {
 		return st, fmt.Errorf("%s: %w", file, err)
@@ -283,7 +284,7 @@ func (a *app) restoreMeta(ctx context.Context, file, target string) (savemeta.St
 	return st, errors.Join(err, d.Close())
 }
 
-// makeSparse makes a file of size bytes that holds nothing.
+// makeSparse creates an empty sparse file of size bytes.
 func makeSparse(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

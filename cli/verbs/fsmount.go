@@ -94,7 +94,7 @@ func (a *app) fsUmountCmd() *cobra.Command {
 	return c
 }
 
-// look opens the filesystem on a device, or under a mount point, for reading.
+// look opens the filesystem on a device or at a mount point read-only, and calls f with it.
 func look(ctx context.Context, target string, f func(*gfsfs.FS) error) error {
 	d, err := gfs.Open(ctx, target, false)
 	if err != nil {
@@ -113,7 +113,7 @@ func look(ctx context.Context, target string, f func(*gfsfs.FS) error) error {
 type FSUsage struct {
 	Table     string `json:"table" yaml:"table"`
 	BlockSize int    `json:"block_size" yaml:"block_size"` // bytes
-	Size      uint64 `json:"size" yaml:"size"`             // bytes, without journals and the filesystem's own
+	Size      uint64 `json:"size" yaml:"size"`             // bytes, excluding journals and filesystem overhead
 	Free      uint64 `json:"free" yaml:"free"`             // bytes
 	Inodes    uint64 `json:"inodes" yaml:"inodes"`         // in use
 	Journals  int    `json:"journals" yaml:"journals"`

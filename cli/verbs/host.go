@@ -111,7 +111,8 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// The request invalidates the previous token, so an interrupt must not lose its answer.
+			// The request invalidates the previous token, so an interrupt must not cause the
+			// response to be lost.
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
 			defer cancel()
 			_, err = createToken(what(c), name, file, func(csr string) (api.HostToken, error) {
@@ -155,7 +156,8 @@ new CHAP secret when the host attaches it with the new token.`
 	return c
 }
 
-// oldSecretsNote names the disks of a host whose CHAP secrets were fetched with its previous token.
+// oldSecretsNote returns a note that lists the disks of a host whose CHAP secrets were fetched with
+// its previous token.
 func (a *app) oldSecretsNote(ctx context.Context, host string) string {
 	l, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
 	var volumes []string

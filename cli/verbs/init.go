@@ -46,7 +46,7 @@ always asks for the confirmation. If no other node is lost, name this node itsel
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if r.file != "" {
-			return a.restore(c.Context(), r) // asking has no deadline
+			return a.restore(c.Context(), r) // the prompt has no deadline
 		}
 		return found(c, args)
 	}

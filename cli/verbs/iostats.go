@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
-// writeIO writes counters and latencies below each other.
+// writeIO prints the I/O counters and latencies on separate lines.
 func writeIO(w io.Writer, i *api.IOStats, indent string) {
 	fmt.Fprintf(w, "%scommands %d, in progress %d, aborted %d, unmaps %d\n", indent, i.Commands, i.InProgress, i.Aborted, i.Unmaps)
 	fmt.Fprintf(w, "%sread %s in %d, written %s in %d\n", indent, size.Format(clamp(i.ReadBytes)), i.Reads, size.Format(clamp(i.WriteBytes)), i.Writes)
@@ -37,8 +37,8 @@ func writeIO(w io.Writer, i *api.IOStats, indent string) {
 // lunShown is the document of lun show.
 type lunShown struct {
 	api.LUN
-	Reservation *api.Reservation `json:"reservation,omitempty"` // of its volume; none = nobody is registered
-	Stats       []api.LUNStats   `json:"stats"`                 // of each node that serves it and answered
+	Reservation *api.Reservation `json:"reservation,omitempty"` // of the volume; nil if no initiator is registered
+	Stats       []api.LUNStats   `json:"stats"`                 // from each serving node that responded
 }
 
 func (a *app) lunShowCmd() *cobra.Command {
@@ -137,7 +137,7 @@ func parseTSIH(verb, s string) (uint16, error) {
 	return uint16(n), nil
 }
 
-// sessionPath is where a session is killed.
+// sessionPath returns the API path for killing a session.
 func sessionPath(node string, tsih uint16) string {
 	return api.PathSessions + "/" + url.PathEscape(node) + "/" + strconv.Itoa(int(tsih))
 }

@@ -232,7 +232,7 @@ targets that it may log in to. MEMBER is an iSCSI name, or the end of a target's
 	return a.group(&cobra.Command{Use: "domain", Short: "who sees whom by iSNS", Aliases: []string{"domains"}}, alias(list, "ls"), add, remove)
 }
 
-// atLeast wants one argument for each word, and takes more.
+// atLeast returns a validator that requires one argument for each word and allows more.
 func atLeast(words ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < len(words) {

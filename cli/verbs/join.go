@@ -22,7 +22,7 @@ func (a *app) joinCmd() *cobra.Command {
 		}
 		return a.printDone(d, "this host is a member; see clusteradm status")
 	})
-	// Before the verb, whose time does not wait for somebody who types.
+	// Read the token before the verb runs, so that typing does not count against the timeout.
 	c.PreRunE = func(c *cobra.Command, args []string) (err error) {
 		q.Token, q.Address, err = a.joinInput(c.Context(), args[0], file)
 		return err
@@ -39,7 +39,7 @@ the history of the shell: whoever has it can join.`
 	return c
 }
 
-// joinInput is the token and the address that arg, a file or the user at the terminal give.
+// joinInput returns the address in arg, and the token from arg, a file or a terminal prompt.
 func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr string, err error) {
 	if token, addr, err = splitJoin(arg); err != nil {
 		return "", "", err
@@ -60,10 +60,11 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 	return token, addr, err
 }
 
-// apiPort is where a member's API listens unless its file says otherwise.
+// apiPort is the port of a member's API unless its configuration file sets another.
 const apiPort = "7420"
 
-// splitJoin takes TOKEN@HOST[:PORT] apart. A token has no "@". No message repeats the token.
+// splitJoin splits TOKEN@HOST[:PORT]. A token never contains "@". The error messages never include
+// the token.
 func splitJoin(s string) (token, addr string, err error) {
 	s = strings.TrimSpace(s)
 	token, addr, ok := strings.Cut(s, "@")
@@ -75,7 +76,7 @@ func splitJoin(s string) (token, addr string, err error) {
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		host, port = strings.Trim(addr, "[]"), apiPort // a host alone, or an IPv6 address
+		host, port = strings.Trim(addr, "[]"), apiPort // a host without a port, or an IPv6 address
 		if strings.Contains(host, ":") && net.ParseIP(host) == nil {
 			host = ""
 		}

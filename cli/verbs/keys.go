@@ -69,7 +69,8 @@ lists them first. Before cluster format 3, it also invalidates the tokens of hos
 	return c
 }
 
-// watchKeys waits until a change of the keys is done, and says who it waits for.
+// watchKeys waits until a key rotation is complete, and prints the unavailable nodes that it is
+// waiting for.
 func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.KeyChange, error) {
 	said := ""
 	for k.Phase != "done" {
@@ -94,7 +95,7 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 				"the change of the keys is not done yet%s; it goes on by itself, and the old keys count until then",
 				waitsFor(k))
 		}
-		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil { // a leader may be on its way
+		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil { // a leader election may be in progress
 			k = now
 		}
 	}

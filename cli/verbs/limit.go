@@ -37,7 +37,7 @@ With --burst a volume that was idle may make up for so much time at once.`
 	return c
 }
 
-// limits says in one cell what the limits of a volume are.
+// limits formats a volume's I/O limits for a table cell.
 func limits(v api.Volume) string {
 	var out []string
 	if l := v.Limits; l.IOPS > 0 {

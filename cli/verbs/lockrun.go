@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// lockSpace is the lockspace of the locks that people take.
+// lockSpace is the default lockspace for the locks that users take.
 const lockSpace = "jobs"
 
-// lockModes are those that --mode takes, from the strongest.
+// lockModes lists the modes that --mode accepts, strongest first.
 var lockModes = []dlm.Mode{dlm.EX, dlm.PW, dlm.PR, dlm.CW, dlm.CR, dlm.NL}
 
 func (a *app) lockRunCmd() *cobra.Command {
@@ -80,7 +80,8 @@ and NL are as in the DLM of the Linux kernel.`,
 	return c
 }
 
-// lockFailed reports what kept the command from being run. Its status is none that commands have.
+// lockFailed reports an error that prevented the command from running. It returns an exit status
+// that ordinary commands do not use.
 func (a *app) lockFailed(err error) error {
 	if err == nil {
 		return nil
@@ -89,7 +90,7 @@ func (a *app) lockFailed(err error) error {
 	return exitStatus(lockrun.ExitFailed)
 }
 
-// lockSocket is that of the lock manager: beside clusterd's.
+// lockSocket returns the path of the lock manager's socket, which is next to clusterd's socket.
 func (a *app) lockSocket() string { return filepath.Join(filepath.Dir(a.socket), dlm.SocketName) }
 
 func modeNames() string {
@@ -109,7 +110,7 @@ func lockMode(s string) (dlm.Mode, error) {
 	return dlm.None, usagef("", "lock run: --mode %q: use %s", s, modeNames())
 }
 
-// lockRunName is the lock's name, if the arguments are NAME -- COMMAND.
+// lockRunName checks that the arguments are NAME -- COMMAND, and returns the lock's name.
 func lockRunName(c *cobra.Command, args []string) (string, error) {
 	const next = "clusteradm lock run --help"
 	dash := c.ArgsLenAtDash()
@@ -162,7 +163,7 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 	return exitStatus(end.Status)
 }
 
-// hasIt says who has a lock, or asked for it before.
+// hasIt describes the client that holds a lock or requested it earlier.
 func (a *app) hasIt(all []dlm.Holder) string {
 	h := all[0]
 	s := fmt.Sprintf("%s has had it for %s", h.Node, a.ago(h.Since))
@@ -189,7 +190,7 @@ func pids(all []int) string {
 	return strings.Join(out, ", ")
 }
 
-// lockClient opens the lock manager of this node, for questions.
+// lockClient connects to this node's lock manager for queries.
 func (a *app) lockClient(ctx context.Context) (*dlm.Client, error) {
 	c, err := dlm.TryOpen(ctx, a.lockSocket())
 	if err != nil {

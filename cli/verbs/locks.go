@@ -18,27 +18,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
-// lockUse is a program that has a lock, or waits for it.
+// lockUse describes a process that holds a lock or waits for it.
 type lockUse struct {
 	Lock  string    `json:"lock"`
 	Space string    `json:"space"`
 	Node  string    `json:"node"`
-	PID   int       `json:"pid,omitempty"` // none: the program is gone, and has left the lock to its owner
+	PID   int       `json:"pid,omitempty"` // 0 if the process has exited and left the lock to its owner
 	What  string    `json:"command,omitempty"`
 	Owner string    `json:"owner,omitempty"`
-	Mode  string    `json:"mode,omitempty"`  // that it has
-	Wants string    `json:"wants,omitempty"` // that it waits for
+	Mode  string    `json:"mode,omitempty"`  // the held mode
+	Wants string    `json:"wants,omitempty"` // the requested mode
 	Since time.Time `json:"since"`
 	Token uint64    `json:"token,omitempty"`
-	// Behind are those that a waiter waits for, as "NODE pid PID".
+	// Behind lists the processes that block this waiter, as "NODE pid PID".
 	Behind []string `json:"behind,omitempty"`
-	// Deadlock says who waits for whom in a circle that this waiter is in.
+	// Deadlock describes the wait cycle that this waiter is part of, if any.
 	Deadlock string `json:"deadlock,omitempty"`
 
 	dlm.Holder `json:"-"`
 }
 
-// lockInfo is a lock with all that use it.
+// lockInfo is a lock with its holders and waiters.
 type lockInfo struct {
 	Name    string    `json:"name"`
 	Space   string    `json:"space"`
@@ -46,7 +46,7 @@ type lockInfo struct {
 	Waiters []lockUse `json:"waiters"`
 }
 
-// who names a program.
+// who returns the node and PID of the process.
 func (u *lockUse) who() string {
 	if u.PID == 0 {
 		return u.Node
@@ -54,7 +54,7 @@ func (u *lockUse) who() string {
 	return u.Node + " pid " + strconv.Itoa(u.PID)
 }
 
-// modeName is empty for none.
+// modeName returns the name of a mode, or "" for dlm.None.
 func modeName(m dlm.Mode) string {
 	if m == dlm.None {
 		return ""
@@ -62,7 +62,8 @@ func modeName(m dlm.Mode) string {
 	return m.String()
 }
 
-// lockUses are the locks of a lockspace, or of all that have any; of one name, or of all.
+// lockUses returns the holders and waiters of the named lock in the given lockspace. An empty space
+// selects all lockspaces, and an empty name selects all locks.
 func (a *app) lockUses(ctx context.Context, space, name string) ([]lockUse, error) {
 	if a.addr != "" {
 		return nil, usagef("", "--addr: locks are asked for on a node itself")
@@ -94,7 +95,8 @@ func (a *app) lockUses(ctx context.Context, space, name string) ([]lockUse, erro
 	return out, nil
 }
 
-// lockSpaces are the lockspaces to ask. While the log cannot be read the one that was named is asked.
+// lockSpaces returns the lockspaces to query. If the cluster state cannot be read, it returns the
+// lockspace that the user named.
 func (a *app) lockSpaces(ctx context.Context, space string) ([]string, error) {
 	l, err := get[api.List[api.Lockspace]](ctx, a, api.PathLockspaces)
 	if err != nil && space != "" {
@@ -109,7 +111,7 @@ func (a *app) lockSpaces(ctx context.Context, space string) ([]string, error) {
 	return out, err
 }
 
-// lockInfos puts the uses of each lock together.
+// lockInfos groups the holders and waiters by lock.
 func lockInfos(all []lockUse) []lockInfo {
 	var out []lockInfo
 	for _, u := range all {
@@ -127,7 +129,7 @@ func lockInfos(all []lockUse) []lockInfo {
 	return out
 }
 
-// each joins what f gives for them, without repetitions side by side.
+// each joins the results of f for all uses, omitting consecutive duplicates.
 func each(all []lockUse, f func(*lockUse) string) string {
 	var out []string
 	for i := range all {
@@ -163,7 +165,8 @@ func (a *app) lockView() view[lockInfo] {
 	}
 }
 
-// lockUseView shows programs: those that have a lock, or with their locks those that wait.
+// lockUseView returns the view of lock holders or waiters, depending on kind. If locks is set, the
+// view includes the name of the lock.
 func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 	waits := kind == "LockWaiter"
 	v := view[lockUse]{kind: kind, name: func(u lockUse) string { return u.Node }}
@@ -192,7 +195,7 @@ func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 	return v
 }
 
-// lockReads are the verbs that show locks.
+// lockReads returns the verbs that show locks.
 func (a *app) lockReads() []*cobra.Command {
 	var space string
 	list := a.verb("list", "list the locks that programs have, and who waits", func(ctx context.Context, _ []string) error {

@@ -55,7 +55,8 @@ func (a *app) lockTop(ctx context.Context, space string, count int, every time.D
 		cancel()
 		switch {
 		case ctx.Err() != nil:
-			return nil // the user's ^C is the normal end
+			// C is the normal way to exit
+			return nil
 		case err != nil && (count > 0 || !isTerminal(a.Out)):
 			return err
 		case err != nil: // the lock manager may come back

@@ -9,10 +9,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm"
 )
 
-// findWaits says of each waiter for whom it waits, and whether that is a circle. The uses of a lock stand
-// together: those that have it, and then those that wait, in their order.
+// findWaits records for each waiter which uses block it, and whether it is part of a deadlock. The
+// uses of each lock must be adjacent in all: first the holders, then the waiters in queue order.
 func findWaits(all []lockUse) {
-	behind := make([][]int, len(all)) // uses that a waiter waits for
+	behind := make([][]int, len(all)) // the uses that block each waiter
 	for i := range all {
 		u := &all[i]
 		if u.Holder.Wants == dlm.None {
@@ -28,7 +28,8 @@ func findWaits(all []lockUse) {
 		}
 	}
 
-	// What a program has it gives back when each of its waits is over, and each of the commands that it runs.
+	// A process releases its locks only after all of its own waits, and those of the commands that
+	// it runs, have finished.
 	next := func(i int) (waits []int) {
 		for _, j := range behind[i] {
 			for k := range all {
@@ -54,8 +55,8 @@ func findWaits(all []lockUse) {
 	}
 }
 
-// keeps tells whether a use of a lock lasts for as long as another one waits: it is of the same program, or of
-// one that runs it.
+// keeps reports whether the use has lasts as long as the use waits is blocked. That is the case if
+// both belong to the same process, or if the process of has is running the waiting process.
 func keeps(all []lockUse, has, waits *lockUse) bool {
 	if has.Node != waits.Node {
 		return false
@@ -76,7 +77,7 @@ func keeps(all []lockUse, has, waits *lockUse) bool {
 	return false
 }
 
-// circleOf is a way from i back to itself, the shortest; nil: there is none.
+// circleOf returns the shortest cycle from i back to i, or nil if there is none.
 func circleOf(i int, next func(int) []int) []int {
 	from := map[int]int{}
 	for look := []int{i}; len(look) > 0; look = look[1:] {

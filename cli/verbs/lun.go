@@ -32,7 +32,8 @@ func lunView() view[api.LUN] {
 	}
 }
 
-// readOnly is the RO cell: neither answer is a good or a bad state.
+// readOnly formats the RO cell. It avoids "yes" and "no", because neither value is a good or a bad
+// state.
 func readOnly(b bool) string {
 	if b {
 		return "ro"
@@ -42,7 +43,7 @@ func readOnly(b bool) string {
 
 func lunName(l api.LUN) string { return l.Target + "/" + strconv.Itoa(l.LUN) }
 
-// splitLUN takes IQN/N apart.
+// splitLUN splits IQN/N.
 func splitLUN(s string) (iqn string, n int, err error) {
 	i := strings.LastIndexByte(s, '/')
 	if i > 0 {
@@ -54,13 +55,14 @@ func splitLUN(s string) (iqn string, n int, err error) {
 	return s[:i], n, nil
 }
 
-// calls tells whether name, in full or short as the API takes it, is of a target.
+// calls reports whether name refers to the target iqn, either in full or as a short name that the
+// API accepts.
 func calls(name, iqn string) bool {
 	return iqn == name || strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)
 }
 
-// pickLUN finds the LUN that a user names: TARGET/NUMBER, or a volume that has one. With target
-// it is one of that.
+// pickLUN returns the LUN that a user named, as TARGET/NUMBER or as a volume with exactly one LUN.
+// If target is set, only the volume's LUNs under that target are considered.
 func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	const list = "clusteradm lun list"
 	if strings.Contains(name, "/") {
@@ -158,7 +160,7 @@ Sizes: ` + size.Help + `.`
 	})
 	var under string
 	del := a.verb("delete VOLUME|IQN/LUN [LUN]", "take a LUN away from a target; the volume stays", func(ctx context.Context, args []string) error {
-		name := strings.Join(args, "/") // "IQN 1" is "IQN/1"
+		name := strings.Join(args, "/") // "IQN 1" means "IQN/1"
 		if !strings.Contains(name, "/") {
 			all, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
 			if err != nil {

@@ -17,21 +17,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// lunRate is what one LUN did on one node between two samples.
+// lunRate holds the I/O rates of one LUN on one node between two samples.
 type lunRate struct {
 	Node       string        `json:"node"`
 	Target     string        `json:"target"`
 	LUN        int           `json:"lun"`
 	Volume     string        `json:"volume"`
 	Sessions   int           `json:"sessions"`
-	IOPS       float64       `json:"iops"` // commands that ended with a status, a second
+	IOPS       float64       `json:"iops"` // commands completed with a status, per second
 	ReadIOPS   float64       `json:"read_iops"`
 	WriteIOPS  float64       `json:"write_iops"`
 	ReadBytes  float64       `json:"read_bytes_per_second"`
 	WriteBytes float64       `json:"write_bytes_per_second"`
-	P50NS      time.Duration `json:"p50_ns"` // over all commands; 0 without any
+	P50NS      time.Duration `json:"p50_ns"` // over all commands; 0 if there were none
 	P99NS      time.Duration `json:"p99_ns"`
-	QueueDepth uint64        `json:"queue_depth"` // at the end
+	QueueDepth uint64        `json:"queue_depth"` // at the second sample
 	Errors     float64       `json:"errors_per_second"`
 }
 
@@ -41,11 +41,11 @@ type lunSample struct {
 	Kind       string            `json:"kind"`
 	Time       time.Time         `json:"time"`
 	LUNs       []lunRate         `json:"luns"`
-	Missing    map[string]string `json:"missing,omitempty"` // nodes that did not answer, and why
+	Missing    map[string]string `json:"missing,omitempty"` // nodes that did not respond, with the reason
 }
 
-// ratesOf compares two answers. A LUN that is only in the later one began in
-// between; a worker that was started again begins at 0.
+// ratesOf computes the rates between two responses. A LUN that appears only in the later response
+// was added in between. Its counters start at 0, and so do those of a restarted worker.
 func ratesOf(old, now api.Stats) lunSample {
 	out := lunSample{APIVersion: api.Version, Kind: "LUNSample", LUNs: []lunRate{}}
 	before := map[string]api.NodeStats{}
@@ -66,7 +66,7 @@ func ratesOf(old, now api.Stats) lunSample {
 		o, ok := before[n.Node]
 		dt := n.Time.Sub(o.Time).Seconds()
 		if !ok || o.Error != "" || dt <= 0 {
-			continue // two answers of a node make a rate
+			continue // a rate needs two responses from the node
 		}
 		was := map[string]api.LUNStats{}
 		if o.Worker == n.Worker {
@@ -76,7 +76,7 @@ func ratesOf(old, now api.Stats) lunSample {
 		}
 		for _, l := range n.LUNs {
 			w := was[l.Target+"/"+strconv.Itoa(l.LUN)+" "+l.UUID]
-			since := func(a, b uint64) float64 { // a counter that fell is of a LUN that was made again
+			since := func(a, b uint64) float64 { // a lower counter means that the LUN was recreated
 				if b > a {
 					b = 0
 				}
@@ -95,7 +95,8 @@ func ratesOf(old, now api.Stats) lunSample {
 	return out
 }
 
-// lunSorts are the values of --sort; the highest comes first, names alphabetically.
+// lunSorts maps the values of --sort to comparisons. Numbers sort in descending order, and names
+// alphabetically.
 var lunSorts = map[string]func(a, b lunRate) int{
 	"iops":   func(a, b lunRate) int { return cmp.Compare(b.IOPS, a.IOPS) },
 	"mb":     func(a, b lunRate) int { return cmp.Compare(b.ReadBytes+b.WriteBytes, a.ReadBytes+a.WriteBytes) },
@@ -167,7 +168,8 @@ func (a *app) lunTop(ctx context.Context, count int, every time.Duration, by str
 	for n := 0; count == 0 || n < count; {
 		select {
 		case <-ctx.Done():
-			return nil // the user's ^C is the normal end
+			// C is the normal way to exit
+			return nil
 		case <-tick.C:
 		}
 		now, err := ask()
@@ -236,7 +238,7 @@ func (a *app) printSample(s lunSample, first bool) error {
 	}
 	t.write(&b, "")
 	out := b.Bytes()
-	if !tty && !first { // the heads were shown
+	if !tty && !first { // the header was already printed
 		_, out, _ = bytes.Cut(out, []byte("\n"))
 	}
 	if _, err := a.Out.Write(out); err != nil {
@@ -248,7 +250,7 @@ func (a *app) printSample(s lunSample, first bool) error {
 	return nil
 }
 
-// rate writes a number with as many digits as mean something.
+// rate formats a number with only its meaningful digits.
 func rate(v float64) string {
 	switch {
 	case v == 0:
@@ -261,7 +263,7 @@ func rate(v float64) string {
 	return strconv.FormatFloat(v, 'f', 0, 64)
 }
 
-// lat writes a latency; 0 is none.
+// lat formats a latency, or returns "-" for 0.
 func lat(d time.Duration) string {
 	switch {
 	case d == 0:

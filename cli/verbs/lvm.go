@@ -30,8 +30,8 @@ func init() {
 	}
 }
 
-// lvmCmd has LVM2's own options, exit codes and messages. Only "-o json" is as everywhere
-// in clusteradm, too.
+// lvmCmd returns a command that has LVM2's own options, exit codes and messages. In addition, "-o
+// json" works as it does elsewhere in clusteradm.
 func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 	c := &cobra.Command{
 		Use: f.Verb, Short: f.Short + " (" + f.Name + ")", DisableFlagParsing: true,
@@ -45,7 +45,7 @@ func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 			return nil
 		},
 	}
-	for _, o := range f.Flags() { // the command reads them itself; these are known to completion
+	for _, o := range f.Flags() { // declared for completion only; the command parses them itself
 		if o.Value {
 			c.Flags().String(o.Name, "", "as in "+f.Name)
 		} else {
@@ -55,8 +55,8 @@ func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 	return c
 }
 
-// ownSocket takes the option --socket of clusteradm out of the arguments of a command that has LVM2's, and gives the
-// environment that says the same.
+// ownSocket removes clusteradm's --socket option from the arguments of a command that takes LVM2's
+// options. It returns an environment in which EnvSocket has the option's value.
 func (a *app) ownSocket(args []string) (rest []string, env func(string) string) {
 	for i, s := range args {
 		path, given := strings.CutPrefix(s, "--socket=")

@@ -19,31 +19,31 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// lvmStatus is whether this host's LVM2 has cluster locks.
+// lvmStatus describes whether LVM2 on this host uses cluster locks.
 type lvmStatus struct {
 	Enabled bool     `json:"enabled"` // in lvm.conf
-	Serving bool     `json:"serving"` // clusterd answers
+	Serving bool     `json:"serving"` // clusterd responds
 	Config  string   `json:"config"`
 	Cluster string   `json:"cluster,omitempty"`
-	Groups  []string `json:"groups"` // that are started on this host
+	Groups  []string `json:"groups"` // groups started on this host
 	Problem string   `json:"problem,omitempty"`
 }
 
-// lvmLock is a lock of LVM2.
+// lvmLock describes a lock that LVM2 holds or waits for.
 type lvmLock struct {
-	Group  string    `json:"group,omitempty"`  // none: the global lock
-	Volume string    `json:"volume,omitempty"` // none: that of the group's metadata
+	Group  string    `json:"group,omitempty"`  // empty for the global lock
+	Volume string    `json:"volume,omitempty"` // empty for the group's metadata lock
 	UUID   string    `json:"uuid,omitempty"`
-	Mode   string    `json:"mode,omitempty"`  // that it has
-	Wants  string    `json:"wants,omitempty"` // that it waits for
+	Mode   string    `json:"mode,omitempty"`  // the held mode
+	Wants  string    `json:"wants,omitempty"` // the requested mode
 	Node   string    `json:"node"`
-	What   string    `json:"command,omitempty"` // that took it, with its pid
+	What   string    `json:"command,omitempty"` // the command that took the lock, with its PID
 	Since  time.Time `json:"since"`
 }
 
 func (a *app) lvmConf() string { return filepath.Join(lockd.Dir(a.Env), lockd.ConfName) }
 
-// lvmListing asks the clusterd of this host.
+// lvmListing queries the clusterd of this host for its LVM2 groups and locks.
 func (a *app) lvmListing(ctx context.Context) (lockd.Listing, error) {
 	if a.addr != "" {
 		return lockd.Listing{}, usagef("", "--addr: LVM2 and its locks are asked for on a host itself")
@@ -64,7 +64,8 @@ func (a *app) lvmListing(ctx context.Context) (lockd.Listing, error) {
 	return l, err
 }
 
-// lvmChange rewrites lvm.conf, and shows before that what becomes of its lines.
+// lvmChange prints the lines of lvm.conf that will change, and then rewrites the file unless try is
+// set.
 func (a *app) lvmChange(path string, f func(string) string, try bool) (changed bool, err error) {
 	before, after, err := lockd.Change(path, f, true)
 	if err != nil || len(before)+len(after) == 0 {
@@ -87,7 +88,7 @@ func (a *app) lvmChange(path string, f func(string) string, try bool) (changed b
 	return true, err
 }
 
-// lvmEnable has this host's LVM2 use cluster locks.
+// lvmEnable configures LVM2 on this host to use cluster locks.
 func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
@@ -120,7 +121,8 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 	return a.printDone(api.Done{}, text)
 }
 
-// lvmDisable undoes that. Volumes that are active would lose their lock without a word.
+// lvmDisable undoes lvmEnable. It refuses while a shared group is started, because active volumes
+// would silently lose their locks.
 func (a *app) lvmDisable(ctx context.Context, path string, try bool) error {
 	l, err := a.lvmListing(ctx)
 	if err == nil && len(l.Groups) > 0 && !try {
@@ -160,7 +162,7 @@ func (a *app) lvmStatus(ctx context.Context) lvmStatus {
 	return st
 }
 
-// lvmLocks are the locks of the groups that are started here.
+// lvmLocks returns the locks of the groups that are started on this host.
 func lvmLocks(l lockd.Listing) (out []lvmLock) {
 	for _, u := range l.Locks {
 		x := lvmLock{Group: u.Group, Mode: modeName(u.Held), Node: u.Node, What: u.Note, Since: u.Since}
@@ -232,7 +234,8 @@ reads (PR) or changes (EX) the group.`
 	return a.group(&cobra.Command{Use: "lvm", Short: "shared volume groups with this host's LVM2"}, enable, disable, status, locks)
 }
 
-// LVMConfFace is lvmconf under its own name, which has prepared hosts for clvmd.
+// LVMConfFace implements the compatibility command lvmconf, which was used to prepare hosts for
+// clvmd.
 func LVMConfFace(ctx context.Context, args []string, o IO) int {
 	a := newApp("lvmconf", o)
 	defer a.close()
@@ -246,7 +249,7 @@ func LVMConfFace(ctx context.Context, args []string, o IO) int {
 			do = a.lvmEnable
 		case "--disable-cluster":
 			do = a.lvmDisable
-		case "--services", "--startstopservices", "--mirrorservice": // clusterd is the service
+		case "--services", "--startstopservices", "--mirrorservice": // ignored, because clusterd is the only service
 		case "--file":
 			if len(args) == 0 {
 				return a.finish(ctx, usagef("", "--file needs the path of lvm.conf"), given)

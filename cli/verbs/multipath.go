@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
 
-// multipathConf is what dm-multipath must know of our LUNs on a host that does not attach them
-// with disk attach.
+// multipathConf is the dm-multipath configuration that Blockhouse LUNs need on a host that does not
+// use disk attach.
 const multipathConf = `# Blockhouse, for /etc/multipath/conf.d/blockhouse.conf
 defaults {
 	# A LUN with a second path becomes a multipath disk. Some distributions wait until it
@@ -19,9 +19,9 @@ defaults {
 }
 ` + hostdisk.MultipathDevices
 
-// iscsidConf lets a dead path fail within seconds. The target gives a silent connection
-// up after 2 s, and a write may be retried on another path only behind that:
-// replacement_timeout must not be below 3 (docs/design/safety.md §4).
+// iscsidConf makes a dead path fail within seconds. The target drops an unresponsive connection
+// after 2 s, and a write may be retried on another path only after that. Therefore
+// replacement_timeout must be at least 3 (docs/design/safety.md §4).
 const iscsidConf = `# Blockhouse, for /etc/iscsi/iscsid.conf, with dm-multipath. Nodes that are known
 # already keep what they had: iscsiadm -m node -o update -n NAME -v VALUE
 node.startup = automatic
@@ -30,7 +30,7 @@ node.conn[0].timeo.noop_out_interval = 2
 node.conn[0].timeo.noop_out_timeout = 2
 `
 
-// multipathText is the answer of multipath conf.
+// multipathText is the document of multipath conf.
 type multipathText struct {
 	Multipath string `json:"multipath"` // for multipath.conf
 	ISCSID    string `json:"iscsid"`    // for iscsid.conf

@@ -74,7 +74,7 @@ func (a *app) nodeView() view[api.Node] {
 	}
 }
 
-// workers writes the workers of a node in a cell: "storage serving, locks idle".
+// workers formats the workers of a node for a table cell, such as "storage serving, locks idle".
 func workers(n api.Node) string {
 	var s []string
 	for _, k := range slices.Sorted(maps.Keys(n.Workers)) {
@@ -142,7 +142,7 @@ rest. PORT is that of the API (7420), if it has changed.`
 	return a.group(&cobra.Command{Use: "node", Short: "the members of the cluster"}, alias(list, "ls"), show, alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
 }
 
-// space writes what is left of a file system.
+// space formats the free space of a filesystem.
 func space(s *api.Space) string {
 	if s == nil {
 		return "-"

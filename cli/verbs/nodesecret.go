@@ -58,7 +58,7 @@ func (a *app) nodeSecretCmd() *cobra.Command {
 			return err
 		}
 		named := dir
-		if dir == openiscsi.RecordDir { // the name never moved there
+		if dir == openiscsi.RecordDir { // the initiator name is never stored in that directory
 			named = openiscsi.Dir
 		}
 		if name, err := openiscsi.InitiatorName(named); err == nil && iscsi.NormalizeName(name) != iscsi.NormalizeName(s.Initiator) {
@@ -99,7 +99,7 @@ other. After a reboot:
 	return c
 }
 
-// authLines are the settings of open-iscsi by which a session proves itself.
+// authLines returns the open-iscsi settings with which a session authenticates.
 func authLines(s api.NodeSecret) [][2]string {
 	return [][2]string{{"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", s.User}, {"node.session.auth.password", s.Secret}}
 }
@@ -116,8 +116,8 @@ func lockRecords(ctx context.Context, lock string) (func(), error) {
 	return unlock, nil
 }
 
-// writeRecords puts the secret into every record of a target of the cluster and gives
-// their number.
+// writeRecords writes the secret into every open-iscsi record of the cluster's targets, and returns
+// the number of records.
 func writeRecords(ctx context.Context, lock string, dirs []string, s api.NodeSecret) (n int, err error) {
 	unlock, err := lockRecords(ctx, lock)
 	if err != nil {

@@ -15,24 +15,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// view tells how one kind of object is printed.
+// view describes how one kind of object is printed.
 type view[T any] struct {
-	kind string         // of the document: "Volume"
+	kind string         // document kind, such as "Volume"
 	name func(T) string // for -o name
 	cols []col[T]
-	more func(w io.Writer, a *app, v T) // what show prints after the fields
+	more func(w io.Writer, a *app, v T) // prints extra output after the fields in show
 }
 
 // col is a column of the table, and a field of show.
 type col[T any] struct {
 	head  string
 	wide  bool // only with -o wide and in show
-	right bool // numbers
-	state bool // coloured by its word
+	right bool // right-aligned, for numbers
+	state bool // colored according to its value
 	cell  func(T) string
 }
 
-// printList prints a list in the format that was asked for.
+// printList prints a list in the requested output format.
 func printList[T any](a *app, l api.List[T], v view[T]) error {
 	switch a.format {
 	case "json", "yaml":
@@ -65,14 +65,14 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 	return nil
 }
 
-// several writes the kind of a document as people do: "FenceDevice" as "fence devices".
+// several converts a document kind to plural words, for example "FenceDevice" to "fence devices".
 func several(kind string) string {
 	var words []string
 	begin := 0
 	for i := 1; i <= len(kind); i++ {
 		upper := func(i int) bool { return unicode.IsUpper(rune(kind[i])) }
 		if i < len(kind) && (!upper(i) || upper(i-1) && (i+1 == len(kind) || upper(i+1))) {
-			continue // within a word, or within letters like LUN
+			continue // inside a word or an acronym such as LUN
 		}
 		w := kind[begin:i]
 		if w != strings.ToUpper(w) {
@@ -102,7 +102,7 @@ func tableOf[T any](a *app, items []T, v view[T]) *table {
 	return t
 }
 
-// printOne prints one object: its fields below each other.
+// printOne prints one object, with one field per line.
 func printOne[T any](a *app, it T, v view[T]) error {
 	switch a.format {
 	case "json", "yaml":
@@ -123,8 +123,8 @@ func printOne[T any](a *app, it T, v view[T]) error {
 	return nil
 }
 
-// printDone prints the answer to a change. Without -o json there is no data in
-// it, so it is progress and goes to stderr.
+// printDone prints the response to a change. Unless JSON or YAML was requested, the output contains
+// no data, so it counts as progress and goes to stderr.
 func (a *app) printDone(d api.Done, text string) error {
 	if a.format == "json" || a.format == "yaml" {
 		d.APIVersion = api.Version
@@ -137,15 +137,15 @@ func (a *app) printDone(d api.Done, text string) error {
 	return nil
 }
 
-// warn tells people what a change has that they may not expect; in documents it is a
-// field.
+// warn prints a warning about a change. It prints nothing for JSON and YAML output, where the
+// warning is a field of the document.
 func (a *app) warn(text string) {
 	if text != "" && a.format != "json" && a.format != "yaml" {
 		fmt.Fprintln(a.Err, "warning: "+clean(text))
 	}
 }
 
-// writeDoc writes v as the document that -o asks for.
+// writeDoc writes v in the document format that -o selects.
 func (a *app) writeDoc(w io.Writer, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -154,7 +154,7 @@ func (a *app) writeDoc(w io.Writer, v any) error {
 	return a.writeJSON(w, b)
 }
 
-// writeObject is writeDoc for an object that does not itself carry apiVersion.
+// writeObject is like writeDoc, but for an object that has no apiVersion field of its own.
 func (a *app) writeObject(w io.Writer, kind string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -185,8 +185,8 @@ func (a *app) writeJSON(w io.Writer, b []byte) error {
 	return err
 }
 
-// jsonToYAML keeps names, order and values of the JSON document, so that the
-// two formats never differ (yaml's own encoder would write durations as text).
+// jsonToYAML converts a JSON document to YAML and preserves its names, order and values, so that
+// the two formats never differ. The YAML encoder alone would write durations as text.
 func jsonToYAML(b []byte) ([]byte, error) {
 	var n yaml.Node
 	if err := yaml.Unmarshal(b, &n); err != nil {
@@ -208,14 +208,14 @@ func plain(n *yaml.Node) {
 		n.Style = 0
 	}
 	if n.Kind == yaml.ScalarNode && printable.Text(n.Value) != n.Value {
-		n.Style = yaml.DoubleQuotedStyle // which can escape it
+		n.Style = yaml.DoubleQuotedStyle // this style can escape unprintable characters
 	}
 	for _, c := range n.Content {
 		plain(c)
 	}
 }
 
-// when writes a time for people; tables are read on several hosts, so UTC.
+// when formats a time for display. It uses UTC, because tables are read on several hosts.
 func when(t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -223,7 +223,7 @@ func when(t time.Time) string {
 	return t.UTC().Format("2006-01-02 15:04:05Z")
 }
 
-// ago writes how long t lies back.
+// ago formats the time that has passed since t.
 func (a *app) ago(t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -231,7 +231,7 @@ func (a *app) ago(t time.Time) string {
 	return span(a.Now().Sub(t))
 }
 
-// span writes a duration with its two largest units.
+// span formats a duration with its two largest units.
 func span(d time.Duration) string {
 	sign := ""
 	if d < 0 {
@@ -253,7 +253,7 @@ func span(d time.Duration) string {
 	return fmt.Sprintf("%s%dd%02dh", sign, d/day, d%day/time.Hour)
 }
 
-// join writes a list in a cell.
+// join formats a list for a table cell.
 func join(s []string) string { return dash(strings.Join(s, ",")) }
 
 func dash(s string) string {

@@ -9,18 +9,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// namedOf is how many things are named that have a problem in common.
+// namedOf is how many objects are listed by name when they share a problem.
 const namedOf = 3
 
-// common tells once what is wrong with several volumes for the same cause: a thousand volumes of
-// one copy are one problem, and the volume that is down stands out beside them. Other problems
-// stay as they are, and each stands where the first of its kind did.
+// common merges the problems that several volumes have for the same cause. A thousand
+// single-replica volumes thus become one problem, and a volume that is down stands out next to it.
+// Other problems are unchanged. A merged problem takes the position of its first occurrence.
 func common(ps []api.Problem) []api.Problem {
 	type kind struct {
-		at    int // in out
+		at    int // index in out
 		state string
 		names []string
-		each  bool // what helps is to be done for each volume
+		each  bool // the remedy must be applied to each volume
 	}
 	var out []api.Problem
 	var kinds []*kind
@@ -55,7 +55,8 @@ func common(ps []api.Problem) []api.Problem {
 	return out
 }
 
-// volumeState takes "volume v1 (LUNs) is degraded" apart; the name is "" for other texts.
+// volumeState splits a text such as "volume v1 (LUNs) is degraded" into name and state. The name is
+// "" for other texts.
 func volumeState(what string) (name, state string) {
 	rest, ok := strings.CutPrefix(what, "volume ")
 	subject, state, is := strings.Cut(rest, " is ")
@@ -66,8 +67,9 @@ func volumeState(what string) (name, state string) {
 	return name, state
 }
 
-// withoutName is a text in which a volume's name stands for that of any: in a command, or after
-// the word "volume". Elsewhere it is a word like any other: a volume may be called "a".
+// withoutName replaces a volume's name in text with a placeholder, but only inside a command or
+// after the word "volume". Elsewhere the name may be an ordinary word, because a volume can be
+// named "a".
 func withoutName(text, name string) string {
 	words := strings.Split(text, " ")
 	command := false
@@ -80,7 +82,7 @@ func withoutName(text, name string) string {
 	return strings.Join(words, " ")
 }
 
-// few names the first ones and counts the others.
+// few lists the first few names and counts the rest.
 func few(names []string) string {
 	if n := len(names) - namedOf; n > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedOf], ", "), n)
@@ -88,11 +90,12 @@ func few(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// statusRows is how many volumes, and LUNs, status lists. Who wants all has lists for that.
+// statusRows is the number of volumes, and of LUNs, that status lists. The list commands show all
+// of them.
 const statusRows = 20
 
-// statusPart gives the rows that status shows: all if they are few, or with -o wide, and
-// otherwise those that are worst off. left is how many it leaves out.
+// statusPart returns the rows that status shows. It returns all rows if there are few or with -o
+// wide, and otherwise the least healthy rows. left is the number of omitted rows.
 func statusPart[T any](a *app, rows []T, health func(T) api.Health) (show []T, left int) {
 	if len(rows) <= statusRows || a.format == "wide" {
 		return rows, 0
@@ -105,14 +108,14 @@ func statusPart[T any](a *app, rows []T, health func(T) api.Health) (show []T, l
 	return sorted[:statusRows], len(rows) - statusRows
 }
 
-// more says where the rows are that were left out.
+// more prints the number of omitted rows and the command that lists them.
 func more(w io.Writer, left int, command string) {
 	if left > 0 {
 		fmt.Fprintf(w, "  and %d more: %s\n", left, command)
 	}
 }
 
-// place is where h stands in rank, behind all if it does not.
+// place returns the index of h in rank, or len(rank) if h is not in it.
 func place(rank []api.Health, h api.Health) int {
 	if i := slices.Index(rank, h); i >= 0 {
 		return i

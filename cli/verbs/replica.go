@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
-// volumePath is where a volume, or a part of it, is asked for.
+// volumePath returns the API path of a volume or of one of its subresources.
 func volumePath(name string, parts ...string) string {
 	p := api.PathVolumes + "/" + url.PathEscape(name)
 	for _, x := range parts {
@@ -25,7 +25,7 @@ func volumePath(name string, parts ...string) string {
 	return p
 }
 
-// statusView is what there is to know of a volume while nodes come and go.
+// statusView returns the view of a volume's replication and failover state.
 func statusView() view[api.Volume] {
 	return view[api.Volume]{
 		kind: "Volume",
@@ -55,7 +55,8 @@ func statusView() view[api.Volume] {
 	}
 }
 
-// writeLacks says what the copies of a volume that is down lack, and which are newer.
+// writeLacks prints what each replica of a volume that is down is missing, and which replicas are
+// newer.
 func writeLacks(w io.Writer, copies []api.Replica) {
 	for _, m := range copies {
 		if m.Lacks == "" {
@@ -71,7 +72,7 @@ func writeLacks(w io.Writer, copies []api.Replica) {
 	}
 }
 
-// bytesOr is a size, or a dash for none.
+// bytesOr formats a size, or returns a dash for 0.
 func bytesOr(n int64) string {
 	if n == 0 {
 		return "-"
@@ -79,7 +80,7 @@ func bytesOr(n int64) string {
 	return size.Format(n)
 }
 
-// spanOr is a duration, or a dash for none.
+// spanOr formats a duration, or returns a dash for 0.
 func spanOr(d time.Duration) string {
 	if d == 0 {
 		return "-"
@@ -87,7 +88,7 @@ func spanOr(d time.Duration) string {
 	return span(d)
 }
 
-// behind is how much the copies lack together.
+// behind formats the total amount of data that the replicas are missing.
 func behind(v api.Volume) string {
 	var n int64
 	for _, r := range v.Members {
@@ -96,7 +97,7 @@ func behind(v api.Volume) string {
 	return bytesOr(n)
 }
 
-// eta is when the last copy that is being brought up to date is in sync.
+// eta formats the estimated time until the last resynchronizing replica is in sync.
 func eta(v api.Volume) string {
 	var d time.Duration
 	for _, r := range v.Members {
@@ -105,7 +106,7 @@ func eta(v api.Volume) string {
 	return spanOr(d)
 }
 
-// compared says in one cell what volume verify found.
+// compared formats the result of volume verify for a table cell.
 func compared(v api.Volume) string {
 	s := v.Compared
 	if s == nil {
@@ -152,7 +153,7 @@ func replicaView() view[api.Replica] {
 	}}
 }
 
-// replicaCmds are the verbs of volumes on several nodes.
+// replicaCmds returns the verbs for replicated volumes.
 func (a *app) replicaCmds() []*cobra.Command {
 	status := a.verb("status [NAME]", "how redundant volumes are, and who takes over", func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
@@ -295,7 +296,7 @@ terminal. A script says --confirm NAME. While the node of a newer copy runs, it 
 	var giveUp []string
 	c.RunE = func(c *cobra.Command, args []string) error {
 		q.GiveUp = strings.Join(giveUp, ",")
-		ctx := c.Context() // asking has no deadline
+		ctx := c.Context() // the prompt has no deadline
 		if q.Node == "" {
 			return usagef("clusteradm volume status "+args[0], "%s: --node is missing: whose copy shall be the truth?", name)
 		}
@@ -326,7 +327,7 @@ terminal. A script says --confirm NAME. While the node of a newer copy runs, it 
 	return c
 }
 
-// askPromote gets the volume's name typed again.
+// askPromote requires the user to confirm by retyping the volume's name.
 func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v *api.Volume) error {
 	again := fmt.Sprintf("clusteradm %s %s --node %s --confirm %s", name, v.Name, q.Node, v.Name)
 	if q.GiveUp != "" {

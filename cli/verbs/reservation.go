@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// writeReservation prints who holds and who is registered, for lun show.
+// writeReservation prints the reservation holder and the registered initiators, for lun show.
 func writeReservation(w io.Writer, r *api.Reservation) {
 	switch {
 	case r.ReservedBy != "":

@@ -45,8 +45,9 @@ func rollbackFlags(o api.RollbackOptions) (flags string) {
 	return flags
 }
 
-// warnOf prints the risks of a rollback before it begins, and returns them for api.Done.Warning.
-// A script that asks for JSON or YAML finds them only there, because it may parse standard error.
+// warnOf prints the risks of a rollback before it begins, and returns them for api.Done.Warning. A
+// script that requests JSON or YAML gets them only in that field, because it may parse standard
+// error.
 func (a *app) warnOf(risks []string) string {
 	for _, r := range risks {
 		if isTerminal(a.In) || a.format != "json" && a.format != "yaml" {
@@ -99,7 +100,7 @@ func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	return append(risks, accessRisks(p.ForcePlan, o, true)...)
 }
 
-// accessRisks says what happens to the access of hosts that the discarded history may have revoked.
+// accessRisks describes what happens to host access that the discarded history may have revoked.
 func accessRisks(p api.ForcePlan, o api.RollbackOptions, restore bool) (risks []string) {
 	switch reserved := strings.Join(p.Reserved, ", "); {
 	case reserved == "":

@@ -35,7 +35,7 @@ not want to repeat.`
 		if sameFile(args[0], file) {
 			return usagef("", "%s: %s is the passphrase file: name another file for the saved cluster", name, args[0])
 		}
-		phrase, err := a.readSecret(c.Context(), name, file) // which has no deadline
+		phrase, err := a.readSecret(c.Context(), name, file) // the prompt has no deadline
 		if err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ not want to repeat.`
 		fmt.Fprintf(a.Out, "%s has the configuration of cluster %s\n", args[0], clean(s.Cluster))
 		return nil
 	}
-	c.ValidArgsFunction = nil // files
+	c.ValidArgsFunction = nil // complete file names
 	c.Flags().StringVar(&file, "passphrase-file", "", passphraseUsage)
 	return c
 }
@@ -66,7 +66,7 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-// restoring is what clusteradm init --restore was given.
+// restoring holds the arguments of clusteradm init --restore.
 type restoring struct {
 	file, passphrase, reset string
 	options                 api.RollbackOptions
@@ -119,7 +119,7 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 	return a.printDone(d, d.Message)
 }
 
-// passphrase reads one that exists already: it is typed once.
+// passphrase reads an existing passphrase, so it prompts only once.
 func (a *app) passphrase(ctx context.Context, file string) (string, error) {
 	if f, ok := a.In.(*os.File); ok && file == "" && isTerminal(a.In) {
 		return a.hidden(ctx, f, "passphrase: ")

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// SBDFace is sbd under its own name: what it has to do with devices, with its
-// options and its output.
+// SBDFace implements the compatibility command sbd. It supports sbd's device operations, with the
+// same options and output.
 func SBDFace(ctx context.Context, args []string, o IO) int {
 	return Run(ctx, "sbd", append([]string{"sbd"}, args...), o)
 }
@@ -51,7 +51,7 @@ func sbdHeaderOf(device string, h sbd.Header) sbdHeader {
 		h.Timeouts.Watchdog, h.Timeouts.Allocate, h.Timeouts.Loop, h.Timeouts.MsgWait}
 }
 
-// diskError gives the errors of shared disks their exit codes.
+// diskError maps the errors of shared disks to exit codes.
 func diskError(err error, next string, codes map[error]api.Code) error {
 	var e *api.Error
 	var st exitStatus
@@ -74,7 +74,7 @@ func sbdError(err error) error {
 		sbd.ErrParam: api.CodeUsage, sbd.ErrMsgWait: api.CodeUsage, context.DeadlineExceeded: api.CodeTimeout})
 }
 
-// sbdDevices are those that a command works on.
+// sbdDevices lists the devices that a command works on.
 type sbdDevices []string
 
 // each runs f on every device, in order.
@@ -94,7 +94,7 @@ func (l sbdDevices) each(write bool, f func(*sbd.Disk) error) error {
 	return nil
 }
 
-// plain tells whether sbd's own text is wanted.
+// plain reports whether to print sbd's own text format.
 func (a *app) plain() bool { return a.format == "table" || a.format == "wide" }
 
 func (a *app) sbdCmd() *cobra.Command {
@@ -202,7 +202,7 @@ msgwait, whatever --timeout says.`,
 			var disks []*sbd.Disk
 			defer func() {
 				for _, d := range disks {
-					_ = d.Close() // every write was read back
+					_ = d.Close() // every write was verified by reading it back
 				}
 			}()
 			for _, p := range *devices {

@@ -50,8 +50,8 @@ func serviceView() view[api.Service] {
 
 func servicePath(name string) string { return api.PathServices + "/" + url.PathEscape(name) }
 
-// serviceWait asks until a service is as it should be, and prints it. One that cannot become so
-// is an error with its reason.
+// serviceWait polls a service until done returns true, and then prints the service. If the service
+// cannot reach that state, it returns an error with the reason.
 func (a *app) serviceWait(ctx context.Context, name string, done func(api.Service) bool) error {
 	s, err := a.serviceUntil(ctx, name, done)
 	if err != nil {
@@ -69,9 +69,9 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		if idles(s) {
 			next := cmp.Or(s.Next, "clusteradm service show "+name)
 			if s.For == api.ForNode && next == "clusteradm service start "+name {
-				next += ", when that is mended" // it may be what was just typed
+				next += ", when that is mended" // the user may have just run this very command
 			}
-			if s.State == api.ServiceDisabled { // its reason says so
+			if s.State == api.ServiceDisabled { // the reason already mentions the state
 				return s, api.Errorf(api.CodeInternal, next, "service %s does not run: %s", name, s.Why)
 			}
 			return s, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
@@ -85,7 +85,7 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 	}
 }
 
-// idles tells whether nothing happens to a service until somebody does something.
+// idles reports whether a service makes no progress without outside intervention.
 func idles(s api.Service) bool {
 	switch s.For {
 	case api.ForPerson, api.ForStart, api.ForThaw, api.ForUnlock, api.ForNode, api.ForVolume:
@@ -94,7 +94,8 @@ func idles(s api.Service) bool {
 	return s.State == api.ServiceStuck
 }
 
-// serviceMove moves a service. If it cannot go there, it is not to do so later, when nobody thinks of it.
+// serviceMove moves a service to node. If the service cannot run there, it withdraws the request,
+// so that the service does not move unexpectedly later.
 func (a *app) serviceMove(ctx context.Context, name, node string) error {
 	was, err := post[api.Service](ctx, a, servicePath(name), api.ServiceChange{To: node})
 	if err != nil {

@@ -120,7 +120,7 @@ func (a *app) serviceEdit(ctx context.Context, command string, flags *serviceFla
 	return q, err
 }
 
-// alsoSuggest adds a second way out to the error of a service that does not start.
+// alsoSuggest adds a second suggested command to the error of a service that does not start.
 func alsoSuggest(err error, next string) error {
 	if e := (*api.Error)(nil); errors.As(err, &e) && e.Code == api.CodeInternal && e.Next != "" {
 		e.Next += "; or " + next
@@ -135,7 +135,7 @@ func printServiceSettings(w io.Writer, _ *app, s api.Service) {
 		var words []string
 		for _, key := range slices.Sorted(maps.Keys(r.Params)) {
 			for value := range strings.SplitSeq(strings.TrimSuffix(r.Params[key], "\n"), "\n") {
-				if secret.Evident(r.Type, key, value) { // a leader of release 0.2.0 does not mask
+				if secret.Evident(r.Type, key, value) { // a leader on release 0.2.0 does not mask secrets
 					value = secret.Mask
 				}
 				words = append(words, key+"="+value)

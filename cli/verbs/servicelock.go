@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// serviceOrders are the verbs about all services, and about those whose node is lost.
+// serviceOrders returns the verbs that affect all services, and the verb for a service whose node
+// is lost.
 func (a *app) serviceOrders() []*cobra.Command {
 	lock := a.verb("lock", "let no service start, anywhere", func(ctx context.Context, _ []string) error {
 		return a.lockServices(ctx, true)
@@ -62,7 +63,7 @@ func (a *app) lockServices(ctx context.Context, on bool) error {
 	return err
 }
 
-// nodeStandbyCmd is clusteradm node standby.
+// nodeStandbyCmd returns the command clusteradm node standby.
 func (a *app) nodeStandbyCmd() *cobra.Command {
 	var off bool
 	c := a.verb("standby NAME", "have a node give its services away, and take none", func(ctx context.Context, args []string) error {
@@ -78,7 +79,7 @@ func (a *app) nodeStandbyCmd() *cobra.Command {
 			return err
 		}
 		for _, s := range stay {
-			if s.Frozen && s.Why == "" { // it runs well, and waits for nothing
+			if s.Frozen && s.Why == "" { // a healthy service has no reason set
 				s.Why = "it is frozen; clusteradm service freeze --off " + s.Name + " lets it go"
 			}
 			fmt.Fprintf(a.Err, "service %s stays: %s\n", clean(s.Name), clean(s.Why))
@@ -95,7 +96,8 @@ a member, with its volumes. A service that no other node can run stays where it 
 	return c
 }
 
-// leftOn waits until a node in standby has given away what others can run, and gives the rest.
+// leftOn waits until a node in standby has handed over every service that another node can run, and
+// returns the remaining services.
 func (a *app) leftOn(ctx context.Context, node string) (stay []api.Service, err error) {
 	for {
 		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)

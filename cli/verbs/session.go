@@ -71,7 +71,8 @@ first (clusteradm acl remove).`
 	return a.group(&cobra.Command{Use: "session", Short: "iSCSI sessions"}, alias(list, "ls"), a.sessionShowCmd(v), kill)
 }
 
-// ofIO is a number that only the session's own node knows.
+// ofIO formats an I/O counter, which only the session's own node knows. It returns "-" if the
+// counters are missing.
 func ofIO(s api.Session, f func(*api.IOStats) uint64) string {
 	if s.IO == nil {
 		return "-"
@@ -79,7 +80,7 @@ func ofIO(s api.Session, f func(*api.IOStats) uint64) string {
 	return strconv.FormatUint(f(s.IO), 10)
 }
 
-// digests are those of the header and of the data.
+// digests formats a session's header digest and data digest.
 func digests(s api.Session) string {
 	if s.Params == nil {
 		return "-"
@@ -89,10 +90,12 @@ func digests(s api.Session) string {
 
 func clamp(n uint64) int64 { return int64(min(n, 1<<63-1)) }
 
-// manyLook is how many discovery sessions are worth a word: an initiator asks once and leaves.
+// manyLook is the number of discovery sessions at which a note is printed. An initiator normally
+// sends one query and disconnects.
 const manyLook = 16
 
-// lookingFor tells of a crowd that looks for targets and stays, and where most of it is.
+// lookingFor returns a note if many discovery sessions are open. The note names the address that
+// has the most.
 func lookingFor(all []api.Session) string {
 	from, n, most := map[string]int{}, 0, ""
 	for _, s := range all {

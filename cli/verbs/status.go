@@ -66,8 +66,8 @@ func healthExit(h api.Health) error {
 	return exitStatus(1)
 }
 
-// watchStatus refreshes until ctx ends. On a terminal each screen replaces the
-// last one; -o json writes one compact document a line.
+// watchStatus refreshes the status until ctx is done. On a terminal, each screen replaces the
+// previous one. With -o json, it writes one compact document per line.
 func (a *app) watchStatus(ctx context.Context, every time.Duration) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -76,7 +76,8 @@ func (a *app) watchStatus(ctx context.Context, every time.Duration) error {
 		st, err := get[api.Status](rctx, a, api.PathStatus)
 		cancel()
 		if ctx.Err() != nil {
-			return nil // the user's ^C is the normal end
+			// C is the normal way to exit
+			return nil
 		}
 		switch {
 		case err != nil && first:
@@ -108,8 +109,8 @@ func (a *app) screen(st api.Status, failed error) error {
 		b.WriteString("---\n")
 	}
 	if failed != nil {
-		// The daemon may come back (it is being restarted); the screen says
-		// what it cannot see instead of showing an old state as a new one.
+		// The daemon may only be restarting. Show the error, so that an old state is not mistaken
+		// for the current one.
 		fmt.Fprintf(&b, "%s: %s\n", a.Now().UTC().Format("15:04:05Z"), clean(api.AsError(failed).Message))
 	} else if err := a.printStatus(&b, st); err != nil {
 		return err
@@ -130,8 +131,8 @@ func (a *app) printStatus(w io.Writer, st api.Status) error {
 	return nil
 }
 
-// statusText writes status as zpool status does: what, why, what to do, then
-// the parts.
+// statusText prints the status in the style of zpool status: each problem with its cause and
+// remedy, followed by the components.
 func (a *app) statusText(w io.Writer, st api.Status) {
 	c := a.colours(a.Out)
 	line := func(label, text string) {
@@ -232,8 +233,8 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	fmt.Fprintf(w, "\nerrors: %s\n", problemCount(problems))
 }
 
-// byNameAlone are the nodes whose initiators need no secret of their own: whoever takes
-// such a name, and an old kernel of the node, is held off by the name and by fences only.
+// byNameAlone returns the nodes whose initiators do not need their own CHAP secret. Only the
+// initiator name and fencing keep out a client that uses such a name, or an old kernel of the node.
 func byNameAlone(nodes []api.Node) (out []string) {
 	for _, n := range nodes {
 		if n.Initiator != "" && !n.CHAP && n.State != api.NodeLeft {
@@ -243,7 +244,8 @@ func byNameAlone(nodes []api.Node) (out []string) {
 	return out
 }
 
-// looseServices are the nodes on which nobody can end a service whose holder was killed: they are fenced for it.
+// looseServices returns the nodes that cannot stop a service after its supervisor was killed,
+// because their worker has no cgroups. Such a node is fenced instead.
 func looseServices(nodes []api.Node) (out []string) {
 	for _, n := range nodes {
 		if w, runs := n.Workers["services"]; runs && w.PID != 0 && !w.Cgroups {
@@ -279,7 +281,7 @@ func (a *app) statusNodes(nodes []api.Node) *table {
 	return tableOf(a, nodes, v)
 }
 
-// statusLUNs gives the LUNs of the status, which may also hang on the targets.
+// statusLUNs returns the LUNs in the status, which may instead be listed under the targets.
 func statusLUNs(st api.Status) []api.LUN {
 	if len(st.LUNs) > 0 {
 		return st.LUNs

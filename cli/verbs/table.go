@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
-// table aligns columns. text/tabwriter is not used because it counts the bytes
-// of colour codes as width.
+// table aligns columns. It does not use text/tabwriter, which counts the bytes of color codes as
+// width.
 type table struct {
 	colours colours
 	heads   []string
@@ -35,7 +35,7 @@ func (t *table) row(cells ...string) {
 	t.rows = append(t.rows, cells)
 }
 
-// write prints the table, two blanks between columns and none at a line's end.
+// write prints the table with two spaces between columns and no trailing spaces.
 func (t *table) write(w io.Writer, indent string) {
 	width := make([]int, len(t.heads))
 	for i, h := range t.heads {
@@ -78,8 +78,8 @@ func (t *table) write(w io.Writer, indent string) {
 	}
 }
 
-// clean keeps control characters of foreign names (initiators choose theirs)
-// from the user's terminal.
+// clean keeps control characters in untrusted names, such as those that initiators choose, from
+// reaching the user's terminal.
 func clean(s string) string { return printable.Line(s) }
 
 // fields prints "name: value" lines with the values aligned.
@@ -110,7 +110,7 @@ func (f *fields) write(w io.Writer) {
 	}
 }
 
-// tone is what a colour means. Colour never says what the word does not.
+// tone is the meaning of a color. A color never conveys anything that the text does not.
 type tone string
 
 const (
@@ -121,7 +121,7 @@ const (
 	bold tone = "1"
 )
 
-// toneOf gives the tone of a state's word.
+// toneOf returns the tone for the name of a state.
 func toneOf(s string) tone {
 	switch s {
 	case "ok", "online", "up", "ready", "serving", "yes", "leader":
@@ -134,7 +134,7 @@ func toneOf(s string) tone {
 	return none
 }
 
-// colours says whether to paint.
+// colours is true if the output is colored.
 type colours bool
 
 func (c colours) paint(t tone, s string) string {
@@ -144,12 +144,13 @@ func (c colours) paint(t tone, s string) string {
 	return "\x1b[" + string(t) + "m" + s + "\x1b[0m"
 }
 
-// colours are on only on a terminal (https://no-color.org/).
+// colours reports whether output to w is colored. Colors are used only on a terminal
+// (https://no-color.org/).
 func (a *app) colours(w io.Writer) colours {
 	return colours(!a.noColor && a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb" && isTerminal(w))
 }
 
-// isTerminal tells whether v is an open terminal.
+// isTerminal reports whether v is an open terminal.
 func isTerminal(v any) bool {
 	f, ok := v.(*os.File)
 	if !ok {

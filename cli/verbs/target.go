@@ -142,8 +142,7 @@ func redirectText(t api.Target) string {
 	return dash(p)
 }
 
-// splitPortal takes ADDRESS[:PORT] apart; an IPv6 address with a port stands in
-// brackets.
+// splitPortal splits ADDRESS[:PORT]. An IPv6 address with a port must be in brackets.
 func splitPortal(s string) (host, port string, err error) {
 	if ip, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 		return ip.String(), "", nil

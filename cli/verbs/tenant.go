@@ -35,7 +35,7 @@ func tenantView() view[api.Tenant] {
 	}
 }
 
-// quotaFlag adds --quota to c. The result returns the quota in bytes, or 0 for none.
+// quotaFlag adds --quota to c. The returned function returns the quota in bytes, or 0 for none.
 func quotaFlag(c *cobra.Command) func() (int64, error) {
 	text := c.Flags().String("quota", "", `limit for the sum of the tenant's volume sizes, such as 10T, or "none" (required)`)
 	onlyOnce(c, "quota")

@@ -36,8 +36,8 @@ func (a *app) tokenView() view[api.Token] {
 	}
 }
 
-// joinLine is the command of an api.Token without the secret in it, which would be seen in
-// the list of processes and stay in the history of a shell.
+// joinLine returns the join command of an api.Token without the secret, which would be visible in
+// the process list and remain in the shell history.
 func joinLine(join string) string {
 	_, addr, ok := strings.Cut(join, "@")
 	if !ok {

@@ -64,7 +64,7 @@ It is refused, with names, while a member is not upgraded, also one that is down
 		status, run)
 }
 
-// oldWorkersText is what to do about workers that an upgrade left running.
+// oldWorkersText explains how to restart the workers that an upgrade left running.
 const oldWorkersText = `
 These processes run the old program until their machine is rebooted, or until you run there:
   systemctl stop clusterd && systemctl start clusterd

@@ -31,7 +31,7 @@ func userView() view[api.User] {
 	}
 }
 
-// roleFlag adds --role to c. The result returns the validated value.
+// roleFlag adds --role to c. The returned function returns the validated value.
 func roleFlag(c *cobra.Command) func() (api.Role, error) {
 	text := c.Flags().String("role", "", "the user's role: viewer, operator or admin (required)")
 	onlyOnce(c, "role")
@@ -137,7 +137,7 @@ user's other certificates stay valid until you revoke them with "credential revo
 	return c
 }
 
-// certificateCmd is "cluster certificate".
+// certificateCmd returns the command "cluster certificate".
 func (a *app) certificateCmd() *cobra.Command {
 	c := a.verb("certificate NAME DIR", "create the certificate of an administrator",
 		func(ctx context.Context, args []string) error {

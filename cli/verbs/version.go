@@ -16,7 +16,7 @@ import (
 type versions struct {
 	Client   string `json:"client"`
 	Go       string `json:"go"`
-	Clusterd string `json:"clusterd,omitempty"` // empty: not asked or not reachable
+	Clusterd string `json:"clusterd,omitempty"` // empty if clusterd was not queried or is unreachable
 	Node     string `json:"node,omitempty"`
 }
 
@@ -30,7 +30,7 @@ func (a *app) versionCmd() *cobra.Command {
 			defer cancel()
 			st, err := a.hostStatus(ctx)
 			if err != nil {
-				why = api.AsError(err).Message // the client's version is an answer by itself
+				why = api.AsError(err).Message // the client's version is useful by itself
 			}
 			v.Clusterd, v.Node = st.Version, st.Node
 		}

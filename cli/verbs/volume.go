@@ -54,7 +54,8 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 	return out
 }
 
-// causeOf says what is wrong with a volume, and while it is down what to type next.
+// causeOf describes what is wrong with a volume and, if the volume is down, which command to run
+// next.
 func causeOf(v api.Volume) string {
 	if v.Command == "" {
 		return dash(v.Cause)
@@ -62,7 +63,7 @@ func causeOf(v api.Volume) string {
 	return v.Cause + "; next: " + v.Command
 }
 
-// checksums says in one cell what the checksums told.
+// checksums formats a volume's checksum status for a table cell.
 func checksums(v api.Volume) string {
 	if !v.Integrity {
 		return "off"
@@ -113,7 +114,8 @@ func storeSize(cmd, name, store string, sz int64, needed bool) error {
 	return needsUnit(cmd, sz)
 }
 
-// needsUnit refuses a size like 10, which is no whole block: a unit was forgotten.
+// needsUnit rejects a small size such as 10 that is not a whole number of blocks, because the user
+// probably forgot the unit.
 func needsUnit(cmd string, sz int64) error {
 	if sz < 1<<16 && sz%512 != 0 {
 		return usagef("", "%s: --size %d is %d bytes: write a unit, such as %dG", cmd, sz, sz, sz)
