@@ -20,7 +20,8 @@ type everybody struct{}
 func (everybody) IsStorage(string) bool { return true }
 func (everybody) Format() uint32        { return 1 }
 
-// run applies commands to a machine; a refusal must leave the state as it was.
+// run applies commands to a state machine, and checks that a refused command leaves the state
+// unchanged.
 type run struct {
 	t *testing.T
 	m *Machine
@@ -92,7 +93,7 @@ func TestAccounts(t *testing.T) {
 	other.Request = "another"
 	r.refused(other, fsm.ErrExists, "already exists")
 
-	// Another secret for it, which loses nothing that it is bound to.
+	// Replacing the secret keeps the account's bindings.
 	other.Replace, other.Sealed = true, bytes.Repeat([]byte{8}, 40)
 	r.ok(&AccountBind{Target: b, Name: "christina"})
 	r.ok(other)
@@ -139,7 +140,7 @@ func TestAccounts(t *testing.T) {
 		t.Fatal("a reader changed the state")
 	}
 
-	// Taking the only account away would open the target.
+	// Removing the only account would disable authentication on the target.
 	r.refused(&AccountDelete{Name: "christina"}, fsm.ErrRefused, "only account of "+a)
 	r.refused(&AccountDelete{Name: "clyde"}, fsm.ErrRefused, "only account of discovery")
 	r.refused(&AccountUnbind{Target: a, Name: "clyde"}, fsm.ErrNotFound, "not bound")
@@ -152,7 +153,7 @@ func TestAccounts(t *testing.T) {
 	}
 	r.refused(&AccountDelete{Name: "clyde"}, fsm.ErrNotFound, "no such account")
 
-	// A snapshot brings all of it back, and one of the version before is read.
+	// A snapshot restores the whole state, and a snapshot of the previous version can be read.
 	m := New(everybody{})
 	dump := r.dump()
 	put, err := m.Restore(2, strings.NewReader(dump))
@@ -252,7 +253,7 @@ func TestStores(t *testing.T) {
 		}
 		r.refused(&VolumeCreate{Request: "s" + same, Volume: volumeAt(t, "same", byte(20+n), same)}, fsm.ErrConflict, want)
 	}
-	// An export is one store for all nodes, memory is nobody's.
+	// An NBD export is the same store on all nodes. Stores in memory never conflict.
 	r.ok(&VolumeCreate{Request: "5", Volume: volumeAt(t, "v5", 5, "nbd://h:10809/x")})
 	r.refused(&VolumeCreate{Request: "6", Volume: volumeAt(t, "v6", 6, "nbd://h:10809/x?reconnect=5s", "n2")}, fsm.ErrConflict, "volume v5")
 	r.ok(&VolumeCreate{Request: "7", Volume: volumeAt(t, "v7", 7, "mem:")})
@@ -283,7 +284,7 @@ func TestStores(t *testing.T) {
 	}
 }
 
-// A name of an access list may be bound to one account of the target.
+// An initiator in an access list can be restricted to one of the target's accounts.
 func TestACLAccounts(t *testing.T) {
 	t.Parallel()
 	const a, host, next = "iqn.2026-01.org.x:a", "iqn.2026-01.net.host:a", "iqn.2026-01.net.host:b"
@@ -294,12 +295,12 @@ func TestACLAccounts(t *testing.T) {
 	r.refused(&TargetCreate{Request: "c", IQN: "iqn.2026-01.org.x:c", ACL: bound}, fsm.ErrRefused, "not bound to the target")
 	r.ok(&AccountBind{Target: a, Name: "alice"})
 	r.ok(&ACLAdd{Target: a, ACL: bound})
-	r.ok(&ACLAdd{Target: a, ACL: ACL{Initiators: []string{host, next}}}) // again, by who knows of no account
+	r.ok(&ACLAdd{Target: a, ACL: ACL{Initiators: []string{host, next}}}) // added again, without an account
 	if got := r.m.State().Targets[a].ACL; got.Accounts[host] != "alice" || len(got.Accounts) != 1 {
 		t.Errorf("after other entries came: %+v", got)
 	}
 
-	// The account stays as long as the entry needs it.
+	// The account cannot be removed while the entry refers to it.
 	r.refused(&AccountUnbind{Target: a, Name: "alice"}, fsm.ErrRefused, host)
 	r.refused(&AccountDelete{Name: "alice", Force: true}, fsm.ErrRefused, host)
 	r.ok(&ACLRemove{Target: a, ACL: ACL{Initiators: []string{host}}})

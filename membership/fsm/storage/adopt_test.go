@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// TestAdopt: a volume that is made again of its files is above all that they have promised, and
-// nobody serves it before somebody has looked at them.
+// TestAdopt checks that an adopted volume gets an epoch above any that its replicas have stored,
+// and that it is not served until the replicas have been examined.
 func TestAdopt(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -31,29 +31,29 @@ func TestVolumeAges(t *testing.T) {
 	}
 
 	for _, c := range []VolumeAges{
-		said("n2", 5, map[string]uint64{"n1": 9}), // who does not serve it
+		said("n2", 5, map[string]uint64{"n1": 9}), // from a node that is not the primary
 		said("n1", 4, map[string]uint64{"n1": 9}), // in another epoch
-		said("n1", 5, map[string]uint64{"n3": 9}), // of a copy that is not in sync
+		said("n1", 5, map[string]uint64{"n3": 9}), // for an out-of-sync replica
 	} {
 		do(c)
 		want(nil)
 	}
 	do(said("n1", 5, map[string]uint64{"n1": 7, "n2": 5}))
-	do(said("n1", 5, map[string]uint64{"n1": 6, "n2": 8})) // a late one takes nothing back
+	do(said("n1", 5, map[string]uint64{"n1": 6, "n2": 8})) // a late report lowers no generation
 	want(map[string]uint64{"n1": 7, "n2": 8})
 
-	// A copy that left the set comes back as another one.
+	// A replica that leaves the in-sync set loses its recorded generation.
 	c := l.vol().Config.Clone()
 	c.Epoch, c.ISR = 6, []string{"n1"}
 	c.Others = append(c.Others, replica.Other{Node: "n2", State: "stale", Since: 6})
 	do(VolumeCAS{Request: "drop", Epoch: 5, Config: c, By: "n1"})
 	want(map[string]uint64{"n1": 7})
 
-	// What an operator calls the truth is as old as it is.
+	// A forced promotion accepts the replica whatever its generation is.
 	do(VolumeForce{Request: "force", UUID: volID, Epoch: 6, Node: "n1", Lineage: "l2", Operator: "t", Reason: "r", Now: time.Now()})
 	want(nil)
 
-	// The only copy is the best that there is.
+	// A single replica needs no generation, because there is no better replica.
 	for _, n := range []string{"n2", "n3"} {
 		do(said("n1", l.vol().Config.Epoch, map[string]uint64{"n1": 9}))
 		want(map[string]uint64{"n1": 9})
@@ -62,7 +62,7 @@ func TestVolumeAges(t *testing.T) {
 	want(nil)
 }
 
-// The section is one that older programs read as long as they may be members.
+// The snapshot section stays readable by older versions as long as they may be cluster members.
 func TestAgesInSnapshots(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -27,7 +27,7 @@ func (l *lab) must(cs ...fsm.Command) {
 	}
 }
 
-// deleted deletes the volume, to be kept for a day.
+// deleted deletes the volume with a retention of one day.
 func (l *lab) deleted() *Volume {
 	l.t.Helper()
 	l.must(VolumeRemove{UUID: volID, Keep: &Keep{At: deletedAt, Until: deletedAt.Add(24 * time.Hour)}},
@@ -39,19 +39,21 @@ func (l *lab) deleted() *Volume {
 	return v
 }
 
-// TestUndelete: a volume comes back as it was, in another epoch, in which nobody acts yet.
+// TestUndelete checks that a volume returns unchanged, in a new epoch that has no active primary
+// process yet.
 func TestUndelete(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	before := l.vol().Clone()
 	l.must(VolumeRemove{UUID: volID, Keep: &Keep{At: deletedAt, Until: deletedAt.Add(time.Hour)}})
 	removed := VolumeRemoved{UUID: volID, Epoch: 5}
-	l.must(removed, removed) // the primary may say it twice
+	l.must(removed, removed) // the primary may report it twice
 	if l.s.Deleted[volID].State != Deleted || !l.Gone(volID) {
 		t.Fatalf("%+v", l.s.Deleted[volID])
 	}
 
-	// A snapshot has it, and what workers are told has not: an older one would erase it.
+	// A snapshot contains the deleted volume. The state sent to workers does not, because an older
+	// worker would erase it.
 	var b bytes.Buffer
 	if err := l.Snapshot(&b); err != nil {
 		t.Fatal(err)
@@ -76,7 +78,7 @@ func TestUndelete(t *testing.T) {
 		t.Errorf("its removal of before: %v", err)
 	}
 
-	// Who was deleting it then is not who deletes it now.
+	// A purge that refers to the first deletion must not affect the second.
 	first := l.index
 	second := l.deleted().Kept.Index
 	if err := l.do(VolumePurge{UUID: volID, Index: first}); !errors.Is(err, fsm.ErrConflict) {
@@ -91,7 +93,8 @@ func TestUndelete(t *testing.T) {
 	}
 }
 
-// TestDeletedAtOnce: what is not to be kept, or holds nothing, is erased.
+// TestDeletedAtOnce checks that a volume is erased immediately if it is not to be retained or was
+// never written.
 func TestDeletedAtOnce(t *testing.T) {
 	t.Parallel()
 	kept := VolumeRemove{UUID: volID, Keep: &Keep{At: deletedAt, Until: deletedAt.Add(time.Hour)}}
@@ -131,7 +134,8 @@ func anotherVolume(t *testing.T, name string) NewVolume {
 		Epoch: 1, Primary: "n1", ISR: []string{"n1"}, Lineage: "l"}}
 }
 
-// TestNameOfADeletedVolume: it is free, and who has it keeps it.
+// TestNameOfADeletedVolume checks that the name is free, and that a new volume that takes the name
+// keeps it.
 func TestNameOfADeletedVolume(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -152,8 +156,8 @@ func TestNameOfADeletedVolume(t *testing.T) {
 	}
 }
 
-// TestStoreOfADeletedVolume: who makes a volume on the store that a user had named ends what was
-// there before.
+// TestStoreOfADeletedVolume checks that creating a volume on a user-specified backing store purges
+// the deleted volume that used that store.
 func TestStoreOfADeletedVolume(t *testing.T) {
 	t.Parallel()
 	for store, ends := range map[string]bool{"file:/srv/a.img": true, "file:/srv/b.img": false, "": false} {
@@ -169,8 +173,8 @@ func TestStoreOfADeletedVolume(t *testing.T) {
 	}
 }
 
-// TestNodesLeaveDeletedVolumes: a node that has left has no copy, also when it comes back. Which
-// of the others is the truth is never guessed.
+// TestNodesLeaveDeletedVolumes checks that a node that has left the cluster has no replica, even if
+// it returns. The state machine never guesses which of the other replicas is authoritative.
 func TestNodesLeaveDeletedVolumes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -209,8 +213,8 @@ func TestNodesLeaveDeletedVolumes(t *testing.T) {
 	}
 }
 
-// TestErasedWhileDeleted: a copy that was removed before may be erased now, and its node gets a
-// new one later.
+// TestErasedWhileDeleted checks that a removed replica can be erased while the volume is deleted,
+// and that its node can get a new replica later.
 func TestErasedWhileDeleted(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -220,7 +224,8 @@ func TestErasedWhileDeleted(t *testing.T) {
 		ReplicaAdd{Request: "a", UUID: volID, Node: "n3"})
 }
 
-// TestResumeKeepsDeletedVolumes: a saved state may be old, and what was deleted then in use since.
+// TestResumeKeepsDeletedVolumes checks that a restore keeps deleted volumes, because a saved state
+// may be old and such a volume may have been used again since.
 func TestResumeKeepsDeletedVolumes(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 )
 
-// TestEncoder: what it writes is the state, also when most of it was written before, and one
-// change beside a thousand records encodes one record.
+// TestEncoder checks that the output equals the state even if most records were encoded earlier,
+// and that one change among a thousand records encodes only one record.
 func TestEncoder(t *testing.T) {
 	s := newState()
 	for i := range 1000 {

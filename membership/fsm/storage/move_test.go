@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// A volume on disks that several nodes reach is served by another one only when the one before cannot write any more
-// (SAFETY §1.3): its storage worker is dead, or it has given the volume away itself.
+// A volume on shared disks moves to another node only when the previous primary can no longer write
+// (SAFETY §1.3). Either its storage worker is dead, or it has handed the volume over itself.
 func TestWhoMayServeASharedVolume(t *testing.T) {
 	t.Parallel()
 	lost := WorkerSet{Node: "n1", Incarnation: 1, Control: 1, Seq: 2}
@@ -20,7 +20,7 @@ func TestWhoMayServeASharedVolume(t *testing.T) {
 		name   string
 		before []fsm.Command
 		move   VolumeMove
-		why    string // of the refusal
+		why    string // expected reason for the refusal
 	}{
 		{"the worker lives", nil, VolumeMove{Node: "n2"}, "may still write"},
 		{"another one of the node lives", []fsm.Command{silent}, VolumeMove{Node: "n2"}, "may still write"},
@@ -75,7 +75,7 @@ func TestWhoMayServeASharedVolume(t *testing.T) {
 	}
 }
 
-// One logical volume is one volume, whatever node it is asked for.
+// A shared logical volume backs only one volume, whichever node the request names.
 func TestASharedVolumeIsThereOnce(t *testing.T) {
 	t.Parallel()
 	s := &State{Volumes: map[string]*Volume{"a": {Name: "a"}, "b": {Name: "b", LV: "lv-1"}}}
@@ -84,8 +84,8 @@ func TestASharedVolumeIsThereOnce(t *testing.T) {
 	}
 }
 
-// Who served a deleted volume on shared disks has closed it, and may have left the cluster since: another node serves it
-// when it is taken back.
+// The primary of a deleted volume on shared disks has closed it and may have left the cluster
+// since. Another node then serves the volume when it is undeleted.
 func TestASharedVolumeIsTakenBackByAnotherNode(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

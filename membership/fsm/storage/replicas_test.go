@@ -22,8 +22,8 @@ type nothing struct{}
 
 func (nothing) VolumeGone(string) {}
 
-// lab is a machine with one volume, on n1 (primary) and n2, in sync, and n3, out of
-// sync since epoch 4. Its epoch is 5.
+// lab is a state machine with one volume in epoch 5. The replicas on n1 (the primary) and n2 are in
+// sync. The replica on n3 has been out of sync since epoch 4.
 type lab struct {
 	*Machine
 	t     *testing.T
@@ -44,7 +44,7 @@ func newLab(t *testing.T) *lab {
 
 func (l *lab) vol() *Volume { return l.s.Volumes[volID] }
 
-// do applies a command and checks what a refused one must not do.
+// do applies a command, and checks that a refused command does not change the state.
 func (l *lab) do(c fsm.Command) error {
 	l.t.Helper()
 	before := fmt.Sprintf("%+v %+v", l.s.Volumes[volID], l.s.Workers["n1"])
@@ -61,7 +61,8 @@ func (l *lab) do(c fsm.Command) error {
 	return err
 }
 
-// ptr is a command as the log hands it to the machine.
+// ptr returns a pointer to the command, which is the form that the state machine receives from the
+// Raft log.
 func ptr(c fsm.Command) any {
 	switch c := c.(type) {
 	case VolumeCAS:
@@ -122,14 +123,14 @@ func stale(node string, since uint64) replica.Other {
 	return replica.Other{Node: node, State: "stale", Since: since}
 }
 
-// TestWhoMayChangeTheRecord: each rule of a compare-and-set by a member (SAFETY §1).
+// TestWhoMayChangeTheRecord checks each rule for a compare-and-set by a member (SAFETY §1).
 func TestWhoMayChangeTheRecord(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
 		by     string
 		change func(c *replica.Config)
-		why    string // of the refusal, "" if allowed
+		why    string // reason for the refusal; "" if allowed
 	}{
 		{"the primary begins anew", "n1", func(c *replica.Config) {}, ""},
 		{"the primary drops a member", "n1", func(c *replica.Config) { c.ISR, c.Others = []string{"n1"}, append(c.Others, stale("n2", 6)) }, ""},
@@ -174,8 +175,8 @@ func TestWhoMayChangeTheRecord(t *testing.T) {
 	}
 }
 
-// TestNewCopy: a member that was added counts only once it has made its copy, and until
-// it is in sync nothing hides that it never was.
+// TestNewCopy checks that an added member can join the in-sync set only after it has created its
+// replica, and that the replica stays marked as new until it is in sync.
 func TestNewCopy(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -223,7 +224,7 @@ func TestNewCopy(t *testing.T) {
 	if !slices.Equal(v.Config.ISR, []string{"n1", "n4"}) || len(v.Replacing) > 0 || v.Made("n2") || v.Dropped["n2"] != v.Config.Epoch {
 		t.Errorf("%+v", v)
 	}
-	// Its former copy must be gone before it gets a new one.
+	// The node must erase its former replica before it gets a new one.
 	back := ReplicaAdd{Request: "b", UUID: volID, Node: "n2"}
 	if err := l.do(back); !errors.Is(err, fsm.ErrConflict) {
 		t.Errorf("added again before it erased: %v", err)
@@ -254,7 +255,7 @@ func TestRemoveRefusals(t *testing.T) {
 	}
 }
 
-// TestResize: the size changes by the primary's word alone, to what is wanted.
+// TestResize checks that only the primary changes the size, and only to the requested size.
 func TestResize(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -281,7 +282,8 @@ func TestResize(t *testing.T) {
 	}
 }
 
-// TestForce: nobody who may still serve, or take over, is overruled (SAFETY §1.25).
+// TestForce checks that a forced promotion never overrides a member that may still serve or take
+// over (SAFETY §1.25).
 func TestForce(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -316,8 +318,8 @@ func TestForce(t *testing.T) {
 	}
 }
 
-// TestWorkerSet: what was said earlier never overrules what was said later, whoever's
-// answer was lost: a dead worker would be alive again, and its successor dead.
+// TestWorkerSet checks that an earlier report never overrides a later one, whichever response was
+// lost. Otherwise a dead worker would count as alive, and its successor as dead.
 func TestWorkerSet(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -334,7 +336,7 @@ func TestWorkerSet(t *testing.T) {
 		{1, 1, 3, "", ""},
 		{1, 1, 2, "w1", ""}, // late
 		{1, 1, 4, "w2", "w2"},
-		{1, 2, 1, "w3", "w3"}, // the next control counts from 1
+		{1, 2, 1, "w3", "w3"}, // a new control process counts from 1
 		{1, 1, 9, "w2", "w3"},
 	} {
 		if got := set(tc.node, tc.control, tc.seq, tc.worker); got != tc.want {
@@ -354,8 +356,8 @@ func TestWorkerSet(t *testing.T) {
 	}
 }
 
-// TestRemoveEverywhere: whoever has a copy is named, also who was removed before and
-// has not erased his.
+// TestRemoveEverywhere checks that the Gone record lists every node with a replica, including a
+// removed member that has not erased its replica yet.
 func TestRemoveEverywhere(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

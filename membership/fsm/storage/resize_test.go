@@ -7,18 +7,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// TestResizeIsTakenBack: what nobody has seen yet is a wish, and the last one counts. Older
-// programs take no smaller one, and no growth of a store that the user named: as long as
-// they may be there, nobody does.
+// TestResizeIsTakenBack checks that a size that is not yet committed is only a request, and that
+// the last request wins. Older versions accept neither a smaller request nor the growth of a
+// user-specified backing store, so no node accepts them while older versions may be members.
 func TestResizeIsTakenBack(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
 		name   string
 		format uint32
 		store  string
-		sizes  []int64 // asked for, one after the other
-		want   int64   // then
-		err    error   // of the last one
+		sizes  []int64 // requested in this order
+		want   int64   // the resulting Config.Want
+		err    error   // of the last request
 	}{
 		{"larger", 1, "", []int64{2 * mib}, 2 * mib, nil},
 		{"larger still", 1, "", []int64{2 * mib, 4 * mib}, 4 * mib, nil},
@@ -42,10 +42,10 @@ func TestResizeIsTakenBack(t *testing.T) {
 	}
 }
 
-// formatless is a Members that does not say the cluster format.
+// formatless is a Members that does not report the cluster format.
 type formatless struct{ Members }
 
-// TestResizeWithoutAFormat: the rules of the first one are in force then.
+// TestResizeWithoutAFormat checks that the rules of format 1 apply if the format is unknown.
 func TestResizeWithoutAFormat(t *testing.T) {
 	l := newLab(t)
 	l.members = formatless{members{2}}
@@ -57,8 +57,8 @@ func TestResizeWithoutAFormat(t *testing.T) {
 	}
 }
 
-// TestResizeBetweenWishAndCommit: a primary that has grown its store for a wish which was
-// taken back since cannot commit that size.
+// TestResizeBetweenWishAndCommit checks that a primary that has grown its backing store cannot
+// commit that size if the request has been withdrawn since.
 func TestResizeBetweenWishAndCommit(t *testing.T) {
 	l := newLab(t)
 	l.members = members{2}

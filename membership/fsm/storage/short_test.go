@@ -2,11 +2,11 @@ package storage
 
 import "testing"
 
-// TestCopiesThatWentWithTheirNodes: a volume is to have as many copies again as it had before a
-// node was lost, unless somebody wants fewer.
+// TestCopiesThatWentWithTheirNodes checks that a volume should return to the number of replicas
+// that it had before a node was lost, unless an operator wants fewer.
 func TestCopiesThatWentWithTheirNodes(t *testing.T) {
 	t.Parallel()
-	gone := ReplicaRemove{Request: "gone", UUID: volID, Node: "n9"} // no member any more
+	gone := ReplicaRemove{Request: "gone", UUID: volID, Node: "n9"} // no longer a member
 	again := ReplicaAdd{Request: "again", UUID: volID, Node: "n4"}
 	for _, c := range []struct {
 		name   string

@@ -77,8 +77,8 @@ func TestACL(t *testing.T) {
 	}
 }
 
-// SPC-5 7.7.6.6.5: NAA 6h, then the OUI, whose local bit is set and whose
-// multicast bit is not. It is the one that the target shows for the uuid.
+// The identifier follows SPC-5 7.7.6.6.5: NAA 6h, then an OUI with the local bit set and the
+// multicast bit clear. It equals the identifier that the target reports for the UUID.
 func TestIdentity(t *testing.T) {
 	t.Parallel()
 	id := uuid.MustParse("3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10")
@@ -95,8 +95,8 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// TestInitiatorsOfAnyForm: a rule can name each host that a target lets in, in clusters whose
-// nodes all know such names.
+// TestInitiatorsOfAnyForm checks that an ACL entry can name any initiator that a target accepts,
+// provided that all nodes of the cluster support such names.
 func TestInitiatorsOfAnyForm(t *testing.T) {
 	for in, version := range map[string]uint32{
 		"iqn.1993-08.org.debian:01:ABC":     1,
