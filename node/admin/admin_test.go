@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Who has just joined the third node is not told to join a third one.
+// A user who has just added the third node is not advised to add a third node.
 func TestVoteWarning(t *testing.T) {
 	t.Parallel()
 	node := func(name string, state api.NodeState) api.Node {

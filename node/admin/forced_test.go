@@ -21,8 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/part"
 )
 
-// threeCopies is a leader that knows a volume with copies on n1, its primary, n2 and n3. No worker
-// lives on the nodes that are dead. What a node says comes with a renewal of its lease.
+// threeCopies returns a leader that has a volume with replicas on n1 (the primary), n2 and n3. No
+// worker runs on the nodes in dead. The function says delivers a node's report with a renewal of
+// its lease.
 func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says func(node string, r link.VolumeReport)) {
 	t.Helper()
 	clock := env.NewManual(env.Boot(time.Hour))
@@ -55,7 +56,8 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 	}
 }
 
-// The copy on n3, which is silent, may be removed only while the volume is known to do without it.
+// The replica on the unresponsive node n3 may be removed only while the volume is known not to need
+// it.
 func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
 	t.Parallel()
 	waits := link.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
@@ -84,13 +86,14 @@ func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
 	}
 }
 
-// The primary is dead, and the copy on n2 may lack writes. As long as n3 may take the volume over, or nobody knows what
-// becomes of n3, its copy stays in sync: else a forced promotion of n2 would lose what n3 has.
+// The primary is dead, and the replica on n2 may be missing writes. While n3 could take over or its
+// state is unknown, its replica stays in the in-sync set. Otherwise a forced promotion of n2 would
+// lose the writes that n3 has.
 func TestNobodyStandsAloneBesideAGoodCopy(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
-		third *replica.State // nil: silent
+		third *replica.State // nil if n3 sends no report
 		alone bool
 	}{
 		{"n3 may serve", &replica.State{Role: core.Standby}, false},

@@ -12,10 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// at is a point in time, in seconds.
+// at returns the time s seconds after boot.
 func at(s int) env.Boot { return env.Boot(0).Add(time.Duration(s) * time.Second) }
 
-// A volume whose disks are lost for a moment stays. One that fails on every node is moved ever more seldom.
+// A volume whose disks are lost briefly does not move. A volume that fails on every node moves at
+// increasing intervals.
 func TestWhenVolumesMove(t *testing.T) {
 	t.Parallel()
 	x := turns{after: 6 * time.Second, pause: 15 * time.Second}
@@ -36,14 +37,15 @@ func TestWhenVolumesMove(t *testing.T) {
 		}
 	}
 
-	// It is well until the pause is over: then all is forgotten.
+	// If the volume is healthy when the pause ends, its history is reset.
 	x.due("v", at(236), false)
 	if x.due("v", at(237), true) || !x.due("v", at(243), true) {
 		t.Errorf("a new loss is no old one: %+v", x.of["v"])
 	}
 }
 
-// Where nobody can take it, all are asked again before long, and the log says so once.
+// If no node can take the volume over, the move is retried soon, and the failure is logged only
+// once.
 func TestNobodyTakesAVolume(t *testing.T) {
 	t.Parallel()
 	var x turns
@@ -61,7 +63,7 @@ func TestNobodyTakesAVolume(t *testing.T) {
 	}
 }
 
-// Only a node that is well, and says that it has lost the disks, is asked to give a volume away, and once.
+// A handover is requested only from a healthy node that reports lost disks, and only once.
 func TestWhoHasLostItsDisks(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

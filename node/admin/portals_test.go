@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// What is listed is what the records say, with the state that the node says; and
-// nothing is known of a node that says nothing.
+// The list contains the recorded portals with the states that their nodes report. The state is
+// unknown if a node sends no report.
 func TestPortalsOf(t *testing.T) {
 	t.Parallel()
 	rec := func(name string, index int, added ...string) *members.Record {
@@ -23,7 +23,7 @@ func TestPortalsOf(t *testing.T) {
 		Leases: map[string]lease.Seen{"n1": {Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": {State: "serving", Portals: []api.Portal{
 			{Node: "n1", Address: "0.0.0.0:3260", From: "file", State: "open"},
 			{Node: "n1", Address: "10.0.0.2:3260", From: "cluster", State: "failed", Error: "held"},
-			{Node: "n1", Address: "10.0.0.9:3260", From: "cluster", State: "open"}, // taken away meanwhile
+			{Node: "n1", Address: "10.0.0.9:3260", From: "cluster", State: "open"}, // removed in the meantime
 		}}}}}}}
 	want := []api.Portal{
 		{Node: "n1", Address: "10.0.0.1:3260", From: "file", State: "open"},
@@ -43,8 +43,8 @@ func TestPortalsOf(t *testing.T) {
 	}
 }
 
-// An address that follows the volumes is on no machine. Nothing looks well then, also where its
-// portal was added by hand, which is open on every node.
+// If no node has a floating address, its portal must not appear healthy. This also applies to a
+// manually added portal, which is open on every node.
 func TestAddressOnNoMachine(t *testing.T) {
 	t.Parallel()
 	n1 := &members.Record{Name: "n1", Index: 1, Roles: members.Roles{Storage: true},

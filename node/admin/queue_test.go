@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestQueue: of a hundred changes that come at once a few run at a time, in their order, and one
-// that waits for a dead node holds up the others for a moment only.
+// TestQueue checks that only a few of a hundred simultaneous changes run at a time, in arrival
+// order. A change that waits for a dead node delays the others only briefly.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// While a lost node is not fenced nobody gets locks. A shared volume that is served well goes nowhere then.
+// No locks are granted until a lost node is fenced. During that time, a shared volume that is being
+// served does not move.
 func TestASharedVolumeStaysWhileLocksStandStill(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", Store: "lvm:vg0/data", LV: "lv-1"}
