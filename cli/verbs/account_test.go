@@ -12,8 +12,8 @@ import (
 var sampleAccount = api.Account{Name: "clyde", Created: 40, Bindings: []api.Binding{{Target: "discovery", Direction: "incoming"},
 	{Target: "iqn.2026-11.io.blockhouse:demo:disks", Direction: "outgoing"}}}
 
-// A secret comes from a file or from standard input, to its last byte but the
-// end of the line, and is shown nowhere.
+// A secret is read from a file or from standard input, unchanged except for the line ending, and is
+// never printed.
 func TestAccountCreate(t *testing.T) {
 	t.Parallel()
 	const secret = " s3cret with blanks "
@@ -46,7 +46,7 @@ func TestAccountCreate(t *testing.T) {
 	if got := f.run(t, "", "account", "create", "clyde", "--secret-file", file+"x"); got.code != 2 || !strings.Contains(got.err, "no such file") {
 		t.Errorf("%+v", got)
 	}
-	// There is no flag and no argument for it.
+	// A secret cannot be passed as a flag or an argument.
 	if got := f.run(t, "", "account", "create", "clyde", "s3cret"); got.code != 2 {
 		t.Errorf("a secret on the command line: %+v", got)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestACLListOfAShortName: the short name that "acl add" takes is of the same target here.
+// TestACLListOfAShortName checks that "acl list" accepts the same short target names as "acl add".
 func TestACLListOfAShortName(t *testing.T) {
 	t.Parallel()
 	disks := api.Target{IQN: "iqn.2026-11.example:disks", ACL: api.ACL{Initiators: []string{"iqn.2026-11.test:a"}}}
@@ -28,7 +28,8 @@ func TestACLListOfAShortName(t *testing.T) {
 	}
 }
 
-// TestTargetThatIsOffline: a target that takes no login says so, as hosts only see that they are refused.
+// TestTargetThatIsOffline checks that "target show" reports an offline target, because hosts see
+// only that their logins are refused.
 func TestTargetThatIsOffline(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, map[string]any{"GET /v1/targets/disks": api.Target{IQN: "iqn.2026-11.example:disks", Offline: true}})
@@ -37,7 +38,7 @@ func TestTargetThatIsOffline(t *testing.T) {
 	}
 }
 
-// An address is taken as it stands in URLs and in files for tgt.
+// Addresses are accepted in the forms that URLs and tgt's configuration files use.
 func TestParseACL(t *testing.T) {
 	t.Parallel()
 	l, err := parseACL("acl add", []string{"[2001:db8::7]", "[2001:db8::]/64", "192.0.2.7", "192.0.2.7/24", "IQN.2001-04.x:A"})

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A name that another package has brought is not linked, so that its program goes on running.
+// No link is created for a command that another package has installed, so that its version keeps
+// running.
 func TestLinksYield(t *testing.T) {
 	t.Parallel()
 	main := func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }

@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestDeleteNow: what is to be erased at once may be deleted already. Nothing else looks among
-// the deleted ones.
+// TestDeleteNow checks that "volume delete --now" also erases a volume that is already deleted.
+// Without --now, the command does not search the deleted volumes.
 func TestDeleteNow(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string][]string{
@@ -33,7 +33,8 @@ func TestDeleteNow(t *testing.T) {
 	}
 }
 
-// TestDeleteNowAsksForMore: who is asked learns that this time there is no way back.
+// TestDeleteNowAsksForMore checks that with --now, the confirmation states that the deletion cannot
+// be undone.
 func TestDeleteNowAsksForMore(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -45,7 +46,8 @@ func TestDeleteNowAsksForMore(t *testing.T) {
 	}
 }
 
-// TestUndeleteNamesTheNextStep: hosts see nothing of a volume that came back until it has a LUN.
+// TestUndeleteNamesTheNextStep checks that "volume undelete" suggests creating a LUN, because hosts
+// cannot see the volume until it has one.
 func TestUndeleteNamesTheNextStep(t *testing.T) {
 	t.Parallel()
 	const path = "POST /v1/deleted-volumes/v0/undelete"

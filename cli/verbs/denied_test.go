@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Who may not use a file is told which, and what to type instead.
+// A permission error names the file and suggests the command to run instead.
 func TestForRoot(t *testing.T) {
 	t.Parallel()
 	err := fmt.Errorf("node secret: %w", &os.PathError{Op: "open", Path: "/etc/iscsi/nodes", Err: syscall.EACCES})
@@ -32,10 +32,10 @@ func TestForRoot(t *testing.T) {
 	}
 }
 
-// asUser has this test program be clusteradm.
+// asUser is the environment variable that makes the test binary run as clusteradm.
 const asUser = "BLOCKHOUSE_TEST_ARGS"
 
-// Commands with files of root's say so to everybody else.
+// Commands that need root's files report a permission error to other users.
 func TestFilesOfRoot(t *testing.T) {
 	if line := os.Getenv(asUser); line != "" {
 		os.Exit(Run(context.Background(), "clusteradm", strings.Split(line, "\n"), IO{Out: io.Discard, Err: os.Stderr}))

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/hostdisk"
 )
 
-// After a reboot a disk that cannot come, or hangs, keeps no other one away.
+// After a reboot, a disk that is unavailable or hangs does not block the other disks.
 func TestDisksTakeTurns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

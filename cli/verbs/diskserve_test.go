@@ -22,7 +22,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// TestDiskServe: a volume is found by its name and offered until the command is told to end.
+// TestDiskServe checks that "disk serve" finds a volume by name and exports it until the command is
+// stopped.
 func TestDiskServe(t *testing.T) {
 	t.Parallel()
 	_, iqn, at := oneLUN(t)
@@ -81,7 +82,8 @@ func TestDiskServe(t *testing.T) {
 		t.Error("the volume was not given back")
 	}
 
-	// One that was killed is followed by another process. When that loses the disk, its programs hear of it.
+	// A new process takes over from a killed one. When the new process loses the disk, its clients
+	// get an error.
 	c.set("killed")
 	if r := f.run(t, "", "disk", "check", "v1"); r.code != 1 ||
 		!strings.Contains(r.out, "is dead\n    next: clusteradm disk detach v1\n") {
@@ -122,7 +124,7 @@ func TestDiskServe(t *testing.T) {
 	}
 }
 
-// Without a quorum nobody says that this host does not have a disk.
+// Without quorum, "disk check" does not claim that the disk is not attached to this host.
 func TestDiskCheckWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, map[string]any{"POST " + api.PathDisks: api.Errorf(api.CodeNoQuorum, "", "there is no quorum")})
@@ -142,7 +144,7 @@ func (h *holders) detach(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(api.Done{})
 }
 
-// holders is a cluster that lets one process of this host have a disk.
+// holders is a fake cluster that grants a disk to one process of this host.
 type holders struct {
 	iqn     string
 	portals []api.DiskPortal
@@ -192,7 +194,7 @@ func (h *holders) attach(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// oneLUN is a target with a disk.
+// oneLUN starts a target with one LUN.
 func oneLUN(t *testing.T) (*target.Server, string, netip.AddrPort) {
 	t.Helper()
 	const iqn = "iqn.2026-11.example:disks"
@@ -216,13 +218,13 @@ func oneLUN(t *testing.T) (*target.Server, string, netip.AddrPort) {
 	return srv, iqn, at
 }
 
-// writes hands on what is written to it.
+// writes is an io.Writer that sends each write to the channel.
 type writes chan string
 
 func (w writes) Write(p []byte) (int, error) { w <- string(p); return len(p), nil }
 
-// Without its cluster disk serve says what it waits for, and another signal ends that. It is not parallel: the
-// signal is for the whole process.
+// If the cluster is unavailable, "disk serve" prints what it is waiting for, and a second signal
+// ends the wait. The test is not parallel, because the signal goes to the whole process.
 func TestDiskServeEndsWithoutItsCluster(t *testing.T) {
 	srv, iqn, at := oneLUN(t)
 	c := &holders{iqn: iqn, portals: []api.DiskPortal{{Node: "n1", Address: at.String()}}}
@@ -258,7 +260,7 @@ func TestDiskServeEndsWithoutItsCluster(t *testing.T) {
 	for s := range errs {
 		said.WriteString(s)
 	}
-	// It asks once a second: 15 times when it does not hurry.
+	// The command retries once per second, which would be 15 times without the second signal.
 	if code == 0 || asked.Load() > 12 || !strings.Contains(said.String(), "may not be durable") ||
 		!strings.Contains(said.String(), "next: clusteradm disk detach v1") {
 		t.Errorf("exit %d after %d attempts to give it back: %s", code, asked.Load(), &said)

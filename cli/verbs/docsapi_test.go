@@ -7,7 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// The reference says of each request for whom it is, in words that it explains.
+// The reference lists the allowed callers of each route, and defines the terms that it uses for
+// them.
 func TestReferenceOfTheAPI(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder

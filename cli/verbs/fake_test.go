@@ -30,17 +30,17 @@ var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// now is the time of every test.
+// now is the fixed current time in all tests.
 var now = time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)
 
-// request is what the fake daemon was asked.
+// request is a request that the fake daemon received.
 type request struct {
 	Line string // "POST /v1/volumes"
 	Body map[string]any
 }
 
-// fake is a daemon with scripted answers. It checks nothing of the cluster; it
-// records what clusteradm sends, and sends what clusteradm must print.
+// fake is a daemon with scripted responses and no cluster logic. It records what clusteradm sends,
+// and returns what clusteradm must print.
 type fake struct {
 	socket  string
 	answers map[string]any // "GET /v1/status" → document, *api.Error or http.HandlerFunc
@@ -53,7 +53,7 @@ type fake struct {
 
 func newFake(t *testing.T, answers map[string]any) *fake {
 	t.Helper()
-	// Not t.TempDir: its path may be longer than a socket's name may be.
+	// The path of t.TempDir may be too long for a socket name.
 	dir, err := os.MkdirTemp("", "ca")
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +86,7 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Unlock()
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	answer, ok := f.answers[line]
-	if !ok { // whatever the query is
+	if !ok { // ignore the query string
 		answer = f.answers[r.Method+" "+r.URL.Path]
 	}
 	switch v := answer.(type) {
@@ -113,7 +113,7 @@ func (f *fake) requests() []request {
 	return append([]request(nil), f.mu.got...)
 }
 
-// result is what a run left.
+// result is the exit status and output of a run.
 type result struct {
 	code     int
 	out, err string
@@ -148,7 +148,7 @@ func runWith(ctx context.Context, socket string, in io.Reader, env map[string]st
 	return result{code, out.String(), errb.String()}
 }
 
-// golden compares with testdata/NAME; go test -rewrite writes it.
+// golden compares got with testdata/NAME. Running go test -rewrite updates that file.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -225,7 +225,7 @@ func listOf[T any](v ...T) api.List[T] {
 
 const iqnPath = "iqn.2026-11.io.blockhouse:demo:disks"
 
-// sample answers everything.
+// The sample data provides a response for every route.
 var sampleLockspaces = []api.Lockspace{
 	{Name: "fs1", ID: 0x2df2d2e9, State: api.LockspaceRunning, Change: 3, Why: "n3 joined", Index: 40, Started: 42,
 		Members: []api.LockspaceMember{{Node: "n1", ID: 1, State: api.LockspaceRunning}, {Node: "n3", ID: 3, State: api.LockspaceRunning}}},

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testout"
 )
 
-// terminal opens a pseudo-terminal: what a person types goes into master, what
-// they see comes out of it.
+// terminal opens a pseudo-terminal. The test writes the user's input to master and reads the screen
+// output from it.
 func terminal(t *testing.T) (master, slave *os.File) {
 	t.Helper()
 	m, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -42,8 +42,8 @@ func terminal(t *testing.T) (master, slave *os.File) {
 	return m, s
 }
 
-// onTerminal runs clusteradm with all three files on a terminal on which typed
-// was typed, and returns what was seen there.
+// onTerminal runs clusteradm with all three standard streams on a terminal, with typed as the
+// input. It returns the exit status and the screen output.
 func (f *fake) onTerminal(t *testing.T, env map[string]string, typed string, args ...string) (int, string) {
 	t.Helper()
 	m, s := terminal(t)
@@ -106,7 +106,7 @@ func TestFenceManualOnTerminal(t *testing.T) {
 	}
 }
 
-// The record says who, why and how.
+// The confirmation records the operator, the reason and how it was confirmed.
 func TestFenceManualRecord(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -131,11 +131,11 @@ func TestOperatorBehindSudo(t *testing.T) {
 	t.Parallel()
 	got := operator(func(k string) string { return map[string]string{"SUDO_USER": "alice"}[k] })
 	if root := os.Geteuid() == 0; root != strings.HasPrefix(got, "alice@") {
-		t.Errorf("root %v: operator %q", root, got) // only root can have come through sudo
+		t.Errorf("root %v: operator %q", root, got) // SUDO_USER applies only to root
 	}
 }
 
-// Without a terminal only the node's name, said twice, is taken.
+// Without a terminal, the only accepted confirmation is to repeat the node's name.
 func TestFenceManualWithoutTerminal(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]struct {
@@ -163,7 +163,8 @@ func TestFenceManualWithoutTerminal(t *testing.T) {
 	}
 }
 
-// No open fence: refused with 9 before anything is asked, and told what to run.
+// Without an open fence, the command exits with status 9 before it prompts, and suggests what to
+// run.
 func TestFenceManualWithoutFence(t *testing.T) {
 	t.Parallel()
 	none := sample()
@@ -202,7 +203,7 @@ func (f *fake) face(stdin string, args ...string) result {
 	return result{code, out.String(), errb.String()}
 }
 
-// Old scripts: echo absolutely | fence_ack_manual n2.
+// Old scripts run "echo absolutely | fence_ack_manual n2".
 func TestFenceAckManualFace(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -235,7 +236,7 @@ func TestFenceAckManualFace(t *testing.T) {
 	}
 }
 
-// The daemon has the last word.
+// The daemon can still refuse a confirmation.
 func TestFenceManualRefusedByTheCluster(t *testing.T) {
 	t.Parallel()
 	ans := sample()
@@ -246,7 +247,7 @@ func TestFenceManualRefusedByTheCluster(t *testing.T) {
 	}
 }
 
-// ^C at the prompt ends the command; nothing is acknowledged.
+// ^C at the prompt stops the command without confirming the fence.
 func TestFenceManualInterrupted(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -258,7 +259,7 @@ func TestFenceManualInterrupted(t *testing.T) {
 	}
 }
 
-// On a terminal a loss is confirmed by a person, and --yes spares it.
+// On a terminal, a destructive command prompts for confirmation unless --yes is given.
 func TestConfirmOnTerminal(t *testing.T) {
 	t.Parallel()
 	for typed, want := range map[string]int{"y\n": 0, "YES\n": 0, "n\n": 1, "\n": 1, "\x04": 1, "absolutely\n": 1} {
@@ -274,7 +275,7 @@ func TestConfirmOnTerminal(t *testing.T) {
 	}
 }
 
-// Colour stands only on a terminal, and not against the user's will.
+// Color is used only on a terminal, and only if the user has not turned it off.
 func TestColour(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -292,7 +293,7 @@ func TestColour(t *testing.T) {
 			t.Errorf("%s with %v: colour %v: %q", c.args, c.env, got, seen)
 		}
 	}
-	// Columns stand under each other whatever the colours are.
+	// Colors do not affect the alignment of columns.
 	_, colour := f.onTerminal(t, nil, "", "node", "list")
 	_, plain := f.onTerminal(t, nil, "", "node", "list", "--no-color")
 	for _, code := range []string{"\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"} {
@@ -330,7 +331,7 @@ func TestCompat(t *testing.T) {
 	if to, err := os.Readlink(filepath.Join(dir, "old_b")); err != nil || to != self {
 		t.Errorf("old_b leads to %q, %v", to, err)
 	}
-	// What another package owns is not touched, and no half is made.
+	// A file that another package owns is not touched, and no other link is created either.
 	dir = t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "old_b"), []byte("theirs"), 0o755); err != nil {
 		t.Fatal(err)

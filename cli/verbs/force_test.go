@@ -52,7 +52,7 @@ func TestQuorumCommands(t *testing.T) {
 		args string
 		code int
 		text string
-		body string // a value of what was sent
+		body string // a value in the request body
 	}{
 		{"cluster force-quorum", 9, "next: clusteradm cluster force-quorum --yes-i-reset-them n2,n3", ""},
 		{"cluster force-quorum --yes", 9, "no terminal", ""},
@@ -81,7 +81,7 @@ func TestQuorumCommands(t *testing.T) {
 	}
 }
 
-// The command that init --restore names has all that was typed.
+// The command that init --restore suggests includes all arguments that the user gave.
 func TestRestoreAgain(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "saved")

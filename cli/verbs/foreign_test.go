@@ -8,7 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/printable/printabletest"
 )
 
-// Names and texts of others stay text, in every command and format, and in errors.
+// Control characters in untrusted names and texts never reach the terminal, in any command, format
+// or error.
 func TestForeignNamesStayText(t *testing.T) {
 	t.Parallel()
 	answers := sample()
@@ -20,7 +21,7 @@ func TestForeignNamesStayText(t *testing.T) {
 	answers["GET /v1/events?follow=0"] = events(false, printabletest.Spoil(t, sampleEvent))
 	f := newFake(t, answers)
 	for _, r := range reads {
-		if r.name == "multipath_conf" { // names nobody
+		if r.name == "multipath_conf" { // prints no untrusted names
 			continue
 		}
 		t.Run(r.name, func(t *testing.T) {

@@ -45,7 +45,7 @@ func TestFS(t *testing.T) {
 		{"restoremeta IMG NEW --yes", 1, "", "not a file of saved GFS2 metadata"},
 		{"restoremeta /nonexistent/x NEW", 3, "", "no such file"},
 		{"dump NEW root", 0, "  di_nlink              9", ""},
-		// What an edit broke an edit repairs.
+		// An edit can repair what an earlier edit broke.
 		{"edit NEW sb sb_bsize=4095 mh_magic=0", 0, "sb_bsize: 4096 -> 4095", ""},
 		{"dump NEW", 1, "  sb_bsize              4095", "no GFS2 magic number"},
 		{"dump NEW root", 1, "", "no GFS2 magic number"},
@@ -67,8 +67,7 @@ func TestFS(t *testing.T) {
 	}
 }
 
-// soil makes the journal of a filesystem dirty: its newest header says nothing of
-// an unmount any more.
+// soil makes the journal of a filesystem dirty by clearing the unmount flag in its newest header.
 func soil(t *testing.T, img string) {
 	t.Helper()
 	d := gfstest.Open(t, img)

@@ -17,12 +17,13 @@ import (
 )
 
 var (
-	// A command in a text: at its begin, or behind words that introduce one.
+	// typed matches a command at the start of a text, or after words that introduce a command.
 	typed = regexp.MustCompile("(?:^|[#$`\"(] ?|[:;,] |\\b(?:run|then|see|with|and|or|says?|by|read) )clusteradm ([^\n`\"]+)")
 	word  = regexp.MustCompile(`^[a-z][a-z_-]*$`)
 )
 
-// unknown says what of a command line that somebody is told to type does not exist.
+// unknown describes the subcommand or flag in a suggested command line that does not exist. It
+// returns "" if all exist.
 func unknown(root *cobra.Command, line string) string {
 	c := root
 	for _, w := range strings.Fields(line) {
@@ -37,7 +38,7 @@ func unknown(root *cobra.Command, line string) string {
 				return c.CommandPath() + " has no --" + name
 			}
 		case c.HasSubCommands() && !word.MatchString(w):
-			return "" // a placeholder: which command it is is not said
+			return "" // a placeholder, so the subcommand is unknown
 		case c.HasSubCommands():
 			sub, _, err := c.Find([]string{w})
 			if err != nil || sub == c {
@@ -52,11 +53,12 @@ func unknown(root *cobra.Command, line string) string {
 	return ""
 }
 
-// TestHintsAreCommands: what messages, help texts and the manual tell to type exists,
-// with its flags.
+// TestHintsAreCommands checks that every command and flag suggested in messages, help texts and the
+// manual exists.
 func TestHintsAreCommands(t *testing.T) {
 	t.Parallel()
-	faces := []Face{{Name: "iscsiadm", Main: func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }}} // package cli has it
+	// normally supplied by package cli
+	faces := []Face{{Name: "iscsiadm", Main: func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }}}
 	tree := newApp("clusteradm", IO{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard, Faces: faces}).root()
 	if unknown(tree, "volume resize v1 --size 3G") != "" || unknown(tree, "upgrade walk") == "" || unknown(tree, "status --loud") == "" {
 		t.Fatal("the test does not tell commands from others")

@@ -16,7 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// The command waits until the cluster has its new keys, and says for whom and what to do.
+// The command waits until the cluster has its new keys, and prints which nodes it waits for and
+// what to do.
 func TestRotateKeys(t *testing.T) {
 	t.Parallel()
 	waits := api.KeyChange{Number: 3, Phase: "spread", Waiting: []api.KeyWait{{Node: "n2"}, {Node: "n3", Away: true}}}
@@ -54,7 +55,7 @@ func TestRotateKeys(t *testing.T) {
 	}
 }
 
-// An administrator's folder is good for --certs; the key is made here and sent nowhere.
+// An administrator's directory works with --certs. The key is generated locally and never sent.
 func TestAdministratorsCertificate(t *testing.T) {
 	t.Parallel()
 	ca, err := pki.NewCA("3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", now)

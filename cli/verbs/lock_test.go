@@ -17,7 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// lockProgram is one on a node, which takes locks of lockspace jobs.
+// lockProgram starts a client on a node, and returns a function that takes locks in the lockspace
+// "jobs".
 func lockProgram(t *testing.T, c *dlmtest.Cluster, node int) (lock func(name string, m dlm.Mode, note string) error) {
 	t.Helper()
 	k, err := dlm.Open(t.Context(), c.Socket(node))
@@ -37,7 +38,8 @@ func lockProgram(t *testing.T, c *dlmtest.Cluster, node int) (lock func(name str
 	}
 }
 
-// What people and scripts are shown of locks, and of programs that wait for each other.
+// This test checks the output about locks, and about clients that wait for each other, for users
+// and for scripts.
 func TestLocksAreShown(t *testing.T) {
 	t.Parallel()
 	c := dlmtest.New(t, 2)
@@ -51,7 +53,7 @@ func TestLocksAreShown(t *testing.T) {
 		if r.code != 0 {
 			t.Fatalf("lock %q: exit status %d, %s", args, r.code, r.err)
 		}
-		out := regexp.MustCompile(`-?\d+d\d+h`).ReplaceAllString(r.out, "TIME") // the test's clock stands still
+		out := regexp.MustCompile(`-?\d+d\d+h`).ReplaceAllString(r.out, "TIME") // the test's clock is fixed
 		return regexp.MustCompile(` +`).ReplaceAllString(strings.ReplaceAll(out, strconv.Itoa(os.Getpid()), "PID"), " "), r.err
 	}
 	shows := func(want string, args ...string) {
@@ -75,7 +77,7 @@ func TestLocksAreShown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var wg sync.WaitGroup // of those that wait until their lock managers end
+	var wg sync.WaitGroup // clients that wait until their lock managers stop
 	wg.Go(func() { _ = one("b", dlm.EX, "first") })
 	for out := ""; !strings.Contains(out, "n1"); out, _ = lock("waiters", "-o", "json") {
 	}
@@ -113,7 +115,7 @@ func TestLocksAreShown(t *testing.T) {
 	wg.Wait()
 }
 
-// Commands that run within each other wait in a circle, too, though each of them takes one lock.
+// Nested commands can deadlock too, although each of them takes only one lock.
 func TestNestedCommandsInACircle(t *testing.T) {
 	t.Parallel()
 	use := func(lock, node string, pid int, what string, held, wants dlm.Mode) lockUse {

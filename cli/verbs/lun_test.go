@@ -6,7 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestALUNIsNamedAsItWasCreated: by its volume, as long as that says which one, or by its number.
+// TestALUNIsNamedAsItWasCreated checks that a LUN can be named by its number, or by its volume if
+// that is unambiguous.
 func TestALUNIsNamedAsItWasCreated(t *testing.T) {
 	t.Parallel()
 	const disks, backup = "iqn.2026-11.example:disks", "iqn.2026-11.example:backup"

@@ -44,11 +44,11 @@ func TestLUNRates(t *testing.T) {
 	if s.LUNs[1].IOPS != 0.5 || s.LUNs[1].ReadIOPS != 5 {
 		t.Errorf("a LUN that began in between: %+v", s.LUNs[1])
 	}
-	// Another worker process begins at 0.
+	// The counters of a new worker process start at 0.
 	if l := ratesOf(old, at(2, "x", lunAt(1, 120, 0, 7))).LUNs[0]; l.ReadIOPS != 60 || l.IOPS != 0.5 {
 		t.Errorf("%+v", l)
 	}
-	// The counters of a LUN that was made again are lower.
+	// The counters of a recreated LUN are lower.
 	if l := ratesOf(old, at(2, "w", lunAt(1, 50, 0, 7))).LUNs[0]; l.ReadIOPS != 25 || l.ReadBytes != 0 || math.IsInf(l.IOPS, 0) {
 		t.Errorf("%+v", l)
 	}

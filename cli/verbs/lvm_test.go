@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Whoever names the socket of clusterd does so for volume groups, too: LVM2 has no such option.
+// The volume group commands accept --socket too, although LVM2 has no such option.
 func TestVolumeGroupsTakeTheSocket(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
 )
 
-// lvmHost is a host with an LVM2 and a clusterd of its own.
+// lvmHost is a test host with its own LVM2 configuration and clusterd.
 type lvmHost struct {
 	t            *testing.T
 	locks        *dlmtest.Cluster
@@ -28,7 +28,7 @@ func newLVMHost(t *testing.T) *lvmHost {
 	return h
 }
 
-// serve is what clusterd does when lvm.conf says so.
+// serve runs the lock service, as clusterd does when lvm.conf enables it.
 func (h *lvmHost) serve() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -54,7 +54,7 @@ func (h *lvmHost) env() map[string]string {
 	return map[string]string{"LVM_SYSTEM_DIR": filepath.Dir(h.conf), "LVM_LVMLOCKD_SOCKET": h.socket}
 }
 
-// wants runs a command of "clusteradm lvm".
+// wants runs a "clusteradm lvm" command and checks its exit status and output.
 func (h *lvmHost) wants(code int, text string, args ...string) {
 	h.t.Helper()
 	r := runWith(h.t.Context(), h.socket, strings.NewReader(""), h.env(), append([]string{"lvm"}, args...)...)
@@ -63,7 +63,7 @@ func (h *lvmHost) wants(code int, text string, args ...string) {
 	}
 }
 
-// has compares lvm.conf.
+// has checks the content of lvm.conf.
 func (h *lvmHost) has(want string) {
 	h.t.Helper()
 	if b, err := os.ReadFile(h.conf); err != nil || string(b) != want {
@@ -90,7 +90,8 @@ func (h *lvmHost) ask(lines ...string) {
 	}
 }
 
-// One line of lvm.conf is changed, shown, and taken back; and what hosts have is shown.
+// The commands change one line of lvm.conf, print the change and revert it. They also list the
+// locks that hosts hold.
 func TestLVM(t *testing.T) {
 	t.Parallel()
 	h := newLVMHost(t)
@@ -129,7 +130,7 @@ func TestLVM(t *testing.T) {
 	h.wants(9, "lvmlocal.conf says \"use_lvmlockd = 0\"", "enable")
 }
 
-// lvmconf goes on working, as tutorials have it.
+// lvmconf still works as tutorials describe it.
 func TestLVMConf(t *testing.T) {
 	t.Parallel()
 	h := newLVMHost(t)

@@ -88,7 +88,7 @@ func TestNodeSecret(t *testing.T) {
 	}
 }
 
-// A record that another program writes is waited for.
+// lockRecords waits while another process is writing the records.
 func TestRecordLock(t *testing.T) {
 	t.Parallel()
 	lock := filepath.Join(t.TempDir(), "iscsi", "lock")

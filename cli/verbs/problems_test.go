@@ -8,8 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestStatusTellsACommonCauseOnce: volumes of one copy are one problem, and the one that is down
-// is seen among a thousand. Scripts get each problem by itself.
+// TestStatusTellsACommonCauseOnce checks that status merges the single-replica volumes into one
+// problem, so that the volume that is down stands out among a thousand. Scripts get each problem
+// separately.
 func TestStatusTellsACommonCauseOnce(t *testing.T) {
 	t.Parallel()
 	st := sampleStatus
@@ -54,7 +55,7 @@ func TestStatusTellsACommonCauseOnce(t *testing.T) {
 	}
 }
 
-// TestVolumesNamedLikeWords: the name of a volume may also be a word of the advice.
+// TestVolumesNamedLikeWords covers volume names that also occur as ordinary words in the advice.
 func TestVolumesNamedLikeWords(t *testing.T) {
 	t.Parallel()
 	var ps []api.Problem

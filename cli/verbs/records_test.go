@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestRecordsOfEachRelease: open-iscsi keeps its records in one of two folders, and what an
-// upgrade left in the other one is brought up to date as well.
+// TestRecordsOfEachRelease covers both directories in which open-iscsi may keep its records.
+// Records that an upgrade left in the old directory are updated as well.
 func TestRecordsOfEachRelease(t *testing.T) {
 	t.Parallel()
 	const ours, theirs = "iqn.2026-01.x:ours", "iqn.2026-01.x:theirs"

@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestReplicaChanges: the verbs of volumes on several nodes send exactly this.
+// TestReplicaChanges checks the exact requests that the verbs for replicated volumes send.
 func TestReplicaChanges(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -48,8 +48,8 @@ func TestReplicaChanges(t *testing.T) {
 	}
 }
 
-// TestForcePromote: only the volume's name confirms it, and without a terminal nobody
-// is asked.
+// TestForcePromote checks that only the volume's name confirms a forced promotion, and that there
+// is no prompt without a terminal.
 func TestForcePromote(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -94,8 +94,8 @@ func TestForcePromote(t *testing.T) {
 	}
 }
 
-// TestVoteWarning: copies that would not survive the loss of a node are made, and the
-// user is told.
+// TestVoteWarning checks that a replicated volume that would not survive the loss of a node is
+// created with a warning.
 func TestVoteWarning(t *testing.T) {
 	t.Parallel()
 	v := sampleReplicated
@@ -115,8 +115,8 @@ func TestVoteWarning(t *testing.T) {
 	}
 }
 
-// TestForgottenUnit: "--size 10" is no volume of ten bytes. Bytes that a script computes are
-// taken as they are.
+// TestForgottenUnit checks that "--size 10" does not create a volume of ten bytes. Byte counts that
+// a script computes are accepted unchanged.
 func TestForgottenUnit(t *testing.T) {
 	for n, ok := range map[int64]bool{10: false, 160: false, 1000: false, 512: true, 4096: true, 1000000: true, 1<<20 + 1: true} {
 		err := needsUnit("volume create", n)

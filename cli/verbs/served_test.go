@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 )
 
-// The disks of hosts are not made into disks of sbd or of the quorum, whoever says yes.
+// A backing store that is in use cannot be formatted as an sbd or quorum disk, even with --yes.
 func TestServedFilesStay(t *testing.T) {
 	t.Parallel()
 	img := filepath.Join(t.TempDir(), "disk")

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// What a service is made of follows from a few flags, and what cannot work is refused before it is asked for.
+// A few flags determine the resources of a service. Invalid combinations are refused before any
+// request is sent.
 func TestResourcesOfAService(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -23,7 +23,7 @@ func resourcesOf(t *testing.T, args ...string) ([]api.ServiceResource, error) {
 	return q.Add, err
 }
 
-// Every value arrives whole, or the command refuses it.
+// Every value is passed on in full, or the command refuses it.
 func TestServiceFlagsLoseNothing(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Who says something about services is recorded.
+// The requests of "service lock" and "service release" name the operator.
 func TestOrdersNameTheirOperator(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -30,12 +30,13 @@ func TestOrdersNameTheirOperator(t *testing.T) {
 
 func noEnv(string) string { return "" }
 
-// listing answers with what there is at that moment.
+// listing returns a handler that responds with the current items.
 func listing[T any](items func() []T) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(listOf(items()...)) }
 }
 
-// A node is in standby when it has given away what others can run; what stays is named.
+// "node standby" waits until the node has handed over every service that can move, and lists the
+// services that remain.
 func TestStandbyNamesWhatStays(t *testing.T) {
 	t.Parallel()
 	answers := sample()
@@ -55,7 +56,7 @@ func TestStandbyNamesWhatStays(t *testing.T) {
 	}
 }
 
-// A systemd unit is run by our agent.
+// A systemd unit is run by Blockhouse's own OCF agent.
 func TestServiceOfAUnit(t *testing.T) {
 	t.Parallel()
 	answers := sample()
@@ -71,7 +72,7 @@ func TestServiceOfAUnit(t *testing.T) {
 	}
 }
 
-// A frozen service stays for that reason.
+// "node standby" reports that a frozen service stays because it is frozen.
 func TestStandbyOfAFrozenService(t *testing.T) {
 	t.Parallel()
 	answers := sample()

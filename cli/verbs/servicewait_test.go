@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Nobody waits for a service that waits for him.
+// A command does not wait for a service that needs action from the operator.
 func TestWaitsThatNeedSomebodyEnd(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -38,7 +38,8 @@ func TestWaitsThatNeedSomebodyEnd(t *testing.T) {
 	}
 }
 
-// A service that cannot move stays, says why, and does not go there later.
+// A service that cannot move stays where it is and does not move later. The command reports the
+// reason.
 func TestAMoveThatCannotBe(t *testing.T) {
 	t.Parallel()
 	before := api.Service{Name: "web", State: api.ServiceStarted, Node: "n1", Run: 4}
@@ -67,7 +68,7 @@ func TestAMoveThatCannotBe(t *testing.T) {
 	}
 }
 
-// Each --if counts.
+// Every --if flag is sent.
 func TestPlanOfSeveral(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -77,7 +78,7 @@ func TestPlanOfSeveral(t *testing.T) {
 	}
 }
 
-// That a service is disabled is said once.
+// The error mentions only once that the service is disabled.
 func TestDisabledIsSaidOnce(t *testing.T) {
 	t.Parallel()
 	answers := sample()

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Strangers who look for targets and stay are named above the list.
+// If many discovery sessions stay open, a note above the list names their main source.
 func TestSessionListTellsOfACrowd(t *testing.T) {
 	t.Parallel()
 	list := []api.Session{sampleSess}

@@ -11,7 +11,7 @@ func TestWhereServicesHaveNoCgroups(t *testing.T) {
 	nodes := []api.Node{
 		{Name: "n1", Workers: map[string]api.Worker{"services": {PID: 7, Cgroups: true}}},
 		{Name: "n2", Workers: map[string]api.Worker{"services": {PID: 7}}},
-		{Name: "n3", Workers: map[string]api.Worker{"services": {State: "down"}}}, // nobody knows
+		{Name: "n3", Workers: map[string]api.Worker{"services": {State: "down"}}}, // cgroup support is unknown
 		{Name: "n4", Workers: map[string]api.Worker{"storage": {PID: 7}}},
 	}
 	if got := looseServices(nodes); !slices.Equal(got, []string{"n2"}) {

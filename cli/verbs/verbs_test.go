@@ -20,11 +20,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
 
-// reads are all commands that only ask, with the document's type.
+// reads lists all read-only commands, with the type of their document.
 var reads = []struct {
 	name string
 	args []string
-	typ  func() any // nil: not one of api's documents
+	typ  func() any // nil if the document is not a type of package api
 }{
 	{"status", []string{"status"}, func() any { return &api.Status{} }},
 	{"token_list", []string{"token", "list"}, func() any { return &api.List[api.Token]{} }},
@@ -93,9 +93,9 @@ func TestReads(t *testing.T) {
 	}
 }
 
-// -o json is the very document of package api: decoded strictly (but for
-// apiVersion and kind of single objects) it gives what the daemon sent. -o yaml
-// is the same document.
+// With -o json, a command prints the document of package api unchanged. Strict decoding yields what
+// the daemon sent, except for the apiVersion and kind of single objects. With -o yaml, it prints
+// the same document.
 func TestJSONIsTheAPI(t *testing.T) {
 	t.Parallel()
 	ans := sample()
@@ -160,7 +160,7 @@ func path(name string) string {
 	}[name]
 }
 
-// Every command that changes something sends exactly this.
+// This test checks the exact request that each modifying command sends.
 func TestChanges(t *testing.T) {
 	t.Parallel()
 	acl := func(open any, add, remove map[string]any) map[string]any {
@@ -260,7 +260,7 @@ func TestChanges(t *testing.T) {
 			if diff := cmp.Diff(want, body); diff != "" {
 				t.Errorf("body (-want +got):\n%s", diff)
 			}
-			// The same again as JSON: a document on stdout, nothing else.
+			// With -o json, the command prints a document on stdout and nothing else.
 			js := f.run(t, "", append(strings.Fields(c.args), "-o", "json")...)
 			if js.code != 0 || js.err != "" || !json.Valid([]byte(js.out)) || !strings.Contains(js.out, `"apiVersion"`) {
 				t.Errorf("-o json: %+v", js)
@@ -269,7 +269,7 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// Two runs never share a request id: the second is another wish.
+// Two runs never share a request ID, because the second run is a separate request.
 func TestRequestIDsDiffer(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -307,8 +307,7 @@ func TestJoinTokenFile(t *testing.T) {
 	}
 }
 
-// What is wrong with the command line is told without asking the daemon, with
-// exit status 2.
+// A usage error exits with status 2 without contacting the daemon.
 func TestUsage(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, nil)
@@ -376,7 +375,7 @@ func TestUsage(t *testing.T) {
 			}
 			js := f.run(t, "", append([]string{"-o", "json"}, strings.Fields(args)...)...)
 			if strings.Contains(args, "-o xml") || args == "" || args == "volume" {
-				return // there the last -o wins, or the usage stands before the document
+				return // the last -o wins, or the usage text precedes the document
 			}
 			var eb api.ErrorBody
 			if err := json.Unmarshal([]byte(js.err), &eb); err != nil || eb.Error == nil || eb.Error.Code != api.CodeUsage {
@@ -389,7 +388,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// Each code of the API ends with its exit status, in text and as a document.
+// Each API error code maps to its exit status, both for text output and for documents.
 func TestErrors(t *testing.T) {
 	t.Parallel()
 	for code, exit := range map[api.Code]int{
@@ -432,7 +431,7 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-// A daemon that does not answer is not waited for longer than --timeout.
+// A command waits no longer than --timeout for a daemon that does not respond.
 func TestTimeout(t *testing.T) {
 	t.Parallel()
 	hang := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -461,8 +460,8 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// Nothing is lost without a word: no --yes and no terminal is a refusal, and
-// the daemon is not asked.
+// Without --yes and without a terminal, a destructive command is refused before it contacts the
+// daemon.
 func TestConfirmWithoutTerminal(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -494,7 +493,7 @@ func TestEmptyLists(t *testing.T) {
 	golden(t, "volume_list_empty.json", f.run(t, "", "volume", "list", "-o", "json").out)
 }
 
-// Names travel as one segment, whatever is in them.
+// A name is always sent as one path segment, whatever characters it contains.
 func TestNamesAreEscaped(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
@@ -529,7 +528,7 @@ func TestStatusOtherStates(t *testing.T) {
 	}
 }
 
-// status -w goes on over a restart of the daemon and ends with the user's ^C.
+// "status -w" continues across a restart of the daemon and exits on ^C.
 func TestStatusWatch(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -605,14 +604,14 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("%s: %q, want %q", args, got.out, want)
 		}
 	}
-	// A TAB without a daemon offers nothing and says nothing.
+	// Without a daemon, tab completion offers nothing and prints no error.
 	got := runWith(t.Context(), "/nonexistent", strings.NewReader(""), nil, "__complete", "node", "show", "")
 	if got.out != ":4\n" {
 		t.Errorf("%+v", got)
 	}
 }
 
-// The reference is the same on every host and day.
+// The generated reference does not depend on the host or the date.
 func TestDocs(t *testing.T) {
 	t.Parallel()
 	var first map[string]string
@@ -646,8 +645,8 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// --addr speaks mutual TLS: a node of our cluster answers, one of another
-// cluster and one with an administrator's certificate do not.
+// --addr uses mutual TLS. The client accepts a node of its own cluster, and rejects a node of
+// another cluster and a server with an administrator's certificate.
 func TestRemote(t *testing.T) {
 	t.Parallel()
 	issue := func(ca *pki.CA, role pki.Role, name string) (dir string) {
@@ -682,7 +681,7 @@ func TestRemote(t *testing.T) {
 		f := &fake{answers: sample()}
 		s := httptest.NewUnstartedServer(f)
 		s.TLS = files.StrictServerTLS(time.Now, pki.Want{}, false, nil)
-		s.Config.ErrorLog = zap.NewStdLog(zap.NewNop()) // refused handshakes are the point
+		s.Config.ErrorLog = zap.NewStdLog(zap.NewNop()) // failed handshakes are expected
 		s.StartTLS()
 		t.Cleanup(s.Close)
 		return s.Listener.Addr().String()
@@ -708,7 +707,7 @@ func TestRemote(t *testing.T) {
 	}
 }
 
-// An upgrade is ended by the operator, who sees who is missing.
+// The operator completes an upgrade, and sees which nodes have not been upgraded yet.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	u := api.Upgrade{Format: api.Format{InForce: 1, Possible: 2, Known: 2}, Nodes: []api.UpgradeNode{{Name: "n1", Version: "1.1", Format: 2}, {Name: "n2", Format: 2}}}
