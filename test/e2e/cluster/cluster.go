@@ -1,8 +1,6 @@
-// Package cluster runs real clusterd processes for end-to-end tests: one folder,
-// one loopback address and three processes a node. Every process ends with the
-// test that started it.
-//
-// Only tests import it.
+// Package cluster runs real clusterd processes for end-to-end tests. Each node has one directory,
+// one loopback address, and its own control and worker processes. Every process is stopped when the
+// test that started it finishes.
 package cluster
 
 import (
@@ -32,31 +30,31 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// Cluster is a set of nodes that may form one.
+// Cluster is a set of nodes that can form a cluster.
 type Cluster struct {
-	t       testing.TB // fails; For changes it
-	owner   testing.TB // ends the processes
+	t       testing.TB // receives failures; For replaces it
+	owner   testing.TB // its cleanup kills the processes
 	Name    string
 	Dir     string
-	ips     []string // of the nodes; of 127.a.b unless Within says others
-	Profile string   // of every node
-	Extra   string   // more lines of every node's file
+	ips     []string // node addresses; in 127.a.b.0/24 unless an option sets them
+	Profile string   // profile of every node
+	Extra   string   // extra lines for every node's configuration file
 	start   func(node int, s testproc.Spec) *testproc.Proc
 	Nodes   []*Node
-	spares  int // addresses that Spare gave
+	spares  int // number of addresses that Spare has returned
 }
 
-// Option of New.
+// Option configures a Cluster in New.
 type Option func(*Cluster)
 
 // Profile sets the profile of every node.
 func Profile(p string) Option { return func(c *Cluster) { c.Profile = p } }
 
-// Config adds lines to the end of every node's file; several add up.
+// Config appends lines to every node's configuration file. It can be given more than once.
 func Config(lines string) Option { return func(c *Cluster) { c.Extra += lines + "\n" } }
 
-// Within runs the nodes in a network namespace of the test's own, at addresses
-// that it has, for instance that of a bridge.
+// Within runs the nodes in one of the test's network namespaces. The addresses must exist in that
+// namespace, for example on a bridge.
 func Within(nd *testnet.Node, ips ...string) Option {
 	return func(c *Cluster) {
 		c.start = func(_ int, s testproc.Spec) *testproc.Proc { return nd.Start(s) }
@@ -64,8 +62,8 @@ func Within(nd *testnet.Node, ips ...string) Option {
 	}
 }
 
-// Apart runs every node in the network namespace that its port leads to: what is
-// done to the port is done to that node alone.
+// Apart runs each node in the network namespace that its port leads to, so a fault injected at a
+// port affects only that node.
 func Apart(ports ...*testnet.Port) Option {
 	return func(c *Cluster) {
 		c.start = func(i int, s testproc.Spec) *testproc.Proc { return ports[i].Node().Start(s) }
@@ -109,10 +107,11 @@ func NewInAnyTier(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
-// freeBlock finds a loopback network of which no address serves our ports:
-// packages are tested side by side.
+// freeBlock returns the prefix of a loopback /24 network in which the first node's API port is
+// free. Other packages are tested concurrently and may be using other such networks.
 func freeBlock(t testing.TB) string {
-	// Between fork and exec a child holds a copy of the listener, so the port would stay taken after Close.
+	// Between fork and exec a child process holds a copy of the listener, so without this lock the
+	// port could remain in use after Close.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	for range 100 {
@@ -127,8 +126,8 @@ func freeBlock(t testing.TB) string {
 	return ""
 }
 
-// For lets a subtest use the cluster: what goes wrong from now until its end fails
-// it, and the processes that it starts outlive it.
+// For lets a subtest use the cluster. Until the subtest finishes, failures are reported to it. The
+// processes that it starts outlive it.
 func (c *Cluster) For(t testing.TB) {
 	before := c.t
 	c.t = t
@@ -140,7 +139,7 @@ func (c *Cluster) Add(name string) *Node {
 	c.t.Helper()
 	ip := c.ips[len(c.Nodes)]
 	n := &Node{c: c, Name: name, IP: ip, Dir: filepath.Join(c.Dir, name), Index: len(c.Nodes) + 1}
-	// Unix socket paths are short: the artefact folder's may not be.
+	// Unix socket paths have a length limit, which the artifact directory's path may exceed.
 	run, err := os.MkdirTemp("", "bh-")
 	if err != nil {
 		c.t.Fatal(err)
@@ -156,8 +155,8 @@ func (c *Cluster) Add(name string) *Node {
 	return n
 }
 
-// Up starts every node, makes the first one found the cluster and the others
-// join, and waits until all hold a lease and vote.
+// Up starts every node, initializes the cluster on the first node, joins the others, and waits
+// until every node holds a lease and is a voter.
 func (c *Cluster) Up() *Cluster {
 	c.t.Helper()
 	c.Start()
@@ -199,7 +198,7 @@ func (c *Cluster) Wait(what string, limit time.Duration, ok func() (bool, string
 	}
 }
 
-// Leader is the node that leads, waited for.
+// Leader waits until the cluster has a leader and returns that node.
 func (c *Cluster) Leader() *Node {
 	c.t.Helper()
 	var lead *Node
@@ -219,7 +218,7 @@ func (c *Cluster) Leader() *Node {
 	return lead
 }
 
-// Node finds a node by name, nil if there is none.
+// Node returns the node with the given name, or nil if there is none.
 func (c *Cluster) Node(name string) *Node {
 	for _, n := range c.Nodes {
 		if n.Name == name {
@@ -229,7 +228,7 @@ func (c *Cluster) Node(name string) *Node {
 	return nil
 }
 
-// Node is one node: a folder, an address and its processes.
+// Node is one test node, with its directory, address and processes.
 type Node struct {
 	c          *Cluster
 	Name       string
@@ -238,15 +237,17 @@ type Node struct {
 	Run        string // sockets
 	Index      int
 	ConfigPath string
-	Env        []string // of the next Start
-	boot       string   // id of the kernel that the node takes itself to run on
-	Programs   string   // folder of the programs of the next Start; empty: what Bin built
-	proc       *testproc.Proc
-	client     atomic.Pointer[api.Client] // of the newest start; others may ask meanwhile
-	owned      map[int]func() error       // how to end each worker that was seen
+	Env        []string // environment for the next Start
+	boot       string   // simulated kernel boot ID
+	// Programs is the directory of the binaries for the next Start. If it is empty, the binaries
+	// that Bin built are used.
+	Programs string
+	proc     *testproc.Proc
+	client   atomic.Pointer[api.Client] // replaced by each start; may be read concurrently
+	owned    map[int]func() error       // kill function of each worker seen so far, by PID
 }
 
-// WriteConfig writes the node's file; extra lines go to its end.
+// WriteConfig writes the node's configuration file, with the extra lines at its end.
 func (n *Node) WriteConfig(extra string) {
 	n.c.t.Helper()
 	n.ConfigPath = filepath.Join(n.Dir, "clusterd.toml")
@@ -269,7 +270,7 @@ level = "debug"
 	}
 }
 
-// Start runs control of every node and waits for their sockets.
+// Start starts the control process of every node and waits until each responds on its socket.
 func (c *Cluster) Start() {
 	c.t.Helper()
 	for _, n := range c.Nodes {
@@ -280,7 +281,7 @@ func (c *Cluster) Start() {
 	}
 }
 
-// Start runs control and waits for its socket.
+// Start starts the control process and waits until it responds on its socket.
 func (n *Node) Start() {
 	n.c.t.Helper()
 	n.launch()
@@ -311,11 +312,11 @@ func (n *Node) ready() {
 	})
 }
 
-// own registers the workers, so that they end with the test.
+// own registers the workers so that they are killed when the test finishes.
 func (n *Node) own() {
 	if n.owned == nil {
 		n.owned = map[int]func() error{}
-		// Control first, or it would start its workers again.
+		// Kill the control process first, or it would restart its workers.
 		n.c.owner.Cleanup(func() {
 			if n.proc != nil {
 				if err := n.proc.Kill(); err != nil {
@@ -338,8 +339,9 @@ func (n *Node) own() {
 	}
 }
 
-// endLate ends workers that control had just begun when it ended itself: they have not
-// said who they are yet. Their arguments name the configuration, which is this node's own.
+// endLate kills workers that the control process started just before it exited and that have not
+// written their PID files yet. It finds them by their arguments, which contain the path of this
+// node's configuration file.
 func (n *Node) endLate() {
 	killByArguments("\x00--config\x00" + n.ConfigPath + "\x00")
 }
@@ -361,13 +363,13 @@ func killByArguments(part string) {
 	}
 }
 
-// Proc is the running control process.
+// Proc returns the running control process.
 func (n *Node) Proc() *testproc.Proc { return n.proc }
 
-// API talks to the node's daemon.
+// API returns a client for the node's daemon.
 func (n *Node) API() *api.Client { return n.client.Load() }
 
-// Status asks the node, with a short deadline.
+// Status queries the node's status, with a short deadline.
 func (n *Node) Status() (api.Status, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -375,7 +377,7 @@ func (n *Node) Status() (api.Status, error) {
 	return api.Get[api.Status](ctx, n.API(), api.PathStatus)
 }
 
-// Init founds the cluster.
+// Init initializes a new cluster on the node.
 func (n *Node) Init() {
 	n.c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
@@ -386,7 +388,7 @@ func (n *Node) Init() {
 	n.own()
 }
 
-// Join makes the node a member of the other's cluster.
+// Join adds the node to the cluster that via belongs to.
 func (n *Node) Join(via *Node) {
 	n.c.t.Helper()
 	if err := n.join(via); err != nil {
@@ -422,7 +424,7 @@ func setUp[T any](ctx context.Context, n *Node, path string, in any) (T, error) 
 	}
 }
 
-// Found makes the first node the cluster, and all others join it at once.
+// Found initializes the cluster on the first node and joins all other nodes concurrently.
 func (c *Cluster) Found() {
 	c.t.Helper()
 	c.Nodes[0].Init()
@@ -440,7 +442,7 @@ func (c *Cluster) Found() {
 	}
 }
 
-// OpenTarget makes a target that every initiator may use, and returns its IQN.
+// OpenTarget creates a target that every initiator may use, and returns its IQN.
 func (n *Node) OpenTarget(ctx context.Context, name string) string {
 	n.c.t.Helper()
 	tg, err := setUp[api.Target](ctx, n, api.PathTargets, api.TargetCreate{Name: name, IfNotExists: true})
@@ -454,19 +456,19 @@ func (n *Node) OpenTarget(ctx context.Context, name string) string {
 	return tg.IQN
 }
 
-// Worker reads who the worker is.
+// Worker returns the process that is recorded in the worker's PID file.
 func (n *Node) Worker(k link.Kind) (link.Proc, error) {
 	return link.ReadPID(link.PIDFile(n.Run, string(k)))
 }
 
-// Report asks a worker without its control.
+// Report queries a worker directly, without going through the control process.
 func (n *Node) Report(k link.Kind) (link.Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return link.Status(ctx, link.Socket(n.Run, k))
 }
 
-// CPU is the processor time that the node's processes have taken so far.
+// CPU returns the processor time that the node's processes have used so far.
 func (n *Node) CPU() time.Duration {
 	n.c.t.Helper()
 	pids := []int{n.proc.PID()}
@@ -476,7 +478,7 @@ func (n *Node) CPU() time.Duration {
 	return testproc.CPU(n.c.t, pids...)
 }
 
-// KillControl is kill -9 of control alone.
+// KillControl sends SIGKILL to the control process only and waits for it to exit.
 func (n *Node) KillControl() {
 	n.c.t.Helper()
 	n.own()
@@ -487,7 +489,7 @@ func (n *Node) KillControl() {
 	n.proc = nil
 }
 
-// workers are the node's running ones.
+// workers returns the node's running workers.
 func (n *Node) workers() (ps []link.Proc) {
 	for _, k := range []link.Kind{link.Storage, link.Locks, link.Services} {
 		if p, err := n.Worker(k); err == nil && p.Alive() {
@@ -497,8 +499,8 @@ func (n *Node) workers() (ps []link.Proc) {
 	return ps
 }
 
-// Signal sends sig to all of the node's processes, control first: it would start its
-// workers again.
+// Signal sends sig to all of the node's processes. It signals the control process first, because
+// that process would otherwise restart its workers.
 func (n *Node) Signal(sig syscall.Signal) {
 	n.c.t.Helper()
 	ps := n.workers()
@@ -510,7 +512,7 @@ func (n *Node) Signal(sig syscall.Signal) {
 	}
 }
 
-// Kill is kill -9 of all of the node's processes, at once.
+// Kill sends SIGKILL to all of the node's processes at once and waits for them to exit.
 func (n *Node) Kill() {
 	n.c.t.Helper()
 	n.own()
@@ -523,36 +525,36 @@ func (n *Node) Kill() {
 	}
 }
 
-// PowerCut ends the node as the loss of its power does: what starts next runs on another
-// kernel.
+// PowerCut simulates a power loss. It kills the node, and the next Start uses a new boot ID.
 func (n *Node) PowerCut() {
 	n.c.t.Helper()
 	n.Kill()
 	n.boot = uuid.NewString()
 }
 
-// Shutdown is a planned stop of the machine: like PowerCut, but clusterd is told.
+// Shutdown simulates a planned shutdown of the machine. It is like PowerCut, but stops clusterd
+// gracefully.
 func (n *Node) Shutdown() {
 	n.c.t.Helper()
 	n.Stop()
 	n.boot = uuid.NewString()
 }
 
-// Move gives a node that does not run another address.
+// Move changes the address of a stopped node.
 func (n *Node) Move(ip string) {
 	n.c.t.Helper()
 	n.IP = ip
 	n.WriteConfig("")
 }
 
-// Spare is an address of the cluster's network that no node ever had.
+// Spare returns an address in the cluster's network that no node has used.
 func (c *Cluster) Spare() string {
 	c.spares++
 	return c.ips[len(c.ips)-c.spares]
 }
 
-// Clone prepares a machine with a copy of the node's disk, as it is now, at an address of
-// its own. Start boots it.
+// Clone prepares a machine with its own address and a copy of the node's current disk. Start boots
+// it.
 func (n *Node) Clone() *Node {
 	n.c.t.Helper()
 	x := n.c.Add(n.Name + "-copy")
@@ -573,7 +575,7 @@ func (n *Node) CloneWithMemory() *Node {
 	return x
 }
 
-// Replacement prepares a machine with the name of the node, an empty disk and an address of its own.
+// Replacement prepares a machine with the node's name, an empty disk and its own address.
 func (n *Node) Replacement() *Node {
 	n.c.t.Helper()
 	x := n.c.Add(fmt.Sprintf("%s-%d", n.Name, len(n.c.Nodes)+1))
@@ -582,7 +584,7 @@ func (n *Node) Replacement() *Node {
 	return x
 }
 
-// Scrap takes the newest machine away, which does not run, with its disk.
+// Scrap removes n and its disk. n must be stopped and must be the most recently added node.
 func (c *Cluster) Scrap(n *Node) {
 	c.t.Helper()
 	if n.proc != nil || c.Nodes[len(c.Nodes)-1] != n {
@@ -594,10 +596,10 @@ func (c *Cluster) Scrap(n *Node) {
 	}
 }
 
-// Stop is a planned stop: SIGTERM, and everything of the node ends.
+// Stop performs a planned stop. It sends SIGTERM, which makes all of the node's processes exit.
 func (n *Node) Stop() { n.end(syscall.SIGTERM) }
 
-// Replace ends control alone, as for an upgrade; Start runs the next one.
+// Replace stops only the control process, as an upgrade does. Start runs its successor.
 func (n *Node) Replace() { n.end(syscall.SIGHUP) }
 
 func (n *Node) end(sig syscall.Signal) {
@@ -613,16 +615,16 @@ func (n *Node) end(sig syscall.Signal) {
 	n.proc = nil
 }
 
-// Gone takes note that control ended by itself, so that Start may follow.
+// Gone waits for the control process to exit on its own, so that Start can be called again.
 func (n *Node) Gone() {
 	<-n.proc.Done()
 	n.proc = nil
 }
 
-// Running tells whether control runs.
+// Running reports whether the control process is running.
 func (n *Node) Running() bool { return n.proc != nil }
 
-// Logs is what control and the workers wrote so far, over all starts.
+// Logs returns everything that the control process and the workers have logged, across all starts.
 func (n *Node) Logs() string {
 	var b strings.Builder
 	fs, _ := filepath.Glob(filepath.Join(n.Dir, "*.log"))
@@ -639,15 +641,14 @@ func JSON(v any) string {
 	return string(b)
 }
 
-// Quorum asks the node who leads.
+// Quorum returns the node's view of the quorum, including the leader.
 func (n *Node) Quorum() (api.Quorum, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return api.Get[api.Quorum](ctx, n.API(), api.PathQuorum)
 }
 
-// UseData puts another data folder in place of the node's, as a restored backup
-// would be.
+// UseData replaces the node's data directory with from, as restoring a backup would.
 func (n *Node) UseData(from string) {
 	n.c.t.Helper()
 	data := filepath.Join(n.Dir, "data")
@@ -657,7 +658,7 @@ func (n *Node) UseData(from string) {
 	if err := os.Rename(from, data); err != nil {
 		n.c.t.Fatal(err)
 	}
-	// The copies of volumes are not part of what control restores.
+	// Keep the current volume replicas. They are not part of the control process's restored state.
 	if err := os.RemoveAll(filepath.Join(data, "volumes")); err != nil {
 		n.c.t.Fatal(err)
 	}

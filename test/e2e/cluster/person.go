@@ -11,12 +11,13 @@ import (
 	"time"
 )
 
-// typedSteps is how many commands, each named by the one before, a person types for one thing.
+// typedSteps is the maximum number of commands that Type runs for one task. Each command after the
+// first is the one that the previous command suggested.
 const typedSteps = 4
 
-// Type runs a command line on the node as a person does who knows nothing but what is printed:
-// after a refusal comes the command that it names, with the confirmation that it asks for.
-// It gives everything that was typed and said.
+// Type runs a command line on the node like an operator who relies only on the output. If the
+// command is refused, Type runs the command that the error suggests, with any confirmation that it
+// requires. It returns a transcript of the commands and their output.
 func (n *Node) Type(ctx context.Context, command string) (string, error) {
 	var said strings.Builder
 	for range typedSteps {
@@ -30,7 +31,9 @@ func (n *Node) Type(ctx context.Context, command string) (string, error) {
 		if next == "the same command with --yes" {
 			next = command + " --yes"
 		}
-		if strings.HasPrefix(next, "reset ") { // NAME and say so with COMMAND, or …: its power was cut already
+		// The hint is "reset NAME and say so with COMMAND, or …". The node is already powered off,
+		// so only COMMAND remains to be run.
+		if strings.HasPrefix(next, "reset ") {
 			_, next, _ = strings.Cut(next, "say so with ")
 			next, _, _ = strings.Cut(next, ",")
 		}
@@ -42,7 +45,7 @@ func (n *Node) Type(ctx context.Context, command string) (string, error) {
 	return said.String(), fmt.Errorf("%d commands were not enough", typedSteps)
 }
 
-// Command runs one line of clusteradm on the node.
+// Command runs one clusteradm command line on the node and returns its output.
 func (n *Node) Command(ctx context.Context, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -52,9 +55,10 @@ func (n *Node) Command(ctx context.Context, command string) (string, error) {
 	return string(out), err
 }
 
-// Told are the commands that status prints on the node, in their order, and all that it prints.
+// Told runs clusteradm status on the node. It returns the commands that the output suggests, in
+// order, and the complete output.
 func (n *Node) Told(ctx context.Context) (commands []string, status string) {
-	status, _ = n.Command(ctx, "clusteradm status") // a daemon that is silent names no command
+	status, _ = n.Command(ctx, "clusteradm status") // an unresponsive daemon suggests no command
 	for l := range strings.Lines(status) {
 		l = strings.TrimSpace(l)
 		if strings.HasPrefix(l, "upgrade: ") {
