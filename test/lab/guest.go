@@ -26,52 +26,59 @@ import (
 
 // Config describes a guest. Name is required and unique in its lab; it becomes the host name.
 type Config struct {
-	Name     string
-	MemMB    int           // zero is 512
-	Links    []Link        // eth0, eth1, ... of the guest
-	Modules  []string      // loaded after boot
-	Disks    []string      // files of the host that become /dev/ubda, /dev/ubdb, ...; fsync on them is not durable
-	Timeout  time.Duration // of one Run; zero is DefaultTimeout
-	Lifetime time.Duration // after which the watchdog fires whatever the guest does; zero is DefaultLifetime
-	// Nice is the priority of the guest's host processes, if the host permits it. A guest that must renew a short lease needs
-	// it, because a priority inside the guest does not protect against other processes of the host.
+	Name    string
+	MemMB   int      // zero means 512
+	Links   []Link   // eth0, eth1, ... of the guest
+	Modules []string // loaded after boot
+	// Disks lists host files that become /dev/ubda, /dev/ubdb, and so on. An fsync on these disks
+	// is not durable on the host.
+	Disks   []string
+	Timeout time.Duration // limit for one Run; zero means DefaultTimeout
+	// Lifetime is the time after which the watchdog fires, regardless of what the guest is doing.
+	// Zero means DefaultLifetime.
+	Lifetime time.Duration
+	// Nice is the priority of the guest's host processes, if the host permits it. A guest that must
+	// renew a short lease needs it, because a priority inside the guest does not protect against
+	// other processes on the host.
 	Nice int
-	// Systemd makes the guest a whole machine: systemd is its first process, and its root survives a reboot. Disks[0]
-	// must hold an ext4 filesystem for that root, and the guest must have one link. Modules is not used.
+	// Systemd makes the guest a complete machine: systemd is its first process, and its root
+	// filesystem survives a reboot. Disks[0] must hold an ext4 filesystem for that root, and the
+	// guest must have one link. Modules is not used.
 	Systemd bool
 }
 
-// Link puts a guest on a segment with the address CIDR.
+// Link connects a guest to a network segment with the address CIDR.
 type Link struct {
 	Bridge *testnet.Bridge
 	CIDR   string
 }
 
-// Limits of the watchdog. They are generous: they end what hangs and judge no speed.
+// These are the watchdog's limits. They are generous because they only detect hangs and are not
+// meant to check performance.
 const (
 	DefaultTimeout  = 3 * time.Minute
 	DefaultLifetime = 5 * time.Minute
 	bootTimeout     = 2 * time.Minute
 )
 
-// ErrTimeout is the error of a command that did not end in time.
+// ErrTimeout is returned for a command that did not finish in time.
 var ErrTimeout = errors.New("did not end in time")
 
-// ErrGone is the error of commands of a guest that has ended or was killed.
+// ErrGone is returned for commands of a guest that has exited or was killed.
 var ErrGone = errors.New("guest is gone")
 
-// ErrReset is the error of commands that ran when the guest's kernel was booted anew.
+// ErrReset is returned for commands that were running when the guest's kernel rebooted.
 var ErrReset = errors.New("guest was reset")
 
-// noAVX is the environment of a guest's init on a host with AMX (see cmd/labuml): a page fault loses the upper halves of the vector
-// registers there, so nobody may use them.
+// noAVX is the environment of a guest's init on a host with AMX (see cmd/labuml). On such a host a
+// page fault loses the upper halves of the vector registers, so no guest process may use them.
 var noAVX = []string{
 	"GLIBC_TUNABLES=glibc.cpu.hwcaps=-AVX,-AVX2,-AVX512F,-AVX512VL,-AVX512BW,-AVX512CD,-AVX512DQ,-AVX_Fast_Unaligned_Load,-XSAVE,-XSAVEC,-ERMS,-BMI2,-FMA",
 	"GODEBUG=cpu.all=off", "OPENSSL_ia32cap=~0x1800000000000000:0",
 }
 
-// Guest is a booted kernel. Its methods may be called from several goroutines, those that fail the test only from the test's
-// own.
+// Guest is a booted kernel. Its methods may be called from several goroutines, but methods that
+// fail the test may be called only from the test's own goroutine.
 type Guest struct {
 	lab   *Lab
 	t     testing.TB
@@ -80,9 +87,9 @@ type Guest struct {
 	proc  *testproc.Proc
 	line  net.Conn // the serial line to the agent
 	hello chan struct{}
-	anew  chan struct{} // a token when the kernel was reset and its agent answers again
-	done  chan struct{} // the reader has ended: no event comes any more
-	timer *time.Timer   // the watchdog over the whole life
+	anew  chan struct{} // signaled when the agent is back after a kernel reset
+	done  chan struct{} // closed when the reader exits; no more events arrive
+	timer *time.Timer   // fires the watchdog after Config.Lifetime
 	fired sync.Once
 
 	console        consoleScanner
@@ -114,13 +121,13 @@ type Cmd struct {
 		sync.Mutex
 		out  bytes.Buffer
 		code int
-		err  error // could not start, or the guest is gone
+		err  error // set if the command could not start or the guest is gone
 	}
 }
 
-// Boot boots guests side by side and returns when all of them answer, in the order of cfgs. If a guest's kernel dies during
-// boot or before the guest's first command, the harness boots it again, once, and logs that. Setup extends this to the commands
-// that prepare a test.
+// Boot boots guests concurrently and returns them in the order of cfgs once all of them respond. If
+// a guest's kernel dies during boot or before the guest's first command, the harness boots it
+// again, once, and logs that. Setup extends this to the commands that prepare a test.
 func (l *Lab) Boot(cfgs ...Config) []*Guest {
 	l.t.Helper()
 	var gs []*Guest
@@ -139,8 +146,9 @@ func (l *Lab) Boot(cfgs ...Config) []*Guest {
 	return gs
 }
 
-// Reboot ends the guest as Kill does and boots another kernel in its place: same name, links and disks, another boot id and
-// an empty root. The old Guest stays gone; go on with the new one.
+// Reboot kills the guest as Kill does and boots another kernel in its place. The new guest has the
+// same name, links and disks, a new boot ID and an empty root. The old Guest is no longer usable,
+// so continue with the returned one.
 func (g *Guest) Reboot() *Guest {
 	g.t.Helper()
 	if err := g.Kill(); err != nil {
@@ -156,7 +164,7 @@ func (g *Guest) Reboot() *Guest {
 	return fresh
 }
 
-// start powers a guest on. ports are those of an earlier boot, or nil.
+// start powers on a guest. ports holds the ports of an earlier boot, or is nil.
 func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 	if c.MemMB == 0 {
 		c.MemMB = 512
@@ -167,7 +175,7 @@ func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 	if c.Lifetime == 0 {
 		c.Lifetime = DefaultLifetime
 	}
-	// Leave time to write the dump before `go test -timeout` ends everything.
+	// Leave time to write the task dump before `go test -timeout` aborts the test.
 	if d, ok := l.t.(interface{ Deadline() (time.Time, bool) }); ok {
 		if end, ok := d.Deadline(); ok {
 			c.Lifetime = min(c.Lifetime, max(time.Until(end)-20*time.Second, time.Second))
@@ -209,10 +217,11 @@ func (g *Guest) powerOn() error {
 		"root=/dev/root", "rootfstype=hostfs", "rootflags=/", "rw", "init=" + l.init,
 		"lab.share=" + l.Share, "lab.name=" + c.Name,
 		"con=null", "con0=fd:0,fd:1", "ssl=null", "ssl0=fd:3,fd:3",
-		// The dump of sysrq-t is at level "info" and must reach the console's log whole.
+		// The sysrq-t dump is logged at level "info" and must reach the console log in full.
 		"ignore_loglevel", "sysrq_always_enabled",
-		// These options save two seconds of each boot. The kernel would spin in benchmarks of RAID parity code, and start
-		// a hotplug helper for each of 512 BSD pseudo-terminals. As a result, guests cannot use RAID 6.
+		// These options save two seconds of each boot. The kernel would spin in benchmarks of RAID
+		// parity code, and start a hotplug helper for each of 512 BSD pseudo-terminals. As a
+		// result, guests cannot use RAID 6.
 		"initcall_blacklist=raid6_select_algo,calibrate_xor_blocks", "pty.legacy_count=0",
 	}
 	for i, link := range c.Links {
@@ -244,7 +253,8 @@ func (g *Guest) powerOn() error {
 		g.fire(fmt.Errorf("watchdog of %s: lifetime of %v is over", c.Name, c.Lifetime))
 	})
 	go g.read()
-	l.t.Cleanup(g.close) // after every Start, so that it runs before the cleanup of the process
+	// Register the cleanup after every Start, so that it runs before the process's own cleanup.
+	l.t.Cleanup(g.close)
 	return nil
 }
 
@@ -258,7 +268,8 @@ func (g *Guest) renice(nice int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", g.proc.PID()), fmt.Append(nil, nice), 0)
 }
 
-// serialLine makes the two ends of a guest's serial port: one for the test, and a blocking descriptor for the kernel.
+// serialLine creates the two ends of a guest's serial port: a connection for the test, and a
+// blocking descriptor for the kernel.
 func serialLine() (net.Conn, *os.File, error) {
 	fd, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -290,8 +301,9 @@ func (g *Guest) awaitBoot() error {
 	return g.configure()
 }
 
-// AwaitReset waits until the guest has reset itself, as a watchdog or reboot -f makes it, and is up again: another kernel boot
-// with the same links and disks and an empty root. Commands that ran end with ErrReset.
+// AwaitReset waits until the guest has reset itself, for example through a watchdog or reboot -f,
+// and is up again. The new boot has the same links and disks and an empty root. Commands that were
+// running fail with ErrReset.
 func (g *Guest) AwaitReset(limit time.Duration) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -305,10 +317,10 @@ func (g *Guest) AwaitReset(limit time.Duration) error {
 	}
 }
 
-// configure gives a booted guest its addresses and modules.
+// configure assigns a booted guest's addresses and loads its modules.
 func (g *Guest) configure() error {
 	if g.cfg.Systemd {
-		return nil // its units do that
+		return nil // systemd units configure the guest
 	}
 	var s strings.Builder
 	for i, l := range g.cfg.Links {
@@ -327,7 +339,8 @@ func (g *Guest) configure() error {
 	return nil
 }
 
-// close is the cleanup. The guest is killed, not shut down: its disks and its root are the test's and go with it.
+// close is the test cleanup. It kills the guest instead of shutting it down, because the guest's
+// disks and root belong to the test and are discarded with it.
 func (g *Guest) close() {
 	g.timer.Stop()
 	over := fmt.Errorf("%s: %w: its test is over", g.cfg.Name, ErrGone)
@@ -335,7 +348,7 @@ func (g *Guest) close() {
 	case <-g.done:
 	default:
 		if g.t.Failed() {
-			g.fire(over) // what its tasks wait for may say why
+			g.fire(over) // the task dump may explain the failure
 		}
 	}
 	g.powerDown(over)
@@ -345,13 +358,13 @@ func (g *Guest) close() {
 // powerDown kills the kernel and waits until no goroutine of the harness uses it.
 func (g *Guest) powerDown(reason error) {
 	g.timer.Stop()
-	g.fired.Do(func() {}) // waits for a watchdog that is at work, and keeps it away from now on
+	g.fired.Do(func() {}) // wait for a running watchdog, and prevent later runs
 	g.end(reason)
 	g.line.Close()
 	<-g.done
 }
 
-// end records the first reason and kills.
+// end kills the guest and records the reason, unless one is already recorded.
 func (g *Guest) end(reason error) {
 	g.mu.Lock()
 	if g.mu.reason == nil {
@@ -363,15 +376,16 @@ func (g *Guest) end(reason error) {
 	}
 }
 
-// killProcesses kills the kernel and then its other host processes. A signal to the whole process group reaches the kernel
-// last. A busy kernel would notice the death of its children first, and print a failed ptrace call that looks like the cause
-// of the test's failure.
+// killProcesses kills the kernel and then its other host processes. A signal to the whole process
+// group reaches the kernel last. A busy kernel would notice the death of its children first, and
+// print a failed ptrace call that looks like the cause of the test's failure.
 func (g *Guest) killProcesses() error {
 	_ = g.proc.Signal(syscall.SIGKILL) // it fails if the kernel has exited already
 	return g.proc.Kill()
 }
 
-// read takes the agent's events until the line ends, which is when every process of the guest is gone.
+// read processes the agent's events until the serial line closes, which happens when all of the
+// guest's processes have exited.
 func (g *Guest) read() {
 	defer close(g.done)
 	stopWatching := g.watchKernel()
@@ -438,7 +452,7 @@ func (g *Guest) event(e agent.Event) {
 	}
 }
 
-// reset ends the commands of the kernel that was.
+// reset fails the commands that were running under the previous kernel, and wakes AwaitReset.
 func (g *Guest) reset() {
 	g.note("the guest was reset and is up again")
 	g.mu.Lock()
@@ -465,7 +479,8 @@ func (g *Guest) send(rq agent.Request) error {
 	if err != nil {
 		return err
 	}
-	// A frozen guest does not read; the socket takes a request all the same unless hundreds wait.
+	// A frozen guest does not read, but the socket still buffers a request unless hundreds are
+	// queued.
 	if err := g.line.SetWriteDeadline(time.Now().Add(5 * time.Second)); err != nil {
 		return err
 	}
@@ -473,17 +488,18 @@ func (g *Guest) send(rq agent.Request) error {
 	return err
 }
 
-// Name is the name of the Config.
+// Name returns the name from the guest's Config.
 func (g *Guest) Name() string { return g.cfg.Name }
 
-// Port is the host's end of the guest's link i, for faults.
+// Port returns the host's end of the guest's link i, for injecting faults.
 func (g *Guest) Port(i int) *testnet.Port {
 	g.mayRestart.Store(false)
 	return g.ports[i]
 }
 
-// Start runs a bash script in the guest and does not wait. The script stops at its first failing command and at unset
-// variables (bash -eu -o pipefail). Programs of Lab.Build are in its PATH.
+// Start runs a bash script in the guest without waiting for it. The script stops at the first
+// failing command or unset variable (bash -eu -o pipefail). Binaries built with Lab.Build are in
+// its PATH.
 func (g *Guest) Start(script string) *Cmd {
 	if err := g.beforeCommand(); err != nil {
 		c := &Cmd{g: g, done: make(chan struct{})}
@@ -503,7 +519,7 @@ func (g *Guest) startScript(script string) *Cmd {
 	})
 }
 
-// submit registers a command and sends the request that prepare makes for its id.
+// submit registers a command and sends the request that prepare builds for the command's ID.
 func (g *Guest) submit(prepare func(id int) (agent.Request, error)) *Cmd {
 	c := &Cmd{g: g, done: make(chan struct{})}
 	g.mu.Lock()
@@ -524,7 +540,7 @@ func (g *Guest) submit(prepare func(id int) (agent.Request, error)) *Cmd {
 	}
 	if err != nil {
 		g.mu.Lock()
-		_, mine := g.mu.cmds[c.id] // else the reader has finished it
+		_, mine := g.mu.cmds[c.id] // if it is missing, the reader has already finished it
 		delete(g.mu.cmds, c.id)
 		g.mu.Unlock()
 		if mine {
@@ -534,12 +550,12 @@ func (g *Guest) submit(prepare func(id int) (agent.Request, error)) *Cmd {
 	return c
 }
 
-// Run runs a script as Start does, and waits for it. It returns what the script wrote (stdout and stderr). When the script
-// takes longer than the guest's Timeout the watchdog fires: the state of every task is saved and the guest is killed. For
-// commands that shall block use Start and Cmd.Wait.
+// Run runs a script as Start does, waits for it, and returns its combined stdout and stderr. If the
+// script takes longer than the guest's Timeout, the watchdog saves the state of every task and
+// kills the guest. For commands that are expected to block, use Start and Cmd.Wait.
 func (g *Guest) Run(script string) (string, error) { return g.RunTimeout(g.cfg.Timeout, script) }
 
-// RunTimeout is Run with another limit.
+// RunTimeout is like Run but uses the given time limit.
 func (g *Guest) RunTimeout(limit time.Duration, script string) (string, error) {
 	return g.await(g.Start(script), limit)
 }
@@ -554,7 +570,7 @@ func (g *Guest) await(c *Cmd, limit time.Duration) (string, error) {
 	return out, err
 }
 
-// MustRun is Run that fails the test.
+// MustRun is like Run but fails the test on an error.
 func (g *Guest) MustRun(script string) string {
 	g.t.Helper()
 	out, err := g.Run(script)
@@ -564,8 +580,9 @@ func (g *Guest) MustRun(script string) string {
 	return out
 }
 
-// Wait waits until the command ends, at most for limit, and returns its output so far. The error is nil after exit code 0,
-// ErrTimeout, ErrGone, or an *ExitError. A time-out changes nothing: the command goes on.
+// Wait waits up to limit for the command to exit and returns its output so far. The error is nil
+// after exit code 0, and otherwise ErrTimeout, ErrGone or an *ExitError. After a timeout the
+// command keeps running.
 func (c *Cmd) Wait(limit time.Duration) (string, error) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -587,7 +604,7 @@ func (c *Cmd) Wait(limit time.Duration) (string, error) {
 
 // ExitError is the error of a command that failed in the guest.
 type ExitError struct {
-	Code   int // 128 + signal when a signal ended it
+	Code   int // 128 + the signal number if a signal killed the command
 	Output string
 }
 
@@ -599,7 +616,7 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("exit code %d: %s", e.Code, last)
 }
 
-// Done is closed when the command has ended.
+// Done returns a channel that is closed when the command has finished.
 func (c *Cmd) Done() <-chan struct{} { return c.done }
 
 // Output returns what the command wrote so far.
@@ -621,17 +638,19 @@ func (c *Cmd) finish(code int, err error) {
 	close(c.done)
 }
 
-// Freeze stops the guest's kernel as a paused virtual machine would be: no timer, no network. Thaw lets it go on.
+// Freeze stops the guest's kernel like a paused virtual machine, so that it processes neither
+// timers nor network traffic. Thaw resumes it.
 func (g *Guest) Freeze() error {
 	g.mayRestart.Store(false)
 	return g.proc.Freeze()
 }
 
-// Thaw ends Freeze.
+// Thaw resumes a frozen guest.
 func (g *Guest) Thaw() error { return g.proc.Thaw() }
 
-// Kill ends the guest at once, all its host processes included. Data that the guest handed to a disk file before is on the
-// host: this is a crash of the machine, not a loss of the disk's power.
+// Kill immediately kills the guest, including all of its host processes. Data that the guest has
+// already written to a disk file remains on the host, so Kill simulates a machine crash, not a
+// power loss of the disk.
 func (g *Guest) Kill() error {
 	g.mayRestart.Store(false)
 	g.timer.Stop()
@@ -648,21 +667,21 @@ func (g *Guest) Kill() error {
 	return err
 }
 
-// Poweroff syncs the guest's file systems, powers it off and waits for the end.
+// Poweroff syncs the guest's filesystems, powers it off and waits for it to exit.
 func (g *Guest) Poweroff() error {
 	g.mayRestart.Store(false)
 	g.timer.Stop()
 	if err := g.send(agent.Request{Op: agent.Poweroff}); err != nil {
 		return fmt.Errorf("power off %s: %w", g.cfg.Name, err)
 	}
-	// A kernel that has halted may end in whatever way: UML 6.1 aborts now and then.
+	// Accept any exit status from a kernel that has halted, because UML 6.1 sometimes aborts then.
 	if err := g.proc.Wait(g.cfg.Timeout); err != nil && !strings.Contains(g.Console(), "reboot: System halted") {
 		return fmt.Errorf("power off: %w", err)
 	}
 	return g.Kill() // helper processes of the block device may be left
 }
 
-// Done is closed when the guest has ended.
+// Done returns a channel that is closed when the guest has exited.
 func (g *Guest) Done() <-chan struct{} {
 	g.mayRestart.Store(false) // a restart would replace the channel
 	return g.done
@@ -678,12 +697,12 @@ func (g *Guest) WaitConsole(re string, limit time.Duration) ([]string, error) {
 
 func (g *Guest) tasksFile() string { return filepath.Join(g.lab.Artefacts, g.cfg.Name+"-tasks.txt") }
 
-// fire is the watchdog: save the state of every task, then kill.
+// fire runs the watchdog, which saves the state of every task and then kills the guest.
 func (g *Guest) fire(reason error) {
 	g.fired.Do(func() {
 		g.note("%v", reason)
 		if g.proc.Frozen() {
-			_ = g.Thaw() // a stopped kernel answers nothing
+			_ = g.Thaw() // a stopped kernel cannot respond
 		}
 		dump := reason.Error() + "\n"
 		tasks, err := g.Tasks()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// StartInitiator gives the guest the iSCSI name and starts open-iscsi's daemon with an empty record database.
+// StartInitiator sets the guest's initiator name and starts open-iscsi's daemon with an empty
+// record database.
 func (g *Guest) StartInitiator(name string) {
 	g.t.Helper()
 	g.MustRun(fmt.Sprintf(`rm -rf /etc/iscsi/nodes /etc/iscsi/send_targets /etc/iscsi/initiatorname.iscsi
@@ -14,7 +15,8 @@ echo InitiatorName=%s >/etc/iscsi/initiatorname.iscsi`, name))
 	g.StartISCSID()
 }
 
-// StartISCSID starts open-iscsi's daemon with the files below /etc/iscsi as they are, and a log in /run/iscsid.log.
+// StartISCSID starts open-iscsi's daemon without changing the files in /etc/iscsi. The daemon logs
+// to /run/iscsid.log.
 func (g *Guest) StartISCSID() {
 	g.t.Helper()
 	g.MustRun(`modprobe -a iscsi_tcp sd_mod sg
@@ -27,26 +29,27 @@ done
 cat /run/iscsid.log; exit 1`)
 }
 
-// Discover runs a SendTargets discovery at the portal, an address with an optional port, and returns iscsiadm's lines,
-// "ADDRESS:PORT,GROUP NAME" each.
+// Discover runs a SendTargets discovery at the portal, which is an address with an optional port.
+// It returns iscsiadm's output lines, each of the form "ADDRESS:PORT,GROUP NAME".
 func (g *Guest) Discover(portal string) []string {
 	g.t.Helper()
 	return strings.Split(strings.TrimSpace(g.MustRun("iscsiadm -m discovery -t sendtargets -p "+portal)), "\n")
 }
 
-// Login logs in to a discovered target at one portal and returns the block devices of the new session (/dev/sda, ...), as
-// many as disks says.
+// Login logs in to a discovered target at one portal, waits for the given number of disks, and
+// returns the new session's block devices (/dev/sda, ...).
 func (g *Guest) Login(target, portal string, disks int) []string {
 	g.t.Helper()
 	g.MustRun(fmt.Sprintf("iscsiadm -m node -T %s -p %s -l", target, portal))
 	return g.Disks(target, portal, disks)
 }
 
-// Disks waits for the block devices of a session, as many as disks says, and returns them. Nothing but sysfs tells when they
-// appear: there is no udev.
+// Disks waits until a session has the given number of block devices and returns them. It polls
+// sysfs because the guest does not run udev.
 func (g *Guest) Disks(target, portal string, disks int) []string {
 	g.t.Helper()
-	// Words of bash only: a program for each look would take longer than what is waited for.
+	// Poll with bash builtins, because starting a process for each check would take longer than the
+	// devices take to appear.
 	out := g.MustRun(fmt.Sprintf(`devs=()
 for i in $(seq 1200); do
 	for s in /sys/class/iscsi_session/session*; do
@@ -74,7 +77,7 @@ func withPort(portal string) string {
 	return portal + ":3260"
 }
 
-// Logout ends the session and waits until its disks are gone.
+// Logout closes the session and waits until its disks are gone.
 func (g *Guest) Logout(target, portal string) {
 	g.t.Helper()
 	g.MustRun(fmt.Sprintf("iscsiadm -m node -T %s -p %s -u", target, portal))

@@ -1,6 +1,7 @@
-// Package lab runs scenarios against real Linux kernels. A guest is Debian's user-mode-linux, a kernel that runs as an
-// ordinary process: no virtualisation is needed and it boots in a few seconds. Its root is the host's own, read through
-// hostfs, with a tmpfs above it, so a guest has every program that the host has and changes nothing there.
+// Package lab runs scenarios against real Linux kernels. A guest is Debian's user-mode-linux, a
+// kernel that runs as an ordinary process, needs no virtualization and boots in a few seconds. Its
+// root is the host's root, read through hostfs and overlaid with a tmpfs, so a guest can run every
+// binary of the host without modifying the host.
 //
 // A scenario is a Go test:
 //
@@ -9,9 +10,8 @@
 //	g := l.Boot(lab.Config{Name: "n1", Links: []lab.Link{{Bridge: br, CIDR: "10.99.0.11/24"}}})[0]
 //	out := g.MustRun("modprobe iscsi_tcp; iscsiadm -m discovery -t sendtargets -p " + br.IP())
 //
-// README.md says more. Everything a lab starts ends with its test; logs, transcripts and sysrq dumps stay on failure.
-//
-// Only tests import it, and only the tests in test/. It may import anything of the product.
+// Everything that a lab starts is stopped when its test finishes. Logs, transcripts and sysrq dumps
+// are kept if the test fails. See README.md for details.
 package lab
 
 import (
@@ -38,27 +38,32 @@ var machineScript []byte
 const (
 	modules  = "/usr/lib/uml/modules"
 	guestDir = "/lab" // where a guest sees Lab.Share
-	// PcapEnv set to 1 captures every bridge into the artefacts.
+	// PcapEnv is the environment variable that, if set to 1, saves a packet capture of every bridge
+	// in the artifact directory.
 	PcapEnv = "BLOCKHOUSE_PCAP"
 )
 
 // Lab is a network and the guests on it. Methods without an error result fail the test.
 type Lab struct {
-	// Net is the network of the lab. Its hub runs targets and taps; it can have further nodes.
+	// Net is the lab's network. Its hub runs the targets and holds the tap devices. Tests can add
+	// more nodes to it.
 	Net *testnet.Net
-	// Share is a folder of the host that every guest sees, live and writable, as /lab.
+	// Share is a host directory that every guest mounts read-write as /lab. Changes are visible
+	// immediately on both sides.
 	Share string
-	// Artefacts is a folder that stays when the test fails.
+	// Artefacts is a directory that is kept if the test fails.
 	Artefacts string
 
-	t    testing.TB
-	umls string // kernels keep their management sockets here; short, because socket paths are
+	t testing.TB
+	// umls is the directory of the kernels' management sockets. Its path is short because socket
+	// paths have a length limit.
+	umls string
 	init string
-	// starter is labuml.
+	// starter is the path of the labuml binary.
 	starter string
 }
 
-// New makes an empty lab. It assigns the test to the system tier.
+// New creates an empty lab. It assigns the test to the system tier.
 func New(t testing.TB, opts ...testnet.Option) *Lab {
 	t.Helper()
 	testproc.Need(t, "linux.uml", "busybox", "bash", "go")
@@ -69,7 +74,7 @@ func New(t testing.TB, opts ...testnet.Option) *Lab {
 	var err error
 	tmp := os.TempDir()
 	if len(tmp) > 40 {
-		tmp = "/tmp" // a socket's path has 107 bytes
+		tmp = "/tmp" // a socket path is limited to 107 bytes
 	}
 	if l.umls, err = os.MkdirTemp(tmp, "uml"); err != nil {
 		t.Fatalf("lab: %v", err)
@@ -91,7 +96,7 @@ func New(t testing.TB, opts ...testnet.Option) *Lab {
 	return l
 }
 
-// Bridge makes a network segment on which the hub has the address cidr.
+// Bridge creates a network segment on which the hub has the address cidr.
 func (l *Lab) Bridge(cidr string) *testnet.Bridge {
 	l.t.Helper()
 	br := l.Net.Bridge(cidr)
@@ -101,8 +106,9 @@ func (l *Lab) Bridge(cidr string) *testnet.Bridge {
 	return br
 }
 
-// Build compiles a main package of this repository, given as a path from its root such as ./cmd/mkfs-gfs, without cgo, so
-// that it runs on the host and in a guest. It returns the path on the host; in a guest the program is in $PATH.
+// Build compiles a main package of this repository, given as a path relative to its root, such as
+// ./cmd/mkfs-gfs. It builds without cgo so that the binary runs both on the host and in a guest. It
+// returns the path on the host. In a guest the binary is in $PATH.
 func (l *Lab) Build(pkg string) string {
 	l.t.Helper()
 	program, err := built.get(pkg)
@@ -116,7 +122,7 @@ func (l *Lab) Build(pkg string) string {
 	return out
 }
 
-// programs are built once for all labs of the process: a link takes seconds.
+// programs caches the built binaries for all labs in the process, because linking takes seconds.
 type programs struct {
 	mu  sync.Mutex
 	dir string
@@ -169,7 +175,7 @@ func (p *programs) clean() {
 	}
 }
 
-// InGuest turns a path below Share into the path that a guest uses.
+// InGuest converts a host path under Share to the corresponding path in a guest.
 func (l *Lab) InGuest(path string) string {
 	l.t.Helper()
 	rel, err := filepath.Rel(l.Share, path)
@@ -179,7 +185,7 @@ func (l *Lab) InGuest(path string) string {
 	return filepath.Join(guestDir, rel)
 }
 
-// Start runs a program in the hub, for instance a target. Its output is an artefact.
+// Start runs a process, such as a target, in the hub. Its output is saved as an artifact.
 func (l *Lab) Start(s testproc.Spec) *testproc.Proc {
 	l.t.Helper()
 	return l.Net.Hub().Start(s)

@@ -16,9 +16,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/agent"
 )
 
-// Sysrq presses a magic key in the guest and returns what the kernel has to say, for instance all blocked tasks for 'w'. The
-// kernel answers by itself: no process of the guest has to run. The key 't' is refused: in UML 6.1 it panics at the first idle
-// kworker, whose printing reads through a null pointer that UML does not catch. Use Tasks.
+// Sysrq triggers a magic SysRq key in the guest and returns the kernel's output, for example all
+// blocked tasks for 'w'. The kernel responds directly, so no guest process has to be running. Sysrq
+// rejects the key 't', because UML 6.1 panics when it prints the first idle kworker: that code
+// dereferences a null pointer, and UML does not catch the fault. Use Tasks instead.
 func (g *Guest) Sysrq(key byte) (string, error) {
 	g.mayRestart.Store(false)
 	return g.sysrq(key)
@@ -35,9 +36,10 @@ func (g *Guest) sysrq(key byte) (string, error) {
 	return text, nil
 }
 
-// Tasks returns what sysrq t would: the state and the kernel stack of every task, behind the blocked tasks of sysrq w. Where
-// the agent does not answer it returns the stacks as the kernel itself shows them, by number and without names. With an error
-// the text so far is returned too.
+// Tasks returns the output of sysrq w (the blocked tasks), followed by the equivalent of sysrq t:
+// the state and kernel stack of every task. If the agent does not respond, Tasks gets the stacks
+// from the kernel's management console, by PID and without names. On an error it also returns the
+// text collected so far.
 func (g *Guest) Tasks() (string, error) {
 	dump, err := g.sysrq('w')
 	if err != nil {
@@ -95,8 +97,9 @@ const (
 
 var errRefused = errors.New("mconsole: the kernel refuses")
 
-// mconsole sends one command to the kernel whose UML folder is dir and returns its answer. The socket of the client lies in
-// the same folder: an abstract address would belong to the test's network namespace, where the kernel does not see it.
+// mconsole sends one command to the kernel whose UML directory is dir and returns the response. The
+// client's socket is created in the same directory, because an abstract address would belong to the
+// test's network namespace, where the kernel cannot see it.
 func mconsole(dir, command string, limit time.Duration) (string, error) {
 	if len(command) >= mconsoleText {
 		return "", fmt.Errorf("mconsole: command of %d bytes is too long", len(command))

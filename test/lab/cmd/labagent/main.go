@@ -1,4 +1,5 @@
-// Labagent runs in a lab guest as the only child of init and executes the commands of the test. See test/lab.
+// Labagent runs in a lab guest as the only child of init and executes the test's commands. See
+// test/lab.
 package main
 
 import (
@@ -30,7 +31,7 @@ type server struct {
 	port *os.File
 
 	mu struct {
-		sync.Mutex             // also keeps the lines of the port whole
+		sync.Mutex             // also keeps lines on the port from interleaving
 		groups     map[int]int // command id → process group
 	}
 }
@@ -57,7 +58,7 @@ func serve(name string) error {
 		}
 		switch rq.Op {
 		case agent.Run:
-			wait := s.start(rq) // here: a signal may be the next request
+			wait := s.start(rq) // synchronously, because the next request may signal the command
 			go s.answer(rq, wait)
 		case agent.Tasks:
 			go s.answer(rq, func() (int, error) { return s.tasks(rq) })
@@ -81,7 +82,7 @@ func serve(name string) error {
 	return fmt.Errorf("the line of %s ended: %w", name, in.Err())
 }
 
-// raw switches off everything that a terminal does to bytes (termios(3), cfmakeraw).
+// raw disables all terminal processing of input and output (termios(3), cfmakeraw).
 func raw(fd int) error {
 	t, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {
@@ -113,7 +114,7 @@ func (s *server) answer(rq agent.Request, do func() (int, error)) {
 		e = agent.Event{ID: rq.ID, Kind: agent.Fail, Data: []byte(err.Error())}
 	}
 	if err := s.send(e); err != nil {
-		fmt.Fprintln(os.Stderr, "labagent:", err) // the console keeps it
+		fmt.Fprintln(os.Stderr, "labagent:", err) // goes to the console log
 	}
 }
 
@@ -125,7 +126,7 @@ func (s *server) tasks(rq agent.Request) (int, error) {
 	for _, d := range dirs {
 		stat, err := os.ReadFile(filepath.Join(d, "stat"))
 		if err != nil {
-			continue // ended meanwhile
+			continue // the task has exited
 		}
 		// "17 (name with spaces) S 1 ..."
 		name, rest, _ := bytes.Cut(stat, []byte(") "))
@@ -141,14 +142,14 @@ func (s *server) tasks(rq agent.Request) (int, error) {
 	return 0, nil
 }
 
-// start begins a command. The function that it returns waits for the end and gives the exit code.
+// start starts a command. The returned function waits for it to exit and returns the exit code.
 func (s *server) start(rq agent.Request) (wait func() (int, error)) {
 	failed := func(err error) func() (int, error) { return func() (int, error) { return 0, err } }
 	r, w, err := os.Pipe()
 	if err != nil {
 		return failed(err)
 	}
-	// The first failing command ends a script: a scenario must not go on over a failure.
+	// The first failing command aborts a script, so that a scenario cannot continue past a failure.
 	cmd := exec.Command("/bin/bash", "-eu", "-o", "pipefail", rq.Script)
 	cmd.Dir = "/root"
 	cmd.Stdout, cmd.Stderr = w, w
@@ -172,8 +173,8 @@ func (s *server) wait(id int, cmd *exec.Cmd, r *os.File) (int, error) {
 	s.mu.Lock()
 	delete(s.mu.groups, id)
 	s.mu.Unlock()
-	// What the command itself wrote is in the pipe by now. A process that it left behind may keep the pipe open for ever, so
-	// read until the pipe is empty, and do not wait for its end.
+	// The command's own output is in the pipe by now. A background process that it left running may
+	// keep the pipe open indefinitely, so read until the pipe is empty instead of waiting for EOF.
 	_ = r.SetReadDeadline(time.Now())
 	<-ended
 	if s.drain(id, r) {
@@ -194,7 +195,7 @@ func (s *server) wait(id int, cmd *exec.Cmd, r *os.File) (int, error) {
 	return 0, err
 }
 
-// forward sends what comes through a command's pipe until a read fails.
+// forward sends the output from a command's pipe to the test until a read fails.
 func (s *server) forward(id int, r *os.File) {
 	buf := make([]byte, 2048)
 	for {
@@ -205,7 +206,8 @@ func (s *server) forward(id int, r *os.File) {
 	}
 }
 
-// drain sends what is in the pipe now, and tells whether somebody still has its other end.
+// drain sends the data that is currently in the pipe, and reports whether a process still has the
+// write end open.
 func (s *server) drain(id int, r *os.File) (open bool) {
 	_ = r.SetReadDeadline(time.Time{})
 	raw, err := r.SyscallConn()
@@ -217,7 +219,7 @@ func (s *server) drain(id int, r *os.File) (open bool) {
 		k := 0
 		rerr := raw.Read(func(fd uintptr) bool {
 			k, err = syscall.Read(int(fd), buf)
-			return true // an empty pipe is an answer
+			return true // do not wait if the pipe is empty
 		})
 		switch {
 		case rerr != nil:
@@ -234,7 +236,7 @@ func (s *server) drain(id int, r *os.File) (open bool) {
 func (s *server) output(id int, data []byte) bool {
 	err := s.send(agent.Event{ID: id, Kind: agent.Out, Data: data})
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "labagent:", err) // the console keeps it
+		fmt.Fprintln(os.Stderr, "labagent:", err) // goes to the console log
 	}
 	return err == nil
 }

@@ -1,12 +1,14 @@
-// Command labdev opens a device in a guest, for a test outside: this process is the one that uses it. It connects with
-// the test, which sends a letter and a length, big-endian in 4 bytes each time:
+// Command labdev opens a device in a guest and accesses it on behalf of a test that runs outside
+// the guest. It connects to the test, which sends requests that consist of a letter and a 4-byte
+// big-endian length:
 //
-//	w  and so many bytes: they are written at once
-//	r  at most so many bytes are read
-//	p  waits until there is something to read
-//	c  closes the device; this process ends
+//	w  write the length bytes that follow, in one call
+//	r  read at most length bytes
+//	p  wait until the device is readable
+//	c  close the device and exit
 //
-// Each is answered by the result of the system call, or -errno, in 4 bytes; what was read follows.
+// Each response is the result of the system call, or -errno, in 4 bytes, followed by any data that
+// was read.
 //
 //	labdev DEVICE ADDRESS
 package main
@@ -25,7 +27,7 @@ import (
 )
 
 func main() {
-	runtime.LockOSThread() // the lock manager of the kernel knows threads, not processes
+	runtime.LockOSThread() // the kernel's lock manager tracks threads, not processes
 	if err := run(os.Args[1], os.Args[2]); err != nil {
 		fmt.Fprintln(os.Stderr, "labdev:", err)
 		os.Exit(1)

@@ -1,9 +1,9 @@
-// Labfence runs a fence agent in a lab guest as clusterd would on a host, without a cluster: a program of Debian, or the
-// built-in agent scsi.
+// Labfence runs a fence agent in a lab guest as clusterd would on a node, but without a cluster.
+// The agent is either one of Debian's fence agents or the built-in agent scsi.
 //
 //	labfence -cluster NAME -node NAME AGENT ACTION TARGET [OPTION=VALUE ...]
 //
-// It prints what came of it and ends with 0 if the action is known to be done.
+// It prints the result and exits with code 0 if the action is confirmed.
 package main
 
 import (
@@ -41,7 +41,8 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	// The environment: on some hosts no program of a guest may use AVX, and is told so there.
+	// Pass on the environment, because on some hosts it contains the variables that keep guest
+	// processes from using AVX.
 	r := agent.New(agent.Config{Node: *node, Env: os.Environ(), Builtin: map[string]agent.Builtin{reservation.Name: scsi}})
 	res, err := r.Run(context.Background(), q)
 	if err != nil {

@@ -1,4 +1,5 @@
-// Command labhold takes an exclusive POSIX lock (fcntl) on a file, says "locked", and keeps it.
+// Command labhold takes an exclusive POSIX lock (fcntl) on a file, prints "locked", and holds the
+// lock indefinitely.
 package main
 
 import (

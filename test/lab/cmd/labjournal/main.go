@@ -1,10 +1,11 @@
-// Labjournal writes the records of package journal in a guest until the file of -stop is there, or checks them.
+// Labjournal runs in a guest and either writes the records of package journal until the -stop file
+// exists, or checks them.
 //
 //	labjournal -to /dev/sdb -direct -slots 16384 -run 7 -notes /lab/notes -stop /lab/stop
 //	labjournal -check -to /mnt/journal -slots 16384 -run 7 -notes /lab/notes
 //
-// Every write is O_DSYNC, and with -direct O_DIRECT too. A write that fails ends it with exit code 1, so does a record that
-// was acknowledged and is not there.
+// Every write uses O_DSYNC, and with -direct also O_DIRECT. The exit code is 1 if a write fails or
+// an acknowledged record is missing.
 package main
 
 import (

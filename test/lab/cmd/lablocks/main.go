@@ -1,11 +1,11 @@
-// Command lablocks takes POSIX locks (fcntl) on random bytes of a file, shared and exclusive,
-// waiting and not, while other hosts do so too. It tells a judge of each lock that it has,
-// before it does anything else, and again before it gives it back. It prints how many it had
-// and how many it was refused.
+// Command lablocks takes POSIX locks (fcntl) on random byte ranges of a file while other hosts do
+// the same. The locks are shared or exclusive, and blocking or nonblocking. It reports each lock to
+// a checker (the judge) immediately after acquiring it, and again before releasing it. At the end
+// it prints the numbers of granted and refused locks.
 //
 //	lablocks FILE TIMES SEED JUDGE-ADDRESS
 //
-// To the judge it writes "r|w START LEN\n" or "free\n", and reads one byte in answer.
+// It sends "r|w START LEN\n" or "free\n" to the checker and reads a one-byte response.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const size = 8 // bytes that they fight for
+const size = 8 // length of the contended range in bytes
 
 func main() {
 	if err := run(os.Args[1], os.Args[2], os.Args[3], os.Args[4]); err != nil {

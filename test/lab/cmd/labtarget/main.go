@@ -1,9 +1,9 @@
-// Labtarget serves files as the LUNs 1, 2, ... of one iSCSI target with the product's own target package and no cluster, for
-// scenarios about the target alone.
+// Labtarget serves files as LUNs 1, 2, ... of one iSCSI target. It uses the product's target
+// package without a cluster, for scenarios that test only the target.
 //
 //	labtarget -iqn iqn.2026-11.lab:disk1 -portal 10.99.0.1:3260 [-portal ...] -lun FILE [-lun ...]
 //
-// It writes "serving IQN" when logins are taken and ends at SIGTERM or SIGINT with exit code 0.
+// It prints "serving IQN" once it accepts logins, and exits with code 0 on SIGTERM or SIGINT.
 package main
 
 import (
@@ -63,7 +63,7 @@ func run(args []string) (err error) {
 		if err != nil {
 			return err
 		}
-		// Behind the server's end: Close of the server has drained all I/O.
+		// This runs after the server's Close, which drains all I/O.
 		defer func() { err = errors.Join(err, dev.Close()) }()
 		t.LUNs = append(t.LUNs, lun(scsi.LUN(i+1), f, dev))
 	}
@@ -82,7 +82,8 @@ func run(args []string) (err error) {
 	return nil
 }
 
-// lun derives the identity from the file's name, so that a restarted target shows the same disk.
+// lun returns a LUN whose identity is derived from the file name, so that a restarted target
+// presents the same disk.
 func lun(n scsi.LUN, name string, dev *file.File) target.LUN {
 	if abs, err := filepath.Abs(name); err == nil {
 		name = abs

@@ -2,13 +2,16 @@
 //
 //	labuml linux.uml ARGUMENTS…
 //
-// A kernel that reboots executes itself anew with the signals blocked that were so at that moment. Where a watchdog's timer
-// resets the guest that is the timer's own signal, and about one in six new kernels never saw a tick. So UML is told that its
-// name is labuml, which unblocks them.
+// A rebooting kernel re-executes itself with its current signal mask. When a watchdog timer resets
+// the guest, the timer's own signal is blocked, and about one in six new kernels would never
+// receive a tick. Labuml therefore passes its own path as UML's argv[0], so that a reboot executes
+// labuml, which unblocks the signals.
 //
-// On processors with AMX no process of a guest would run. UML 6.1 keeps 2696 bytes for the floating point state of a process,
-// and the host takes back only the whole state, which AMX makes four times as large. UML falls back to the old calls, which
-// know the x87 and SSE registers, where the host has no XSTATE; so a filter says that it has none. See also noAVX in package lab.
+// On processors with AMX, no guest process would run. UML 6.1 reserves 2696 bytes for a process's
+// floating-point state, but the host only accepts the complete state, which is four times as large
+// with AMX. If the host has no XSTATE, UML falls back to the older ptrace calls, which cover the
+// x87 and SSE registers. Labuml therefore installs a seccomp filter that hides XSTATE. See also
+// noAVX in package lab.
 package main
 
 import (
@@ -42,7 +45,9 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	runtime.LockOSThread() // mask and filter are of this thread until exec makes it the only one
+	// The signal mask and the filter apply to this thread only, until exec makes it the only
+	// thread.
+	runtime.LockOSThread()
 	if err := unix.PthreadSigmask(unix.SIG_SETMASK, &unix.Sigset_t{}, nil); err != nil {
 		return fmt.Errorf("unblock signals: %w", err)
 	}
@@ -56,7 +61,8 @@ func run(args []string) error {
 
 // hideXState makes PTRACE_GETREGSET fail for the extended state.
 func hideXState() error {
-	// Offsets in struct seccomp_data: the call's number, and the low halves of its arguments 0 (request) and 2 (register set).
+	// These are offsets in struct seccomp_data: the system call number, and the low halves of
+	// arguments 0 (request) and 2 (register set).
 	const nr, request, set = 0, 16, 32
 	const xstate = 0x202 // NT_X86_XSTATE
 	load := func(off uint32) unix.SockFilter {

@@ -1,5 +1,5 @@
-// Command labunmap opens a disk as the store of a volume is opened, with checksums beside it, writes all
-// of it, and gives all of it back.
+// Command labunmap opens a disk like a volume's backing store, with checksums in a separate file.
+// It writes the whole disk and then unmaps all of it.
 package main
 
 import (

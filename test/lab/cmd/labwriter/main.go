@@ -1,6 +1,6 @@
-// Command labwriter appends records to a file that other hosts append to as well, each
-// under flock(2) and followed by fsync(2), and prints the number of each one that is
-// durable. A record is "NAME NUMBER\n".
+// Command labwriter appends records to a file that other hosts also append to. It writes each
+// record under flock(2), calls fsync(2), and prints the record's number once it is durable. A
+// record is "NAME NUMBER\n".
 //
 //	labwriter FILE NAME FIRST-NUMBER
 package main
@@ -17,7 +17,7 @@ func main() {
 	os.Exit(1)
 }
 
-// write ends only with an error.
+// write appends records until an error occurs.
 func write(path, name, first string) error {
 	n, err := strconv.Atoi(first)
 	if err != nil {

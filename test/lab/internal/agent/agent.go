@@ -1,25 +1,26 @@
-// Package agent is the line between a lab guest and its test: JSON lines over a serial port of the guest, whose other end is
-// a socket of the test. It needs no network in the guest, so a scenario may cut every link.
+// Package agent defines the protocol between a lab guest and its test. The messages are JSON lines
+// on a serial port of the guest, whose other end is a socket in the test. The protocol needs no
+// network in the guest, so a scenario may disconnect every link.
 //
-// The script of a command travels as a file that guest and host share; only its path goes over the line, because a guest
-// reads its serial port byte by byte.
+// A command's script is passed as a file that the guest and the host share. Only its path is sent
+// over the serial line, because a guest reads its serial port one byte at a time.
 package agent
 
-// Port is the guest's end.
+// Port is the serial device in the guest.
 const Port = "/dev/ttyS0"
 
 // Operations of a Request.
 const (
-	Run      = "run"      // start Script with bash; answered by Out events and one Exit
-	Signal   = "signal"   // send Value to the process group of command ID; not answered
-	Tasks    = "tasks"    // state and kernel stack of every thread; answered as Run is
-	Poweroff = "poweroff" // sync and power off at once; not answered
-	Ping     = "ping"     // check that the guest still runs; answered by Pong
+	Run      = "run"      // run Script with bash; produces Out events and one Exit
+	Signal   = "signal"   // send signal Value to the process group of command ID; no response
+	Tasks    = "tasks"    // dump every thread's state and kernel stack; responds like Run
+	Poweroff = "poweroff" // sync and power off immediately; no response
+	Ping     = "ping"     // check that the guest is still running; the response is Pong
 )
 
-// Request goes from the test to the guest.
+// Request is a message from the test to the guest.
 type Request struct {
-	ID     int    `json:"id"` // of the command, unique in one guest
+	ID     int    `json:"id"` // command ID, unique within a guest
 	Op     string `json:"op"`
 	Script string `json:"script,omitempty"` // path in the guest
 	Value  int    `json:"value,omitempty"`
@@ -27,14 +28,16 @@ type Request struct {
 
 // Kinds of an Event.
 const (
-	Hello = "hello" // the guest is up; sent once a boot
-	Out   = "out"   // Data is output of command ID; may also follow its Exit, from processes that it left behind
-	Exit  = "exit"  // command ID ended with exit code Value, or 128 + signal
-	Fail  = "fail"  // command ID could not be started; Data says why
-	Pong  = "pong"  // the response to Ping
+	Hello = "hello" // the guest is up; sent once per boot
+	// Out carries output of command ID in Data. It can also arrive after the command's Exit, from
+	// background processes that the command left running.
+	Out  = "out"
+	Exit = "exit" // command ID exited with code Value, or 128 + the signal number
+	Fail = "fail" // command ID could not be started; Data holds the reason
+	Pong = "pong" // the response to Ping
 )
 
-// Event goes from the guest to the test.
+// Event is a message from the guest to the test.
 type Event struct {
 	ID    int    `json:"id"`
 	Kind  string `json:"kind"`

@@ -1,8 +1,9 @@
-// Package journal writes numbered records to a disk or a file and notes of each, in another place, that its write was
-// acknowledged; afterwards it tells which acknowledged records are gone. It is the independent witness of crash tests: it
-// shares nothing with the file system or the tools whose survival they judge.
+// Package journal writes numbered records to a disk or a file, and notes each acknowledged write in
+// a separate place. Afterward it detects acknowledged records that were lost. Crash tests use it as
+// an independent check, because it shares nothing with the filesystem or the tools under test.
 //
-// Records lie in slots, the n-th (from 1) in slot (n-1) mod slots, so that a long run needs no more than the space there is.
+// Record n (counting from 1) is stored in slot (n-1) mod slots, so a long run needs only a fixed
+// amount of space.
 //
 //	record, 4096 bytes   8 magic | 8 run | 8 number | 4068 a pattern of run and number | 4 CRC32C of all before
 //	note, 8 bytes        the number, big-endian, appended
@@ -17,14 +18,14 @@ import (
 	"math/rand/v2"
 )
 
-// Size of a record in bytes; a disk's blocks are not larger.
+// Size is the size of a record in bytes. No disk has a larger block size.
 const Size = 4096
 
 const magic = 0x424c4b4a4f55524e
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// fill makes record n of a run in b, Size bytes.
+// fill generates record n of a run in b, which is Size bytes long.
 func fill(b []byte, run, n uint64) {
 	be := binary.BigEndian
 	be.PutUint64(b, magic)
@@ -38,17 +39,18 @@ func fill(b []byte, run, n uint64) {
 	be.PutUint32(b[Size-4:], crc32.Checksum(b[:Size-4], castagnoli))
 }
 
-// Writer writes the records 1, 2, … of a run. Buf is where they are made: Size bytes, aligned as To needs it.
+// Writer writes the records 1, 2, … of a run. It builds each record in Buf, which must be Size
+// bytes long and aligned as To requires.
 type Writer struct {
-	To    io.WriterAt // whose WriteAt returns when the data is durable
+	To    io.WriterAt // WriteAt must return only when the data is durable
 	Slots uint64
 	Run   uint64
 	Notes io.Writer
 	Buf   []byte
 }
 
-// Write writes until stop says so and returns the number of the last record. An error is a write that failed or could not be
-// noted.
+// Write writes records until stop returns true, and returns the number of the last record. It
+// returns an error if a write fails or cannot be noted.
 func (w *Writer) Write(stop func() bool) (uint64, error) {
 	var note [8]byte
 	for n := uint64(1); ; n++ {
@@ -66,16 +68,19 @@ func (w *Writer) Write(stop func() bool) (uint64, error) {
 	}
 }
 
-// Result of a check.
+// Result is the outcome of Check.
 type Result struct {
 	Acked uint64 // records that were acknowledged
-	Ahead int    // slots that hold a later record than the last one acknowledged there: it was written and its answer was lost
+	// Ahead counts the slots that hold a later record than the last one acknowledged for that slot.
+	// Such a record was written, but its acknowledgment was lost.
+	Ahead int
 }
 
-// ErrLost tells that an acknowledged record is not there.
+// ErrLost indicates that an acknowledged record is missing.
 var ErrLost = errors.New("acknowledged record is lost")
 
-// Check reads every slot that an acknowledged record went to. notes is what the Writer noted: it may end in a part of a note.
+// Check verifies every slot that an acknowledged record was written to. notes is the data that the
+// Writer wrote to Notes, and may end with a partial note.
 func Check(from io.ReaderAt, slots, run uint64, notes []byte) (Result, error) {
 	var r Result
 	for ; len(notes) >= 8; notes = notes[8:] {

@@ -31,7 +31,7 @@ func TestCheck(t *testing.T) {
 		name  string
 		n     uint64
 		spoil func(t *testing.T, f *os.File, notes []byte) []byte
-		want  error // nil: found in order
+		want  error // nil if the check must pass
 		ahead int
 	}{
 		{"none", 0, nil, nil, 0},
