@@ -24,7 +24,8 @@ func init() {
 	if os.Getenv(burnEnv) == "" {
 		return
 	}
-	// This process is a burner: it inherits no priority, and ends with the test.
+	// This process only burns CPU time. It resets any inherited priority and is killed when the
+	// test finishes.
 	_ = sched.Normal()
 	for x := uint64(1); ; x = x*6364136223846793005 + 1 {
 		if x == 0 {
@@ -33,13 +34,12 @@ func init() {
 	}
 }
 
-// TestBusyNodesAreNotEvicted: sixteen nodes beside sixteen processes that take all the
-// processor time they get, a storage worker that has more to do than it can, and processes
-// that stand still for up to 0.8 s: nobody is evicted. memberlist in a busy process
-// declared 188 healthy nodes dead.
+// TestBusyNodesAreNotEvicted runs sixteen nodes alongside sixteen CPU-bound processes, overloads a
+// storage worker, and pauses processes for up to 0.8 s. No node may be evicted. In a busy process,
+// memberlist declared 188 healthy nodes dead.
 //
-// The test starves everything else on the machine, so the Makefile runs it alone. The
-// Makefile selects it by name, so no other package may have a test of this name.
+// The test starves everything else on the machine, so the Makefile runs it alone. The Makefile
+// selects it by name, so no other package may have a test of this name.
 func TestBusyNodesAreNotEvicted(t *testing.T) {
 	long := time.Minute
 	if os.Getenv(testproc.ProveEnv) != "" {
@@ -120,7 +120,7 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	}
 	gaps := f.elections(began)
 	for _, g := range gaps {
-		// One election: measured 1.1 s, at most 1.5 s.
+		// The measured duration of one election is 1.1 s, and at most 1.5 s.
 		if g > busy*1500*time.Millisecond {
 			t.Errorf("there was no leader for %v, longer than an election takes", g)
 		}
@@ -129,9 +129,9 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 		nodes, nodes, long, stops, wrote.Load(), len(h), gaps, leases)
 }
 
-// elections says of each change of leader since began how long it took, from the
-// first voter that missed the old one until the new one could act. It is read from
-// the nodes' logs: whoever asked them would wait for a processor himself.
+// elections returns the duration of each leader change since began, from the first voter's
+// heartbeat timeout until the new leader was ready. It reads the times from the nodes' logs,
+// because a process that polled the nodes would itself be starved of CPU time.
 func (f *field) elections(began time.Time) (out []time.Duration) {
 	var missed, leads []time.Time
 	for _, n := range f.Nodes {
@@ -150,8 +150,8 @@ func (f *field) elections(began time.Time) (out []time.Duration) {
 	slices.SortFunc(missed, time.Time.Compare)
 	slices.SortFunc(leads, time.Time.Compare)
 	for i, l := range leads {
-		// A voter that stood still misses the leader too, and then finds it again: the
-		// last ones before the new leader count.
+		// A paused voter also times out, but then finds the old leader again. Count only the last
+		// timeouts before the new leader.
 		first := l
 		for _, m := range slices.Backward(missed) {
 			if m.Before(l) && (i == 0 || m.After(leads[i-1])) && first.Sub(m) < 2*time.Second {
@@ -163,7 +163,7 @@ func (f *field) elections(began time.Time) (out []time.Duration) {
 	return out
 }
 
-// saturate writes as much as the target of a node takes.
+// saturate writes to a node's target as fast as the target accepts writes.
 func (f *field) saturate(ctx context.Context, n *cluster.Node, iqn string, wrote *atomic.Uint64) {
 	for ctx.Err() == nil {
 		sess, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:load", NopInterval: -1, Dial: f.net.Hub().Dial})

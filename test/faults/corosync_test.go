@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/totem"
 )
 
-// corosync is a cluster of Debian's corosync with its default times, every node in
-// a network and a file system view of its own.
+// corosync is a cluster of Debian's corosync with default timeouts. Every node has its own network
+// and mount namespace.
 type corosync struct {
 	t    *testing.T
 	net  *testnet.Net
@@ -47,8 +47,8 @@ func newCorosync(t *testing.T, n int) *corosync {
 	return c
 }
 
-// start runs one node. Its sockets, locks and shared memory are under paths that
-// cannot be set, so it gets folders of its own in their place.
+// start runs one node. The paths of corosync's sockets, locks and shared memory are not
+// configurable, so private directories are mounted over them.
 func (c *corosync) start(i int) {
 	c.t.Helper()
 	c.proc[i] = c.node[i].Start(testproc.Spec{Name: fmt.Sprintf("corosync-%d", i+1), Grace: time.Millisecond,
@@ -56,7 +56,7 @@ func (c *corosync) start(i int) {
 			"mount -t tmpfs own /run && mount -t tmpfs own /dev/shm && mount -t tmpfs own /var/lib/corosync && exec corosync -f -c " + c.conf}})
 }
 
-// whole waits until every node has seen a membership of all of them.
+// whole waits until every node has seen a membership that includes all nodes.
 func (c *corosync) whole() {
 	c.t.Helper()
 	for i, p := range c.proc {
@@ -70,7 +70,7 @@ func (c *corosync) whole() {
 	}
 }
 
-// members counts those of the newest membership that the node's log tells of.
+// members returns the size of the latest membership in the node's log.
 func members(p *testproc.Proc) int {
 	n := 0
 	for l := range strings.Lines(p.Output()) {
@@ -81,8 +81,8 @@ func members(p *testproc.Proc) int {
 	return n
 }
 
-// kill ends a node as kill -9 does, and says how long a survivor took to have a new
-// membership without it. Then the node is started again.
+// kill sends SIGKILL to a node and returns how long a survivor took to form a new membership
+// without it. It restarts the node before returning.
 func (c *corosync) kill(i int) time.Duration {
 	c.t.Helper()
 	seen := c.proc[(i+1)%len(c.proc)]

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestDelays: nodes that reach each other through a slow network. Every node says that
-// it is at an address of the hub, where a proxy holds what is sent to it back.
+// TestDelays tests nodes on a slow network. Every node advertises an address of the hub, where a
+// proxy delays the traffic to that node.
 func TestDelays(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3)
@@ -68,7 +68,7 @@ func TestDelays(t *testing.T) {
 		t.Logf("60 ms of delay each way: %d changes", k)
 	})
 
-	// Spikes of three seconds kept corosync from ever forming a membership again.
+	// Latency spikes of three seconds have permanently kept corosync from forming a membership.
 	f.row(t, "LatencySpikes", func(t *testing.T) {
 		n := testproc.Count(t, 1)
 		for i := range n {
@@ -77,11 +77,12 @@ func TestDelays(t *testing.T) {
 			f.broke("spike", func() { delay(x, 0) })
 			time.Sleep(time.Second)
 			f.heal()
-			time.Sleep(3 * time.Second) // until then what was sent before comes, and all behind it
+			time.Sleep(3 * time.Second) // until the delayed data, and the data queued behind it, arrives
 			f.decides(t, f.others(x)[0], settle*busy)
 			f.healthy(60 * time.Second)
 		}
-		// All that is sent to a leader is late while it reaches everybody: it may lose both.
+		// If all traffic to the leader is delayed while its own traffic arrives, it may evict both
+		// other nodes.
 		e := f.evicted(f.Leader())
 		if len(e) > 2*n {
 			t.Errorf("%d spikes, %d evictions: %v", n, len(e), e)

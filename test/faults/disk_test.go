@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestDisks: what the log does to the disk, and the disk to the log.
+// TestDisks tests the Raft log's disk usage and its behavior on a full disk.
 func TestDisks(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3)
@@ -21,8 +21,8 @@ func TestDisks(t *testing.T) {
 	}
 	f.up()
 
-	// The log's file was never made smaller, and its list of free pages was written
-	// with every entry: 300 MB/s.
+	// In the known failure, the Raft log file never shrank, and its free page list was rewritten
+	// with every entry, at 300 MB/s.
 	f.row(t, "LogStaysSmall", func(t *testing.T) {
 		n := f.Leader()
 		file := filepath.Join(n.Dir, "data", "raft", "raft.db")
@@ -39,7 +39,7 @@ func TestDisks(t *testing.T) {
 			f.decides(t, n, 30*time.Second)
 		}
 		grown, each := size()-before, (written(t, n)-wrote)/int64(entries)
-		// An entry is a few hundred bytes; bolt writes whole pages, some for each entry.
+		// An entry has a few hundred bytes, but bolt writes several whole pages for each entry.
 		if grown > int64(entries)*16<<10+1<<20 || each > 128<<10 {
 			t.Errorf("%d entries: the log grew by %d KiB, and %d KiB were written for each", entries, grown>>10, each>>10)
 		}
@@ -79,7 +79,7 @@ func TestDisks(t *testing.T) {
 	})
 }
 
-// written is what a node's control process has handed to write(2) so far.
+// written returns the number of bytes that a node's control process has passed to write(2) so far.
 func written(t *testing.T, n *cluster.Node) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.Proc().PID()))

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// times are measured ones, with the figures that a proof prints.
+// times is a list of measured durations. It formats as the statistics that `make prove` prints.
 type times []time.Duration
 
 func (t times) q(p float64) time.Duration {
@@ -27,17 +27,17 @@ func (t times) String() string {
 	return fmt.Sprintf("%d runs: p50 %v p99 %v max %v", len(t), ms(t.q(.5)), ms(t.q(.99)), ms(t.q(1)))
 }
 
-// together lets parts run side by side in a short test. A proof measures them one
-// after another.
+// together runs subtests in parallel in a short run. Under `make prove` they are measured
+// sequentially.
 func together(t *testing.T) {
 	if os.Getenv(testproc.ProveEnv) == "" {
 		t.Parallel()
 	}
 }
 
-// TestFenceTime measures from kill -9 of all of a node's processes to the committed
-// Fenced, and beside it from kill -9 of corosync to its next membership, which is
-// where its users begin to fence.
+// TestFenceTime measures the time from kill -9 of all of a node's processes until Fenced is
+// committed. For comparison, it measures the time from kill -9 of corosync until its next
+// membership, which is when corosync's users start to fence.
 func TestFenceTime(t *testing.T) {
 	n := testproc.Count(t, 1)
 	ours := map[string]times{} // by profile and role
@@ -66,11 +66,11 @@ func TestFenceTime(t *testing.T) {
 	if t.Failed() || t.Skipped() {
 		return
 	}
-	// The goals, of a quiet machine; the bounds are five times as wide.
+	// The goals apply to an idle machine. The test fails at five times the goal.
 	goal := map[string]time.Duration{"fast member": 1500 * time.Millisecond, "fast leader": 2 * time.Second, "normal member": 3 * time.Second, "normal leader": 3 * time.Second}
 	for _, cell := range []string{"fast member", "fast leader", "normal member", "normal leader"} {
 		if len(ours[cell]) == 0 {
-			continue // -run chose a part
+			continue // -run selected only some subtests
 		}
 		t.Logf("PROOF killed to Fenced, %s: %v (goal: p99 %v)", cell, ours[cell], goal[cell])
 		if p := ours[cell].q(.99); p > 5*goal[cell] {
@@ -93,8 +93,8 @@ func TestFenceTime(t *testing.T) {
 	}
 }
 
-// withStorage is a cluster of three that vote and one whose target serves a volume,
-// so that whoever of the three dies, somebody can cut it off.
+// withStorage starts a cluster of three voters and a fourth node whose target serves a volume, so
+// that target-level fencing is available whichever voter dies.
 func withStorage(t *testing.T, opts ...cluster.Option) *field {
 	f := newField(t, 4, opts...)
 	for _, n := range f.Nodes[:3] {
@@ -107,7 +107,7 @@ func withStorage(t *testing.T, opts ...cluster.Option) *field {
 	return f
 }
 
-// lun makes an open LUN of 16 MiB on the node and gives its target's name.
+// lun creates a 16 MiB LUN on the node, open to every initiator, and returns the target's IQN.
 func (f *field) lun(on *cluster.Node) (iqn string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
@@ -118,7 +118,7 @@ func (f *field) lun(on *cluster.Node) (iqn string) {
 	return iqn
 }
 
-// votes is the leader, or a voter that does not lead.
+// votes returns the leader if leads is true, and otherwise another voter.
 func (f *field) votes(leads bool) *cluster.Node {
 	l := f.Leader()
 	if leads {
@@ -127,7 +127,7 @@ func (f *field) votes(leads bool) *cluster.Node {
 	return f.others(l)[0]
 }
 
-// fenceTime kills a node, measures, and starts it again.
+// fenceTime kills a node, restarts it once it is fenced, and returns how long fencing took.
 func (f *field) fenceTime(t *testing.T, victim *cluster.Node) time.Duration {
 	t.Helper()
 	killed := time.Now()
@@ -143,7 +143,7 @@ func (f *field) fenceTime(t *testing.T, victim *cluster.Node) time.Duration {
 				switch e.Kind {
 				case "node.lost":
 					lost = e.Time
-				case "node.fenced": // each node tells when it applied the record; the first counts
+				case "node.fenced": // each node reports when it applied the record; use the earliest
 					if at.IsZero() || e.Time.Before(at) {
 						at = e.Time
 					}

@@ -1,6 +1,6 @@
-// Package faults pulls the cables: clusters of real clusterd processes, each node
-// in a network namespace of its own, and one named test for each way in which
-// clusters of other makes are known to have failed. test/faults/README.md has the table.
+// Package faults injects network, process and disk faults into clusters of real clusterd processes,
+// with each node in its own network namespace. It has one named test for each known failure of
+// other cluster stacks. test/faults/README.md lists them.
 package faults
 
 import (
@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	// These tests wait for leases most of the time: two processors carry more of
-	// them than two.
+	// These tests mostly wait for leases, so two processors can run more than two of them at a
+	// time.
 	if f := flag.Lookup("test.parallel"); f != nil {
 		_ = f.Value.Set("5")
 	}
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// field is a cluster and the network that it stands on.
+// field is a cluster together with its network.
 type field struct {
 	*cluster.Cluster
 	t    *testing.T
@@ -43,11 +43,11 @@ type field struct {
 	port map[string]*testnet.Port
 
 	mu     sync.Mutex
-	broken map[string]func() // faults that are not healed yet
+	broken map[string]func() // undo functions of the active faults
 	since  uint64            // FSM index at which the row began
 }
 
-// newField makes n nodes that are not started.
+// newField prepares n nodes without starting them.
 func newField(t *testing.T, n int, opts ...cluster.Option) *field {
 	t.Helper()
 	f := &field{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, broken: map[string]func(){}}
@@ -60,12 +60,12 @@ func newField(t *testing.T, n int, opts ...cluster.Option) *field {
 		ports = append(ports, p)
 	}
 	f.Cluster = cluster.New(t, n, append([]cluster.Option{cluster.Apart(ports...),
-		// Nodes are evicted again and again here, and shall be back at once.
+		// Nodes are evicted repeatedly in these tests and must be readmitted immediately.
 		cluster.Config("[fence]\nhold_out = \"0s\"\n")}, opts...)...)
 	return f
 }
 
-// up starts every node and makes them one cluster.
+// up starts every node and forms the cluster.
 func (f *field) up() *field {
 	f.Start()
 	f.Found()
@@ -73,7 +73,8 @@ func (f *field) up() *field {
 	return f
 }
 
-// row is one row of the table: it finds a healthy cluster and leaves one.
+// row runs one row of the table in README.md as a subtest. It waits for a healthy cluster before
+// and after fn.
 func (f *field) row(t *testing.T, name string, fn func(t *testing.T)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
@@ -89,14 +90,14 @@ func (f *field) row(t *testing.T, name string, fn func(t *testing.T)) {
 	})
 }
 
-// broke notes how to heal what was done.
+// broke registers the function that undoes a fault.
 func (f *field) broke(what string, heal func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.broken[what] = heal
 }
 
-// heal undoes every fault that is still there.
+// heal undoes every fault that is still active.
 func (f *field) heal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -106,14 +107,15 @@ func (f *field) heal() {
 	}
 }
 
-// cut takes a node's link away, both ways and for everybody.
+// cut takes a node's link down, which disconnects it from all nodes in both directions.
 func (f *field) cut(n *cluster.Node) {
 	p := f.port[n.Name]
 	p.Down()
 	f.broke("link "+n.Name, p.Up)
 }
 
-// freeze stops every process of a node, as a paused machine's, and says how to go on.
+// freeze stops the given workers of a node and returns a function that resumes them. If no kinds
+// are given, it stops the control process and the storage and locks workers, like a paused machine.
 func (f *field) freeze(n *cluster.Node, kinds ...link.Kind) (thaw func()) {
 	var pids []int
 	if len(kinds) == 0 {
@@ -131,8 +133,8 @@ func (f *field) freeze(n *cluster.Node, kinds ...link.Kind) (thaw func()) {
 	return thaw
 }
 
-// healthy waits until every node that runs holds its lease and votes as it did,
-// and no fence is open.
+// healthy waits until every node is running and holds its lease, all voters are online, and no
+// fence is open.
 func (f *field) healthy(limit time.Duration) {
 	f.Wait("a healthy cluster", limit, func() (bool, string) {
 		for _, n := range f.Nodes {
@@ -154,7 +156,7 @@ func (f *field) healthy(limit time.Duration) {
 				on++
 			}
 		}
-		// Five at most vote, and an odd number.
+		// The number of voters is odd and at most five.
 		want := min(5, len(f.Nodes)-(len(f.Nodes)+1)%2)
 		return on == len(f.Nodes) && len(s.Quorum.Online) == want, fmt.Sprintf("%d of %d online, votes %v, online %v", on, len(f.Nodes), s.Quorum.Voters, s.Quorum.Online)
 	})
@@ -180,7 +182,7 @@ func (f *field) quorum(n *cluster.Node) (q api.Quorum) {
 	return q
 }
 
-// others are the nodes but those.
+// others returns all nodes except the given ones.
 func (f *field) others(not ...*cluster.Node) (out []*cluster.Node) {
 	for _, n := range f.Nodes {
 		if !slices.Contains(not, n) {
@@ -190,13 +192,14 @@ func (f *field) others(not ...*cluster.Node) (out []*cluster.Node) {
 	return out
 }
 
-// member is a node that does not lead.
+// member returns a node other than the leader.
 func (f *field) member() *cluster.Node { return f.others(f.Leader())[0] }
 
-// history is what the cluster recorded of fences since the row began, as a node
-// that is in the majority has it.
+// history returns the fence events since the row began, as reported by the node by, which must be
+// in the majority.
 func (f *field) history(by *cluster.Node, event string) (out []api.FenceEvent) {
-	// No answer is not an empty history: who counts would take old lines for new ones.
+	// Retry instead of treating an error as an empty history. A caller that counts events would
+	// otherwise mistake old events for new ones.
 	var l api.List[api.FenceEvent]
 	f.Wait("the fence history as "+by.Name+" has it", 30*time.Second, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -213,7 +216,7 @@ func (f *field) history(by *cluster.Node, event string) (out []api.FenceEvent) {
 	return out
 }
 
-// evicted names who was evicted since the row began, as often as it was.
+// evicted returns the node name of each eviction since the row began.
 func (f *field) evicted(by *cluster.Node) (out []string) {
 	for _, e := range f.history(by, "evict") {
 		out = append(out, e.Node)
@@ -221,7 +224,7 @@ func (f *field) evicted(by *cluster.Node) (out []string) {
 	return out
 }
 
-// onlyEvicted fails the row if anybody else was.
+// onlyEvicted fails the row if a node that is not listed in may was evicted.
 func (f *field) onlyEvicted(t *testing.T, by *cluster.Node, may ...string) {
 	t.Helper()
 	for _, e := range f.history(by, "evict") {
@@ -231,7 +234,7 @@ func (f *field) onlyEvicted(t *testing.T, by *cluster.Node, may ...string) {
 	}
 }
 
-// awaitEvicted waits until a node is.
+// awaitEvicted waits until victim is evicted and returns the event.
 func (f *field) awaitEvicted(by, victim *cluster.Node) (e api.FenceEvent) {
 	f.Wait(victim.Name+" is evicted", 30*time.Second, func() (bool, string) {
 		for _, e = range f.history(by, "evict") {
@@ -244,8 +247,8 @@ func (f *field) awaitEvicted(by, victim *cluster.Node) (e api.FenceEvent) {
 	return e
 }
 
-// decides waits until a change is committed through the node and says how long it
-// took: the cluster has a leader that can act.
+// decides waits until a change is committed through the node, which shows that the cluster has a
+// working leader. It returns how long that took.
 func (f *field) decides(t *testing.T, by *cluster.Node, limit time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -258,8 +261,8 @@ func (f *field) decides(t *testing.T, by *cluster.Node, limit time.Duration) tim
 	return time.Since(began)
 }
 
-// leave takes a node out of the cluster. On a busy machine the first try may find no
-// leader, and is repeated as a user would.
+// leave makes a node leave the cluster. On a busy machine the first attempt may find no leader, so
+// leave retries as a user would.
 func (f *field) leave(n *cluster.Node) {
 	f.Wait(n.Name+" leaves", 90*time.Second, func() (bool, string) {
 		s, err := n.Status()
@@ -273,8 +276,9 @@ func (f *field) leave(n *cluster.Node) {
 	})
 }
 
-// renewed waits until the leases of nodes are. A node is online before its first one, and
-// as long as one lasts that nobody renews any more.
+// renewed waits until it has seen each node's lease being renewed. Being online is not enough,
+// because a node is online before its first lease, and stays online until a lease that is no longer
+// renewed expires.
 func (f *field) renewed(nodes ...*cluster.Node) {
 	for _, n := range nodes {
 		var seen env.Boot
@@ -288,21 +292,23 @@ func (f *field) renewed(nodes ...*cluster.Node) {
 	}
 }
 
-// watch looks at the leases of nodes as their storage workers have them, and
-// tells at the end who was without one, and for how long at most. What held us up for
-// as long, a machine that has too much to do, held up the renewals too: that does not
-// count.
+// watch polls the nodes' leases as their storage workers see them. The returned function stops
+// polling and lists the nodes that were without a lease, each with its longest gap. A gap is
+// ignored if the poller itself was delayed for as long, because an overloaded test machine delays
+// the renewals too.
 func (f *field) watch(nodes ...*cluster.Node) (lost func() []string) {
 	f.renewed(nodes...)
 	ctx, cancel := context.WithCancel(context.Background())
 	worst, late := make([]time.Duration, len(nodes)), make([]time.Duration, len(nodes))
-	pause := time.Duration(len(nodes)) * 25 * time.Millisecond // or the questions are a load of their own
+	pause := time.Duration(len(nodes)) * 25 * time.Millisecond // keeps the polling from adding load
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		sock := link.Socket(n.Run, link.Storage)
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				now := env.Real{}.Now() // before the question: the answer's lease ends no earlier than the one of now
+				// Read the clock before the query, because the lease in the response ends no
+				// earlier than the current lease.
+				now := env.Real{}.Now()
 				rctx, rcancel := context.WithTimeout(ctx, 5*time.Second)
 				r, err := link.Status(rctx, sock)
 				rcancel()
@@ -330,12 +336,12 @@ func (f *field) watch(nodes ...*cluster.Node) (lost func() []string) {
 	}
 }
 
-// cli runs clusteradm against a node and gives its output and exit status.
+// cli runs clusteradm against a node and returns its output, exit status and duration.
 func (f *field) cli(ctx context.Context, n *cluster.Node, args ...string) (out string, code int, took time.Duration) {
 	return run(ctx, append([]string{filepath.Join(cluster.Bin(f.t), "clusteradm"), "--socket", filepath.Join(n.Run, "clusterd.sock")}, args...))
 }
 
-// rss is the resident memory of a node's control process in MiB.
+// rss returns the resident memory of a node's control process in MiB.
 func rss(t *testing.T, n *cluster.Node) int {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Proc().PID()))

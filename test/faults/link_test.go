@@ -15,14 +15,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// settle is how long a majority may take to agree on who is in. Measured: 2 to 3 s
-// in the normal profile; corosync's asymmetric links never settled.
+// settle is how long a majority may take to agree on the membership. The measured time is 2 to 3 s
+// in the normal profile. With asymmetric links, corosync never settled.
 const settle = 5 * time.Second
 
-// busy is what a time is multiplied by where others share the machine.
+// busy is the factor by which time limits are extended for a shared test machine.
 const busy = 5
 
-// TestLinks: what happens to a cluster whose cables and addresses are touched.
+// TestLinks injects faults into the links and addresses of a cluster.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3)
@@ -36,7 +36,7 @@ func TestLinks(t *testing.T) {
 			m := f.others(lead)
 			from, to := f.port[lead.Name], f.port[m[0].Name]
 			what := "a member does not hear the leader"
-			var others *cluster.Node // who must go on
+			var others *cluster.Node // a node that must remain in the cluster
 			switch i % 5 {
 			case 0:
 				others = lead
@@ -59,7 +59,7 @@ func TestLinks(t *testing.T) {
 				})
 			}
 			took := f.decides(t, others, settle*busy)
-			time.Sleep(time.Second) // it stays so
+			time.Sleep(time.Second) // no further eviction may follow
 			if n := len(f.history(others, "evict")) - before; n > 1 || i%5 == 4 && n > 0 {
 				t.Errorf("%s: %d evictions: %s", what, n, cluster.JSON(f.history(others, "evict")))
 			}
@@ -85,7 +85,7 @@ func TestLinks(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Both clocks are of this machine.
+			// Both times come from this machine's clocks.
 			end := env.Real{}.Wall().Add(r.LeaseEnd.Sub(env.Real{}.Now()))
 			if left := end.Sub(e.Time); left > 0 {
 				t.Errorf("%s was evicted %v before its lease was over", victim.Name, left)
@@ -104,7 +104,7 @@ func TestLinks(t *testing.T) {
 		f.awaitEvicted(rest[0], n)
 		f.decides(t, rest[0], settle*busy)
 		f.onlyEvicted(t, rest[0], n.Name)
-		// The one without an address must not think that it is alone in the world.
+		// The node without an address must not conclude that it is a single-node cluster.
 		f.Wait(n.Name+" says that it has no quorum", 20*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && s.Stale && !s.Quorum.Quorate, fmt.Sprint(err)
@@ -125,7 +125,8 @@ func TestLinks(t *testing.T) {
 		}
 		f.broke("port", func() { _, _ = ns.Run("nft", "delete table inet fw") })
 
-		// It renews its lease by itself and is online all the time.
+		// The node renews its lease over its own outgoing connection, so it stays online
+		// throughout.
 		f.Wait("its vote does not count, and its port is named", 60*time.Second, func() (bool, string) {
 			s, err := f.others(n)[0].Status()
 			named := slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "cannot reach port 7421 of "+n.Name) })

@@ -19,9 +19,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
 
-// machine runs clusterd as on a machine of its own: it has its own mounts, which end with its last process,
-// and the initiator of its own. DIR is where they are, of every machine; MYSQL has a server
-// that this host lacks.
+// machine is a wrapper script that runs clusterd as if on a separate machine. It gets its own
+// initiator name and its own mounts, which disappear when its last process exits. DIR is the
+// directory under which every machine has its mounts. MYSQL is a directory with a server binary
+// that is not installed on this host.
 const machine = `#!/bin/sh
 exec unshare -m --propagation private /bin/sh -ec '
 mkdir -p /run/mysqld /var/log/mysql /etc/iscsi
@@ -33,8 +34,9 @@ echo "adm=\"BIN/clusteradm --socket RUN/clusterd.sock\"" >DIR/own/env
 exec BIN/clusterd "$@"' sh "$@"
 `
 
-// disk is an init script that mounts the volume db without iSCSI in the kernel: over our own initiator, as a
-// file. It notes when two machines have it at a time.
+// disk is an init script that mounts the volume db without the kernel's iSCSI initiator, by
+// exposing it as a file through our own initiator. It records whether two machines ever have the
+// volume at the same time.
 const disk = `#!/bin/sh
 cd DIR/own; . ./env
 case $1 in
@@ -54,20 +56,21 @@ status) mountpoint -q db ;;
 esac
 `
 
-// database is a server that runs on one machine of three, on a volume with two copies.
+// database is a database server that runs on one of three machines, on a volume with two replicas.
 type database struct {
 	*field
 	t     *testing.T
-	dir   string // what all machines see
+	dir   string // directory shared by all machines
 	owner string
 	rows  *rows.Rows
 }
 
-// address is the service's.
+// address is the service's IP address.
 const address = "10.77.0.50"
 
-// newDatabase makes one of that kind, mariadb or mysql, with clients that write. off are rules that no node obeys;
-// then it lies on a disk that anybody may use.
+// newDatabase starts a database of the given kind (mariadb or mysql) and clients that write to it.
+// off lists safety rules to disable on every node. If there are any, the database uses a LUN that
+// every initiator may access.
 func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
 	t.Helper()
 	testproc.Need(t, "mariadbd", "mariadb", "mkfs.ext4", "losetup", "flock")
@@ -77,7 +80,7 @@ func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
 	if kind == "mysql" {
 		mysql = testproc.MySQL(t)
 	}
-	dir, err := os.MkdirTemp("", "db") // not t.TempDir: the server's user has to come here
+	dir, err := os.MkdirTemp("", "db") // not t.TempDir, because the server's user needs access
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +119,7 @@ func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
 	volume := "db"
 	if len(off) == 0 {
 		_, err = api.Post[api.Volume](t.Context(), d.lead(), api.PathVolumes, api.VolumeCreate{Name: "db", Size: 256 << 20, Replicas: 2})
-	} else { // whoever knows the way to it has it; n3 is not lost
+	} else { // any initiator can access the LUN; n3 never fails
 		target := d.Nodes[0].OpenTarget(t.Context(), "disks")
 		_, err = api.Post[api.LUN](t.Context(), d.lead(), api.PathLUNs, api.LUNCreate{Target: target, Volume: "db", Size: 256 << 20, Replicas: 1, LUN: 1, Node: "n3"})
 		volume, add.Nodes = fmt.Sprintf("iscsi://%s:3260/%s/1", d.Nodes[2].IP, target), []string{"n1", "n2"}
@@ -143,7 +146,7 @@ func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
 
 func (d *database) lead() *api.Client { return d.Leader().API() }
 
-// runs waits until it runs on another node than that.
+// runs waits until the service is started on a node other than not.
 func (d *database) runs(not string) {
 	d.t.Helper()
 	d.Wait("the service runs", 2*time.Minute, func() (bool, string) {
@@ -153,7 +156,7 @@ func (d *database) runs(not string) {
 	})
 }
 
-// writes waits for rows that are acknowledged from now on.
+// writes waits until new rows are acknowledged.
 func (d *database) writes() {
 	d.t.Helper()
 	before, _, _ := d.rows.Since()
@@ -163,7 +166,8 @@ func (d *database) writes() {
 	})
 }
 
-// inSync waits until the volume can lose a machine.
+// inSync waits until all replicas are in sync, so that the volume can survive the loss of a
+// machine.
 func (d *database) inSync() {
 	d.t.Helper()
 	d.healthy(time.Minute)
@@ -173,7 +177,8 @@ func (d *database) inSync() {
 	})
 }
 
-// silence takes the service's address from a machine without processes: its kernel would go on answering.
+// silence removes the service's address from a killed machine, whose kernel would otherwise keep
+// responding on it.
 func (d *database) silence(node string) {
 	d.t.Helper()
 	if out, err := d.port[node].Node().Run("sh", "-c", "ip addr del "+address+"/32 dev $(ip -o addr show to "+address+" | awk '{ print $2 }')"); err != nil {
@@ -181,17 +186,17 @@ func (d *database) silence(node string) {
 	}
 }
 
-// TestMariaDB: a MariaDB server survives the loss of its machine. Nothing is lost of what it has acknowledged,
-// and it never runs twice.
+// TestMariaDB checks that a MariaDB service survives the loss of its machine. No acknowledged row
+// may be lost, and the service must never run twice.
 func TestMariaDB(t *testing.T) { survives(t, "mariadb", testproc.Count(t, 2)) }
 
-// TestMySQL: so does a MySQL server.
+// TestMySQL is TestMariaDB for a MySQL server.
 func TestMySQL(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	survives(t, "mysql", testproc.Count(t, 2))
 }
 
-// survives loses the machine of a database, again and again.
+// survives repeatedly kills the machine that runs the database and verifies the rows.
 func survives(t *testing.T, kind string, losses int) {
 	began := time.Now()
 	step := func(what string) { t.Logf("%5.1f s  %s", time.Since(began).Seconds(), what) }
@@ -208,7 +213,7 @@ func survives(t *testing.T, kind string, losses int) {
 		d.writes()
 		_, gap, _ := d.rows.Since()
 		step(fmt.Sprintf("%s is lost, %s has it; the longest pause was %.1f s", lost, d.owner, gap.Seconds()))
-		d.Node(lost).Start() // another kernel
+		d.Node(lost).Start() // with a new boot ID
 	}
 	d.rows.Halt()
 	count, _, _ := d.rows.Since()
@@ -233,12 +238,13 @@ func survives(t *testing.T, kind string, losses int) {
 	}
 }
 
-// TestMariaDBUnfenced is the proof of the proof: without fences a machine that stood still goes on beside the
-// next owner, and TestMariaDB would see it.
+// TestMariaDBUnfenced is the negative control for TestMariaDB. Without fencing, a paused machine
+// resumes and runs concurrently with the next owner, and the checks of TestMariaDB must detect the
+// damage.
 func TestMariaDBUnfenced(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	d := newDatabase(t, "mariadb", fault.TargetsCut, fault.ServiceEndsWithLease)
-	t.Cleanup(func() { // nothing ends by itself here
+	t.Cleanup(func() { // with these rules off, nothing stops automatically
 		d.heal()
 		for _, n := range d.Nodes {
 			if n.Running() {
@@ -251,17 +257,17 @@ func TestMariaDBUnfenced(t *testing.T) {
 		d.inSync()
 		old := d.owner
 		thaw := d.freezeAll(d.Node(old))
-		d.cut(d.Node(old)) // a machine that stands still answers nobody
+		d.cut(d.Node(old)) // a paused machine does not respond on the network
 		d.runs(old)
 		d.writes()
 		d.port[old].Up()
 		thaw()
-		time.Sleep(10 * time.Second) // it writes what it has in memory
+		time.Sleep(10 * time.Second) // the old server writes out its buffers
 		d.writes()
 		lose(t, d.Node(old))
 		d.silence(old)
 
-		// What the new server has in memory hides the damage.
+		// Kill the new server, because its cache hides the damage.
 		for _, pid := range d.processes(d.Node(d.owner)) {
 			if named(pid) == "mariadbd" {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -288,14 +294,15 @@ func TestMariaDBUnfenced(t *testing.T) {
 	t.Errorf("without fences nothing is lost in %d losses: TestMariaDB proves nothing", rounds)
 }
 
-// named tells how a process is called.
+// named returns the command name of a process.
 func named(pid int) string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) // or it is gone
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) // empty if the process has exited
 	return strings.TrimSpace(string(b))
 }
 
-// freezeAll stops a machine with all that runs on it, and says how it goes on. Who serves its disk goes on
-// serving nobody: this host's kernel asks it when another machine mounts.
+// freezeAll stops all processes of a machine and returns a function that resumes them. The
+// clusteradm process that serves the machine's disk keeps running, without any users, because the
+// host's kernel queries it when another machine mounts.
 func (d *database) freezeAll(n *cluster.Node) (thaw func()) {
 	pids := slices.DeleteFunc(d.processes(n), func(pid int) bool { return named(pid) == "clusteradm" })
 	signal(pids, stop)
@@ -304,7 +311,7 @@ func (d *database) freezeAll(n *cluster.Node) (thaw func()) {
 	return thaw
 }
 
-// processes are those of a machine.
+// processes returns the PIDs in a machine's mount namespace.
 func (d *database) processes(n *cluster.Node) (out []int) {
 	mounts := func(pid string) string { at, _ := os.Readlink("/proc/" + pid + "/ns/mnt"); return at }
 	own := mounts(strconv.Itoa(n.Proc().PID()))
@@ -320,7 +327,8 @@ func (d *database) processes(n *cluster.Node) (out []int) {
 	return out
 }
 
-// lose ends a machine at once, with all that runs on it and all that it has in memory.
+// lose immediately kills a machine, including all of its processes and everything that it holds in
+// memory.
 func lose(t *testing.T, n *cluster.Node) {
 	t.Helper()
 	mounts := func(pid string) string { at, _ := os.Readlink("/proc/" + pid + "/ns/mnt"); return at }
@@ -328,8 +336,9 @@ func lose(t *testing.T, n *cluster.Node) {
 	if own == "" || own == mounts("self") {
 		t.Fatalf("%s is no machine of its own", n.Name)
 	}
-	// The last one who has the mounts unmounts them. That must not be the server of the file that they lie on:
-	// it would wait for itself, and every sync(2) of this host for it.
+	// Hold a reference to the mount namespace, because the last process to release it unmounts its
+	// filesystems. That must not be the process that serves their backing file: it would wait for
+	// itself, and every sync(2) on this host would wait for it.
 	hold, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", n.Proc().PID()))
 	if err != nil {
 		t.Fatal(err)
@@ -338,7 +347,7 @@ func lose(t *testing.T, n *cluster.Node) {
 
 	n.PowerCut()
 	killed := map[string]bool{}
-	for again := true; again; { // until nobody is left who could start another one
+	for again := true; again; { // until no process is left that could start another
 		again = false
 		all, err := filepath.Glob("/proc/[0-9]*")
 		if err != nil {
@@ -360,7 +369,7 @@ func lose(t *testing.T, n *cluster.Node) {
 	}
 }
 
-// dead tells whether a process has given back all that it had.
+// dead reports whether a process has exited and released all of its resources.
 func dead(proc string) bool {
 	threads, err := os.ReadDir(proc + "/task")
 	if err != nil {

@@ -11,20 +11,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestPauses: processes and machines that stand still and go on.
+// TestPauses pauses and resumes processes and whole machines.
 func TestPauses(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3).up()
 
-	// A virtual machine that was not scheduled for 7 s made corosync unstable and its
-	// memory grow.
+	// In the known failure, a virtual machine that was not scheduled for 7 s made corosync unstable
+	// and increased its memory usage.
 	f.row(t, "Stopped7s", func(t *testing.T) {
 		roles := []struct {
 			what string
 			node func() *cluster.Node
 			part []link.Kind
-			// Only a node whose control stood still may be evicted: one that lacks a
-			// worker still renews.
+			// evict is set if the node may be evicted, which requires that its control process is
+			// paused. A node with a paused worker still renews its lease.
 			evict bool
 		}{
 			{"the leader's machine", f.Leader, nil, true},
@@ -57,8 +57,8 @@ func TestPauses(t *testing.T) {
 		}
 	})
 
-	// A node that joins slowly is a member the moment that it is admitted, and was
-	// fenced elsewhere before it had said a word.
+	// A node that joins slowly is a member as soon as it is admitted. Other cluster stacks have
+	// fenced such a node before it sent its first message.
 	f.row(t, "SlowJoin", func(t *testing.T) {
 		n := f.member()
 		f.leave(n)
@@ -82,7 +82,7 @@ func TestPauses(t *testing.T) {
 		f.onlyEvicted(t, f.Leader())
 	})
 
-	// Every command ends by itself, also when the daemon that it asks does not answer.
+	// Every command must time out, even if the daemon does not respond.
 	f.row(t, "CommandsHaveDeadlines", func(t *testing.T) {
 		n := f.member()
 		thaw := f.freeze(n, link.Kind("none"))

@@ -18,14 +18,14 @@ const (
 	cont = syscall.SIGCONT
 )
 
-// signal sends sig to processes that this test's nodes are made of.
+// signal sends sig to processes that belong to this test's nodes.
 func signal(pids []int, sig syscall.Signal) {
 	for _, p := range pids {
-		_ = syscall.Kill(p, sig) // one that is gone needs none
+		_ = syscall.Kill(p, sig) // the process may have exited
 	}
 }
 
-// run runs a command to its end.
+// run runs a command to completion.
 func run(ctx context.Context, args []string) (out string, code int, took time.Duration) {
 	var b bytes.Buffer
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -43,7 +43,7 @@ func run(ctx context.Context, args []string) (out string, code int, took time.Du
 	return b.String(), code, time.Since(began)
 }
 
-// cpu is the processor time that a process has used.
+// cpu returns the processor time that a process has used.
 func cpu(pid int) time.Duration {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -14,15 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestRestarts: nodes that go and come back, one at a time and together.
+// TestRestarts stops and restarts nodes, one at a time and together.
 func TestRestarts(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3)
 	f.up()
 	f.lun(f.Nodes[2])
 
-	// The restart of one node stopped all others of a corosync cluster in their sync,
-	// and their watchdogs fired.
+	// In the known failure, restarting one node stalled all other nodes of a corosync cluster in
+	// their sync phase, and their watchdogs fired.
 	f.row(t, "RestartOneUnderLoad", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		load := make(chan int)
@@ -58,7 +58,7 @@ func TestRestarts(t *testing.T) {
 		t.Logf("%s restarted %d times beside %d changes", n.Name, rounds, <-load)
 	})
 
-	// A returning node took the quorum of the one that had it.
+	// In the known failure, a returning node took the quorum away from the node that held it.
 	f.row(t, "IncumbentLeads", func(t *testing.T) {
 		old := f.Leader()
 		old.Kill()
@@ -72,13 +72,13 @@ func TestRestarts(t *testing.T) {
 		}
 	})
 
-	// A healthy node rebooted itself when its peer had died.
+	// In the known failure, a healthy node rebooted itself after its peer had died.
 	f.row(t, "SurvivorsStay", func(t *testing.T) {
 		for _, victim := range []*cluster.Node{f.member(), f.Leader()} {
 			f.healthy(60 * time.Second)
 			rest := f.others(victim)
 			lost := f.watch(rest...)
-			f.cut(victim) // power: no FIN tells anybody
+			f.cut(victim) // a power loss sends no FIN
 			victim.PowerCut()
 			f.awaitEvicted(rest[0], victim)
 			f.decides(t, rest[0], settle*busy)
@@ -96,7 +96,8 @@ func TestRestarts(t *testing.T) {
 		}
 	})
 
-	// Automatic removal of dead voters shrank a quorum until a rolling restart ended it.
+	// In the known failure, automatic removal of dead voters shrank the voter set until a rolling
+	// restart lost the quorum.
 	f.row(t, "RollingRestart", func(t *testing.T) {
 		wwid := f.wwid(t)
 		for range testproc.Count(t, 1) {
@@ -115,7 +116,8 @@ func TestRestarts(t *testing.T) {
 		}
 	})
 
-	// With one of three down, a pre-vote bug left the other two without a leader.
+	// In the known failure, a pre-vote bug left two nodes without a leader while the third was
+	// down.
 	f.row(t, "OneDownAndTheLeaderBlips", func(t *testing.T) {
 		down := f.member()
 		down.Kill()
@@ -139,7 +141,7 @@ func (f *field) wwid(t *testing.T) string {
 	return s.LUNs[0].WWID
 }
 
-// TestQuorum: votes that are missing, late, given back and taken away.
+// TestQuorum tests voters that are missing or slow, that leave, or that are removed.
 func TestQuorum(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 3)
@@ -147,14 +149,14 @@ func TestQuorum(t *testing.T) {
 	f.up()
 	w := f.Nodes[2]
 
-	// A slow or restarting third vote cost the majority its quorum.
+	// In the known failure, a slow or restarting third voter cost the majority its quorum.
 	f.row(t, "WitnessSlowLateRestarted", func(t *testing.T) {
 		lost := f.watch(f.Nodes[:2]...)
 		w.Kill()
 		f.decides(t, f.Nodes[0], settle*busy)
 		w.Start()
 		f.decides(t, f.Nodes[0], settle*busy)
-		for range 5 { // slow: now and then it answers
+		for range 5 { // a slow witness responds only intermittently
 			thaw := f.freeze(w)
 			time.Sleep(300 * time.Millisecond)
 			thaw()
@@ -166,7 +168,8 @@ func TestQuorum(t *testing.T) {
 		f.onlyEvicted(t, f.Leader(), w.Name)
 	})
 
-	// Fencing waited for a quorum, and the configuration could not be read without one.
+	// In the known failure, fencing waited for a quorum, and the configuration could not be read
+	// without one.
 	f.row(t, "ReadableWithoutQuorum", func(t *testing.T) {
 		n, others := f.Nodes[0], f.Nodes[1:]
 		for _, o := range others {
@@ -189,7 +192,7 @@ func TestQuorum(t *testing.T) {
 		if out, code, _ := f.cli(ctx, n, "token", "create"); code != 5 {
 			t.Errorf("a change without a quorum: exit status %d: %s", code, out)
 		}
-		// Also after a restart it still knows what there was.
+		// The node must still report the last known state after a restart.
 		n.Stop()
 		n.Start()
 		if s, err := n.Status(); err != nil || !s.Stale || len(s.Nodes) != 3 {
@@ -200,7 +203,7 @@ func TestQuorum(t *testing.T) {
 		}
 	})
 
-	// A fence that cannot end hung every tool that looked at it.
+	// In the known failure, a fence that could not complete blocked every tool that queried it.
 	f.row(t, "StatusSaysWhatAFenceWaitsFor", func(t *testing.T) {
 		n, by := f.Nodes[1], f.Nodes[0]
 		f.cut(n)
@@ -220,7 +223,7 @@ func TestQuorum(t *testing.T) {
 		n.Start()
 	})
 
-	// Clean leaves made the rest lose its token.
+	// In the known failure, clean leaves made the remaining nodes lose the token.
 	f.row(t, "LeaveStorm", func(t *testing.T) {
 		lost := f.watch(f.Nodes[0])
 		for range testproc.Count(t, 1) {
@@ -241,7 +244,8 @@ func TestQuorum(t *testing.T) {
 		}
 	})
 
-	// A server that was removed while it was cut off came back with ever higher terms.
+	// In the known failure, a server that was removed during a partition returned with ever higher
+	// terms.
 	f.row(t, "RemovedVoterIsQuiet", func(t *testing.T) {
 		n, by := f.Nodes[1], f.Nodes[0]
 		f.cut(n)
@@ -258,8 +262,8 @@ func TestQuorum(t *testing.T) {
 			q, err := by.Quorum()
 			return err == nil && !slices.Contains(q.Voters, n.Name), fmt.Sprint(err, q.Voters)
 		})
-		// The leader tries once more to send it the entry that removes it; after that
-		// nothing of the log reaches it again.
+		// The leader makes one more attempt to send the node the entry that removes it. After that,
+		// the node receives no more Raft log entries.
 		time.Sleep(5 * time.Second)
 		f.heal()
 		q := f.quorum(by)

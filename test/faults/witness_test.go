@@ -9,15 +9,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestWitnesses: five nodes, of which the leader and one other lose each other while
-// everybody else reaches both. Nobody is evicted: leadership goes to one that hears
-// them all. A node that is lost for all is evicted as soon as among three.
+// TestWitnesses uses five nodes. If the leader and one other node lose contact while all others
+// reach both, no node is evicted, and leadership moves to a node that reaches them all. A node that
+// no other node can reach is evicted as quickly as in a three-node cluster.
 func TestWitnesses(t *testing.T) {
 	t.Parallel()
 	f := newField(t, 5, cluster.Profile("fast")).up()
 
 	f.row(t, "LeaderAloneDoesNotHear", func(t *testing.T) {
-		// Who has only just come to lead does not hand on what may have been handed to it.
+		// A new leader does not transfer leadership at once, because it may just have received it
+		// through a transfer.
 		time.Sleep(5 * time.Second)
 		lead := f.Leader()
 		victim := f.others(lead)[0]
