@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// spread writes over several sessions, each block always over the same: one takes 512 commands at most.
+// spread distributes writes across several sessions, because one session accepts at most 512
+// commands. A given block always uses the same session.
 type spread struct {
 	block.Device
 	ways []block.Device
@@ -24,9 +25,9 @@ func (s spread) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags
 	return s.ways[int(off/ledger.Unit)%len(s.ways)].WriteAt(ctx, p, off, fl)
 }
 
-// TestKilledWithADeepQueue: the worker that serves is killed with more than 1,000 commands under
-// way, which the kernel of its machine goes on with. Nothing that was acknowledged is lost, and
-// none of them lands on a younger write.
+// TestKilledWithADeepQueue kills the primary's worker with more than 1,000 commands in flight,
+// which the node's kernel continues to process. No acknowledged write may be lost, and none of
+// those commands may overwrite a newer write.
 func TestKilledWithADeepQueue(t *testing.T) {
 	const blocks, depth, least = volumeSize / ledger.Unit, 512, 1000
 	for _, copies := range []int{1, 3} {

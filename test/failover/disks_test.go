@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// The volume of a rig with bad disks has more regions than the ledger uses. Each begins with a block
-// that can rot, followed by space for new data.
+// The volume of a rig with bad disks has more regions than the ledger uses. Each region begins with
+// a block that the test can corrupt, followed by space for new data.
 const (
 	region    = 4 << 20
 	regions   = 32
@@ -32,7 +32,7 @@ const (
 type badDisks struct {
 	of   map[string]*testproc.Disk
 	uuid string
-	rots int // how many blocks have rotted so far
+	rots int // number of blocks corrupted so far
 }
 
 // diskFaults need a rig from newRigOnBadDisks. Each lasts into the next fault of a pair.
@@ -70,7 +70,7 @@ func newRigOnBadDisks(t *testing.T) *rig {
 func platter(n *cluster.Node) string   { return filepath.Join(n.Dir, "platter") }
 func volumeDir(n *cluster.Node) string { return filepath.Join(n.Dir, "data", "volumes") }
 
-// coldBlock is what the first block of a region holds.
+// coldBlock returns the contents of the first block of region k.
 func coldBlock(k int) []byte { return bytes.Repeat([]byte{byte(k)}, ledger.Unit) }
 
 func (r *rig) write(p []byte, off int64) {
@@ -82,7 +82,8 @@ func (r *rig) write(p []byte, off int64) {
 	}
 }
 
-// recovered ends the earlier fault of a pair, so that the next one has three replicas to begin with.
+// recovered undoes the earlier fault of a pair, so that the next fault starts with three in-sync
+// replicas.
 func (r *rig) recovered() {
 	r.t.Helper()
 	r.mend()
@@ -90,7 +91,7 @@ func (r *rig) recovered() {
 	r.whole(120 * time.Second)
 }
 
-// fill takes all space of a node's disk, and writes where the volume has none yet.
+// fill fills a node's disk and then writes to an unallocated range of the volume.
 func (r *rig) fill(n *cluster.Node) {
 	r.t.Helper()
 	r.recovered()
@@ -109,7 +110,7 @@ func (r *rig) fill(n *cluster.Node) {
 	r.write(bytes.Repeat([]byte{0xda}, newData), volumeSize-newData)
 }
 
-// rot damages a block in one replica, which the client reads at once if read is set.
+// rot corrupts a block in one replica. If read is set, the client then reads that block.
 func (r *rig) rot(n *cluster.Node, read bool) {
 	r.t.Helper()
 	r.disks.rots++
@@ -138,7 +139,8 @@ func (r *rig) readCold(k int) {
 	}
 }
 
-// scrub repairs what has rotted, and checks that the client reads and every replica has the right blocks.
+// scrub repairs the corrupted blocks, and checks that the client reads correct data and that every
+// replica holds it.
 func (r *rig) scrub() {
 	r.t.Helper()
 	for k := 1; k < regions; k++ {
@@ -156,7 +158,8 @@ func (r *rig) scrub() {
 	})
 }
 
-// differing names a replica whose cold blocks or new data are wrong.
+// differing describes a replica whose cold blocks are wrong, or returns "" if there is none. It
+// fails the test if the replicas' new data differs.
 func (r *rig) differing() string {
 	var first []byte
 	for _, n := range r.Nodes {
@@ -180,7 +183,7 @@ func (r *rig) differing() string {
 	return ""
 }
 
-// TestBadDisks does each disk fault to the primary and to another replica (F35 to F37).
+// TestBadDisks injects each disk fault on the primary and on another replica (F35 to F37).
 func TestBadDisks(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	r := newRigOnBadDisks(t)

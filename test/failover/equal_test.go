@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// mishap is what may make the copies of a volume differ. It begins under load and leaves
-// every node running.
+// mishap is a fault that could make the replicas of a volume diverge. It starts under load and
+// leaves every node running.
 type mishap struct {
 	name string
 	do   func(r *rig, n *cluster.Node, rnd *rand.Rand)
@@ -28,7 +28,8 @@ type mishap struct {
 
 var mishaps = []mishap{
 	{"bits flip in a copy", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
-		// Without checksums who reads the damage before it is found gets it: nobody reads.
+		// Stop the load. Without checksums, a read would return the corrupt data until it is
+		// detected.
 		r.led.Halt()
 		v := r.whole(120 * time.Second)
 		f, err := os.OpenFile(r.files(v)[n.Name], os.O_RDWR, 0)
@@ -67,7 +68,7 @@ var mishaps = []mishap{
 		n.Start()
 		r.healthy(120 * time.Second)
 		r.whole(120 * time.Second)
-		time.Sleep(time.Second) // it takes writes that the image lacks
+		time.Sleep(time.Second) // the replica receives writes that are not in the image
 		n.Stop()
 		replaceDir(r.t, dir, image)
 		n.Start()
@@ -83,11 +84,11 @@ var mishaps = []mishap{
 	}},
 }
 
-// TestCopiesAreEqual does to three copies what could make them differ, and then compares
-// their files, byte by byte and with what was acknowledged.
+// TestCopiesAreEqual injects faults that could make three replicas diverge. It then compares their
+// files byte by byte with each other and with the acknowledged writes.
 //
-// Kernels live on here: what was written to a file stays, flushed or not. What a loss of
-// power takes back is played in test/sim/replica and block/replica.
+// The kernel keeps running in this test, so data written to a file survives even without a flush.
+// The loss of unflushed data in a power failure is tested in test/sim/replica and block/replica.
 func TestCopiesAreEqual(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -113,7 +114,8 @@ func TestCopiesAreEqual(t *testing.T) {
 	}
 }
 
-// compare is `clusteradm volume verify`: all copies are good afterwards.
+// compare runs the equivalent of `clusteradm volume verify` and checks that all replicas are
+// correct afterward.
 func (r *rig) compare() {
 	r.t.Helper()
 	before := r.whole(60 * time.Second)
@@ -135,7 +137,8 @@ func (r *rig) compare() {
 	})
 }
 
-// identical compares the files of all copies, which are in sync while nobody writes.
+// identical compares the files of all replicas. The replicas must be in sync, with no writes in
+// progress.
 func (r *rig) identical() {
 	r.t.Helper()
 	var first []byte

@@ -18,7 +18,7 @@ import (
 // kind is a way in which a volume loses its primary.
 type kind struct {
 	name string
-	// p50 and p99 are how long a client may stand still.
+	// p50 and p99 are the goals for how long the client's I/O may stall.
 	p50, p99 time.Duration
 	do       func(r *rig, n *cluster.Node, i int) (undo func())
 }
@@ -46,7 +46,7 @@ var kinds = []kind{
 			return n.Start
 		}
 		n.PowerCut()
-		return func() { // and power is lost once more, while the machine boots
+		return func() { // the power fails again while the machine boots
 			n.Start()
 			time.Sleep(time.Duration(rand.IntN(1500)) * time.Millisecond)
 			n.PowerCut()
@@ -58,15 +58,16 @@ var kinds = []kind{
 		r.signal(n, syscall.SIGSTOP)
 		return func() {
 			time.Sleep(3 * lease)
-			_ = syscall.Kill(p.PID, syscall.SIGCONT) // control may have ended it
+			_ = syscall.Kill(p.PID, syscall.SIGCONT) // the control process may have killed it
 		}
 	}},
 }
 
-// lease is how long a primary may serve without a word of the other copies.
+// lease is how long a primary may keep serving without contact with the other replicas.
 const lease = 2 * time.Second
 
-// handover moves the volume to another node; empty: whichever the cluster chooses.
+// handover moves the volume's primary to the given node. If to is empty, the cluster chooses the
+// node.
 func (r *rig) handover(to string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 30*time.Second)
@@ -77,9 +78,9 @@ func (r *rig) handover(to string) {
 	}
 }
 
-// TestFailover loses the primary of a volume again and again, in each way in turn, under a
-// client that writes and reads. Goals hold for the median and the 99th percentile where
-// there are enough faults to speak of them.
+// TestFailover repeatedly takes down the primary of a volume, cycling through the kinds, while a
+// client writes and reads. The goals apply to the median and the 99th percentile, which are
+// meaningful only if there are enough faults.
 func TestFailover(t *testing.T) {
 	runs := testproc.Count(t, 4*len(kinds))
 	r := newRig(t, 3, 3)
@@ -135,13 +136,13 @@ func watchStalls(t *testing.T) (longest func() time.Duration) {
 	return func() time.Duration { cancel(); return <-result }
 }
 
-// TestSingleCopy: a volume with one copy has nobody who takes over. Its client waits for the
-// same node to be back, and finds everything there.
+// TestSingleCopy checks a volume with a single replica, which cannot fail over. The client waits
+// for the same node to return and then finds all of its data.
 func TestSingleCopy(t *testing.T) {
 	r := newRig(t, 3, 1)
 	ways := kinds[1:]
 	if os.Getenv(testproc.ProveEnv) == "" {
-		ways = ways[:1] // the others take their time
+		ways = ways[:1] // the other kinds are slow
 	}
 	for i := range testproc.Count(t, 1) {
 		for _, k := range ways {
@@ -181,7 +182,7 @@ func report(t *testing.T, gaps, judged map[string][]time.Duration) {
 		p50, p99 := percentile(ds, 50), percentile(ds, 99)
 		out = append(out, line{k.name, len(ds), p50.Milliseconds(), p99.Milliseconds()})
 		t.Logf("PROOF %-14s %4d faults: gap p50 %6v (goal %v), p99 %6v (goal %v)", k.name, len(ds), p50.Round(time.Millisecond), k.p50, p99.Round(time.Millisecond), k.p99)
-		// A machine that others share is slow: five times the goal is a defect anywhere.
+		// A shared test machine is slow, but five times the goal indicates a defect on any machine.
 		if percentile(judged[k.name], 50) > 5*k.p50 || percentile(judged[k.name], 99) > 5*k.p99 {
 			t.Errorf("%s: the client stands still for too long", k.name)
 		}

@@ -12,8 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// TestRandomWritesToANewVolume (F38): every write to a new, large volume allocates space and enters a
-// new extent of the activity log. A disk that is slow at that, or fails it once, is not a failed disk.
+// TestRandomWritesToANewVolume (F38) writes to a new, large volume, where every write allocates
+// space and activates a new extent in the activity log. A disk that is slow at this, or that fails
+// it once, must not be treated as failed.
 func TestRandomWritesToANewVolume(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	const size, writers, lasts = 256 << 30, 32, 5 * time.Minute

@@ -19,19 +19,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// Ports of a node (config, "listen").
+// These are the ports of a node ("listen" in the configuration).
 const (
 	portsRaft    = "7420-7422" // API, Raft and leases, gossip
-	portsReplica = "7424"      // between copies
+	portsReplica = "7424"      // replication
 )
 
-// fault is a row of the matrix: test/failover/README.md has them all. do hurts a cluster whose client
-// reads and writes, and leaves nothing broken that heal does not mend.
+// fault is a row of the fault matrix in test/failover/README.md. Its do function injects the fault
+// while a client reads and writes, and leaves nothing broken that rig.mend does not undo.
 type fault struct {
 	name string
-	// always: also in `make check`. The others need `make prove`.
+	// always is set if the fault also runs in `make check`. The other faults need `make prove`.
 	always bool
-	// stays: the primary must not change, since nothing happened that takes its right.
+	// stays is set if the primary must not change, because the fault does not affect its right to
+	// serve.
 	stays bool
 	do    func(r *rig, p *cluster.Node, i int)
 }
@@ -73,7 +74,7 @@ var faults = []fault{
 		s := r.others(p, lead)[0]
 		r.port[s.Name].Down()
 		r.mends = append(r.mends, r.port[s.Name].Up)
-		time.Sleep(1500 * time.Millisecond) // about when the primary asks to go on without it
+		time.Sleep(1500 * time.Millisecond) // about when the primary requests to drop the replica
 		lead.KillControl()
 		time.Sleep(time.Second)
 		lead.Start()
@@ -84,15 +85,15 @@ var faults = []fault{
 		r.signal(p, syscall.SIGKILL)
 	}},
 	{"F12_PrimaryKilledManyTimes", false, false, func(r *rig, p *cluster.Node, _ int) {
-		// Between the write here and there, between the copies' answers and the client's: where
-		// it hits is left to chance.
+		// A kill may fall between the local and the remote write, or between the replicas'
+		// acknowledgments and the response to the client. The timing is random.
 		for range 5 {
 			r.signal(r.primary(), syscall.SIGKILL)
 			time.Sleep(time.Duration(100+rand.IntN(900)) * time.Millisecond)
 		}
 	}},
 	{"F14_SuccessorKilledWhileItTakesOver", false, false, func(r *rig, _ *cluster.Node, _ int) {
-		r.recovered() // torture may have left nobody who could take over
+		r.recovered() // TestTorture may have left no replica that could take over
 		p := r.primary()
 		r.port[p.Name].Down()
 		r.mends = append(r.mends, r.port[p.Name].Up)
@@ -147,7 +148,9 @@ var faults = []fault{
 		r.Start()
 	}},
 	{"F30_NodesReplacedOneByOne", false, false, func(r *rig, _ *cluster.Node, _ int) {
-		r.mend() // nobody replaces the next node before the cluster is whole, and torture may have cut it
+		// An operator replaces the next node only when the cluster is healthy, and TestTorture may
+		// have partitioned it.
+		r.mend()
 		for _, n := range r.Nodes {
 			n.Stop()
 			n.Start()
@@ -195,7 +198,7 @@ var faults = []fault{
 	}},
 }
 
-// others are the nodes but those.
+// others returns all nodes except the given ones.
 func (r *rig) others(not ...*cluster.Node) (out []*cluster.Node) {
 next:
 	for _, n := range r.Nodes {
@@ -215,7 +218,8 @@ func (r *rig) drop(from, to *cluster.Node) {
 	r.mends = append(r.mends, f.Heal)
 }
 
-// wall discards all that goes to or comes from these ports of every node, at one of them.
+// wall installs firewall rules on node n that drop all traffic to or from the given ports, whether
+// local or remote.
 func (r *rig) wall(n *cluster.Node, ports string) {
 	r.t.Helper()
 	nd := r.port[n.Name].Node()
@@ -224,7 +228,7 @@ func (r *rig) wall(n *cluster.Node, ports string) {
 			r.t.Fatal(err)
 		}
 	}
-	table := fmt.Sprintf("wall%d", len(r.mends)) // torture may build two at one node
+	table := fmt.Sprintf("wall%d", len(r.mends)) // TestTorture may install two on one node
 	run("add", "table", "inet", table)
 	r.mends = append(r.mends, func() { run("delete", "table", "inet", table) })
 	for hook, side := range map[string]string{"input": "iif", "output": "oif"} {
@@ -236,7 +240,7 @@ func (r *rig) wall(n *cluster.Node, ports string) {
 	}
 }
 
-// mend undoes every fault that is still there.
+// mend undoes every fault that is still active.
 func (r *rig) mend() {
 	for _, f := range r.mends {
 		f()
@@ -244,12 +248,12 @@ func (r *rig) mend() {
 	r.mends = nil
 }
 
-// strike does f to a cluster under load, and proves that nothing came of it.
+// strike injects f into a cluster under load and verifies that it caused no damage.
 func (r *rig) strike(f fault, i int) {
 	r.t.Helper()
 	depth, pause := 4, 2*time.Millisecond
 	if i%2 == 1 {
-		depth, pause = 16, 0 // as fast as it goes
+		depth, pause = 16, 0 // maximum rate
 	}
 	r.led.Load(depth, 2, pause)
 	time.Sleep(200 * time.Millisecond)
@@ -268,7 +272,7 @@ func (r *rig) strike(f fault, i int) {
 		time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 }
 
-// TestMatrix does to a volume what test/failover/README.md lists, row by row.
+// TestMatrix injects each fault that test/failover/README.md lists.
 func TestMatrix(t *testing.T) {
 	all := os.Getenv(testproc.ProveEnv) != ""
 	r := newRig(t, 3, 3)
@@ -293,8 +297,8 @@ func (r *rig) of(t *testing.T) {
 	t.Cleanup(func() { r.t = before })
 }
 
-// TestStaleCopy: of two copies the one that was away for writes comes back alone, after the
-// other died. It must not serve; when the other is back nothing is missing (F15, F16).
+// TestStaleCopy (F15, F16) uses two replicas. One misses writes and returns alone after the other
+// has died. The stale replica must not serve, and no data may be missing once the other is back.
 func TestStaleCopy(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 2)
@@ -325,7 +329,7 @@ func TestStaleCopy(t *testing.T) {
 	}
 }
 
-// TestResizeWhileItFails: a volume grows while its primary dies (F29).
+// TestResizeWhileItFails (F29) grows a volume while its primary is killed.
 func TestResizeWhileItFails(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 3)
@@ -355,8 +359,8 @@ func TestResizeWhileItFails(t *testing.T) {
 	}
 }
 
-// TestTorture does two faults of the matrix at a time, chosen by a seed, for as long as it
-// is told: make torture MINUTES=n.
+// TestTorture injects pairs of faults from the matrix, chosen by a seed, for a given time: make
+// torture MINUTES=n.
 func TestTorture(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	minutes, err := strconv.ParseFloat(cmp.Or(os.Getenv("TORTURE_MINUTES"), "10"), 64)

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// nexus is a session of its own with one node.
+// nexus is a dedicated session with one node.
 type nexus struct {
 	r    *rig
 	node *cluster.Node
@@ -23,7 +23,7 @@ type nexus struct {
 	s    *initiator.Session
 }
 
-// host logs in to every node as a host does, with one ISID for all of them.
+// host returns one nexus per node for a host. All of them use the same ISID, as a real host does.
 func (r *rig) host(name string) (out []*nexus) {
 	for _, n := range r.Nodes {
 		out = append(out, &nexus{r: r, node: n, cfg: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, NopTimeout: time.Minute,
@@ -41,8 +41,8 @@ func (r *rig) host(name string) (out []*nexus) {
 	return out
 }
 
-// do runs a command until the port has answered it with something else than a unit
-// attention or a transition, logging in again where it must.
+// do repeats a command until its status is neither CHECK CONDITION (such as a unit attention or an
+// ALUA transition) nor BUSY. It logs in again if necessary.
 func (x *nexus) do(c scsi.CDB, out, in []byte) (n int, status scsi.Status) {
 	x.r.t.Helper()
 	return x.r.exec(x.node.Name, func() *nexus { return x }, c, out, in)
@@ -97,7 +97,8 @@ func (x *nexus) prout(sa int, typ scsi.PRType, key, newKey uint64) scsi.Status {
 	return st
 }
 
-// state is what the node says of the reservation: generation, keys, holder's key and type.
+// state returns the reservation state that the node reports: the generation, the keys, and the
+// holder's key and type.
 func (x *nexus) state() string {
 	x.r.t.Helper()
 	read := func(sa int) []byte {
@@ -120,9 +121,8 @@ func (x *nexus) state() string {
 	return fmt.Sprintf("generation %d, keys %x, %s by %x", gen, keys, typ, key)
 }
 
-// TestReservations (F26): hosts register on every path, also on those that do not serve, and
-// reserve through any of them. Every node says the same, and goes on saying it when the
-// primary dies.
+// TestReservations (F26) lets hosts register on every path, including standby paths, and reserve
+// through any of them. Every node must report the same state, even after the primary dies.
 func TestReservations(t *testing.T) {
 	r := newRig(t, 3, 3)
 	a, b := r.host("a"), r.host("b")
@@ -151,7 +151,7 @@ func TestReservations(t *testing.T) {
 			}
 		}
 		r.whole(60 * time.Second)
-		// The ledger's client is not registered: it must not write.
+		// A host that is not registered must not be able to write.
 		if st := r.writeAtPrimary(r.host("stranger")); st != scsi.StatusReservationConflict {
 			t.Errorf("a write of somebody who is not registered: %s", st)
 		}

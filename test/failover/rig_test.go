@@ -1,12 +1,13 @@
-// Package failover kills, cuts and freezes the nodes that serve a volume, while a client
-// writes to it over all of their portals, and proves after each fault that nothing that was
-// acknowledged is lost, that nothing older came back, and how long the client stood still.
+// Package failover kills, partitions and freezes the nodes that serve a volume while a client
+// writes to it through all of their portals. After each fault it verifies that no acknowledged
+// write is lost and that no stale data is returned, and it measures how long the client's I/O
+// stalled.
 //
-//	make failover RUNS=200           so many faults, of five kinds by turns
-//	make prove PKG=./test/failover   also the matrix of faults, at full counts
-//	make torture MINUTES=60          two faults at a time, at random
+//	make failover RUNS=200           200 faults, cycling through five kinds
+//	make prove PKG=./test/failover   also the fault matrix, at full counts
+//	make torture MINUTES=60          two random faults at a time
 //
-// test/failover/README.md has the table.
+// test/failover/README.md lists the faults.
 package failover
 
 import (
@@ -39,8 +40,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// rig is a cluster whose nodes all have a copy of a volume, each node in a network
-// namespace of its own, and a client in another.
+// rig is a cluster with one replicated volume and a client. Each node and the client have their own
+// network namespace.
 type rig struct {
 	*cluster.Cluster
 	t      *testing.T
@@ -53,16 +54,17 @@ type rig struct {
 	dev       *multipath.Device
 	led       *ledger.Ledger
 	copies    int
-	size      int64 // of the volume
+	size      int64 // volume size in bytes
 	checksums bool
 	disks     *badDisks // nil if the nodes use the disk of the machine
-	depth     int       // of the sessions that are opened; 0: the initiator's
-	mends     []func()  // of faults that are not healed yet
+	depth     int       // queue depth of new sessions; 0 means the initiator's default
+	mends     []func()  // undo functions of the active faults
 }
 
 const volumeSize = 8 << 20
 
-// newRig makes nodes, a volume with so many copies, and opens it from the client.
+// newRig starts a cluster, creates a volume with the given number of replicas, and opens it from
+// the client.
 func newRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	t.Helper()
 	r := layRig(t, nodes, copies, opts...)
@@ -70,7 +72,7 @@ func newRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	return r
 }
 
-// layRig makes nodes that do not run yet.
+// layRig prepares the nodes without starting them.
 func layRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	t.Helper()
 	cluster.Bin(t)
@@ -84,7 +86,7 @@ func layRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	}
 	r.client = seg.Attach(r.net.Node("client"), "10.81.0.100/24")
 	r.Cluster = cluster.New(t, nodes, append([]cluster.Option{cluster.Apart(ports...),
-		// Nodes die again and again here, and shall be back at once.
+		// Nodes fail repeatedly in these tests and must be readmitted immediately.
 		cluster.Config("[fence]\nhold_out = \"0s\"\n")}, opts...)...)
 	for _, n := range r.Nodes {
 		n.Env = append(n.Env, "BLOCKHOUSE_WALL="+filepath.Join(n.Dir, "wall"))
@@ -92,7 +94,7 @@ func layRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	return r
 }
 
-// begin starts the nodes, makes the volume and opens it.
+// begin starts the nodes, creates the volume and opens it.
 func (r *rig) begin() {
 	t := r.t
 	t.Helper()
@@ -100,7 +102,7 @@ func (r *rig) begin() {
 	r.Start()
 	r.Found()
 	r.healthy(120 * time.Second)
-	r.Wait("all nodes vote", 60*time.Second, func() (bool, string) { // else the loss of one may be that of the quorum
+	r.Wait("all nodes vote", 60*time.Second, func() (bool, string) { // otherwise losing one node could lose the quorum
 		s, err := r.Nodes[0].Status()
 		votes := 0
 		for _, n := range s.Nodes {
@@ -154,7 +156,7 @@ func (r *rig) open(name string, path uint16) *multipath.Device {
 	return d
 }
 
-// volume asks any node that answers.
+// volume returns the volume's state from the first node that responds with a current status.
 func (r *rig) volume() (api.Volume, error) {
 	err := fmt.Errorf("no node runs")
 	for _, n := range r.Nodes {
@@ -178,7 +180,7 @@ func (r *rig) volume() (api.Volume, error) {
 	return api.Volume{}, err
 }
 
-// primary is the node that serves the volume.
+// primary returns the node that serves the volume.
 func (r *rig) primary() *cluster.Node {
 	r.t.Helper()
 	var n *cluster.Node
@@ -190,7 +192,7 @@ func (r *rig) primary() *cluster.Node {
 	return n
 }
 
-// whole waits until all copies are in sync.
+// whole waits until all replicas are in sync.
 func (r *rig) whole(limit time.Duration) api.Volume {
 	r.t.Helper()
 	return r.inSync(r.copies, limit)
@@ -230,7 +232,7 @@ func (r *rig) healthy(limit time.Duration) {
 	})
 }
 
-// worker is the process that serves the node's volumes.
+// worker returns the node's storage worker process.
 func (r *rig) worker(n *cluster.Node) link.Proc {
 	r.t.Helper()
 	var p link.Proc
@@ -249,8 +251,8 @@ func (r *rig) signal(n *cluster.Node, s syscall.Signal) {
 	}
 }
 
-// flows waits until the client's I/O goes on: the longest pause since the last mark is
-// over. It says how long that was.
+// flows waits until the client's I/O has resumed and is steady. It returns the longest pause since
+// the last mark.
 func (r *rig) flows(limit time.Duration) time.Duration {
 	r.t.Helper()
 	began := time.Now()
@@ -285,7 +287,7 @@ func (r *rig) paths() string {
 	return b.String()
 }
 
-// settle ends the load, lets the copies come together and compares them with the ledger.
+// settle stops the load, waits until the replicas are in sync, and compares them with the ledger.
 func (r *rig) settle() {
 	r.t.Helper()
 	r.led.Halt()
@@ -310,7 +312,7 @@ func (r *rig) files(v api.Volume) map[string]string {
 	return out
 }
 
-// percentile of sorted durations.
+// percentile returns the p-th percentile of ds.
 func percentile(ds []time.Duration, p int) time.Duration {
 	s := slices.Clone(ds)
 	slices.Sort(s)

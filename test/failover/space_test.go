@@ -13,16 +13,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// TestCopyWithoutSpace (F23): the disk below a copy is full. The others go on without it,
-// also when it was the one that served. Where all are full the client is told, and nothing
-// that was written is lost. With room again every copy comes back by itself.
+// TestCopyWithoutSpace (F23) fills the disk under a replica. The other replicas continue without
+// it, even if it was the primary. If all disks are full, the client gets an error and no written
+// data is lost. Once space is freed, every replica recovers automatically.
 func TestCopyWithoutSpace(t *testing.T) {
 	r := layRig(t, 3, 3)
 	for _, n := range r.Nodes {
 		testproc.SmallFS(t, volumeDir(n), "24m")
 	}
 	r.begin()
-	for b := range r.led.Blocks() { // their places are taken from now on
+	for b := range r.led.Blocks() { // allocate the ledger's blocks in advance
 		if !r.led.Write(b, make([]byte, ledger.Unit), false) {
 			t.Fatal(r.led.Verdict())
 		}

@@ -14,8 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// look finds out what a logical unit is, as a host does that has other paths, too: any
-// answer will do.
+// look probes a logical unit as a multipath host does. Any SCSI status is acceptable.
 func look(ctx context.Context, s *initiator.Session, lun scsi.LUN) error {
 	inq, ready := scsi.InquiryCDB(255), scsi.TestUnitReady()
 	if _, err := s.Exec(ctx, lun, inq.Bytes(), scsi.DirIn, nil, make([]byte, 255)); err != nil {
@@ -25,8 +24,8 @@ func look(ctx context.Context, s *initiator.Session, lun scsi.LUN) error {
 	return err
 }
 
-// TestLoginStorm (F28): 64 initiators lose their session with a node at once, and log in
-// again at once; each looks at 8 logical units.
+// TestLoginStorm (F28) makes 64 initiators lose their sessions with a node and log in again, all at
+// the same time. Each initiator probes 8 logical units.
 func TestLoginStorm(t *testing.T) {
 	const hosts, luns = 64, 8
 	r := newRig(t, 3, 3)

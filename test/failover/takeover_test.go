@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// takeover sets what becomes of an address.
+// takeover sets the takeover mode of a portal address.
 func (r *rig) takeover(node, addr, mode string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 30*time.Second)
@@ -25,9 +25,9 @@ func (r *rig) takeover(node, addr, mode string) {
 	}
 }
 
-// TestAddressesMove (F27): an address that belongs to no machine follows the volume, so
-// that an initiator with one path finds it again; that of a lost machine refuses
-// connections for a while, and is free when the machine is back.
+// TestAddressesMove (F27) checks that a floating address follows the volume's primary, so that an
+// initiator with a single path can reconnect. It also checks that connections to a lost machine's
+// address are refused for a while, and that the address is released when the machine returns.
 func TestAddressesMove(t *testing.T) {
 	r := newRig(t, 3, 3)
 	const vip = "10.81.0.50"
@@ -39,7 +39,7 @@ func TestAddressesMove(t *testing.T) {
 			s.Cut()
 		}
 	}()
-	// through reads the volume at the address, logging in anew where it must.
+	// through reads the volume at the floating address, logging in again if necessary.
 	through := func(what string) {
 		t.Helper()
 		r.Wait(what+": the volume at "+vip, 60*time.Second, func() (bool, string) {
@@ -56,7 +56,7 @@ func TestAddressesMove(t *testing.T) {
 			if err == nil {
 				err = d.ReadAt(ctx, make([]byte, 4096), 0)
 			}
-			if err != nil { // another node serves it: what an initiator without multipath does is to begin anew
+			if err != nil { // another node is primary; reconnect, as a single-path initiator does
 				s.Cut()
 			}
 			return err == nil, fmt.Sprint(err)
@@ -73,7 +73,7 @@ func TestAddressesMove(t *testing.T) {
 	}
 
 	if os.Getenv(testproc.ProveEnv) == "" {
-		return // a machine that is lost and comes back takes its time
+		return // losing and recovering a machine is slow
 	}
 	r.port["n1"].Down()
 	through("without n1")
