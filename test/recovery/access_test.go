@@ -83,7 +83,7 @@ func restoreAfterAPreempt(w *world) error {
 	return nil
 }
 
-// A restore names the disks that go back to hosts, and takes them away on request.
+// A restore lists the disks that it reassigns to hosts, and detaches them on request.
 func TestRestoreAndDisksOfHosts(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 1})
@@ -103,8 +103,8 @@ func TestRestoreAndDisksOfHosts(t *testing.T) {
 	}
 }
 
-// A node that lost only its log keeps the keys of a later rotation, so revoked certificates stay
-// revoked, and the secrets of the file still open.
+// A node that lost only its Raft log keeps the keys of a later rotation. Revoked certificates
+// therefore stay revoked, and the secrets in the saved file can still be decrypted.
 func TestRestoreKeepsRotatedKeys(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 1})
@@ -125,7 +125,7 @@ func TestRestoreKeepsRotatedKeys(t *testing.T) {
 	if said := w.restoreAlone(""); !strings.Contains(said, "new keys of this node stay") || remote() == nil {
 		t.Errorf("the revoked certificate works again, or the restore does not mention the keys:\n%s", said)
 	}
-	w.must(n, "cluster rotate-keys --yes") // it opens every secret
+	w.must(n, "cluster rotate-keys --yes") // a rotation decrypts every secret
 }
 
 // hostClient creates a host token and returns a client that uses it.

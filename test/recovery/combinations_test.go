@@ -33,8 +33,8 @@ var operations = map[string]func(*world){
 // gather brings back all members. Replaced machines stay off until the end.
 func (w *world) gather() { w.t.Helper(); w.recover(w.members) }
 
-// gatherUnlessServed brings back all members if a volume waits for them. No node can be removed or
-// left out of a rotation before.
+// gatherUnlessServed brings back all members if a volume is unavailable. Until the volume is served
+// again, no node can be removed or left out of a key rotation.
 func (w *world) gatherUnlessServed() {
 	w.t.Helper()
 	for volume := range lunOf {
@@ -52,7 +52,7 @@ func (w *world) restore() {
 	for _, n := range lost {
 		w.lose(n, "raft")
 	}
-	// The oldest machine is one that the file knows.
+	// The oldest machine is certain to be listed in the saved file.
 	n := slices.MinFunc(lost, func(a, b *cluster.Node) int { return a.Index - b.Index })
 	n.Start()
 	w.confirmed(n, w.restoreCommand())
@@ -170,7 +170,7 @@ func sequenceOf(nodes int, ops ...string) sequence {
 	return sequence(fmt.Sprint(nodes, ":", strings.Join(ops, ",")))
 }
 
-// run runs the operations, lets every machine return, and checks what the cluster has promised.
+// run runs the operations, brings back every machine, and checks the cluster's guarantees.
 func (s sequence) run(t *testing.T) {
 	t.Parallel()
 	nodes, list, _ := strings.Cut(string(s), ":")

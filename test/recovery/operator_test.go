@@ -71,8 +71,8 @@ func (w *world) advice() (on *cluster.Node, command string) {
 	return on, command
 }
 
-// follow types a suggested command, with what only the operator knows filled in. A failure is only
-// logged, because status has to say what comes next.
+// follow runs a suggested command, filling in the values that only the operator knows. A failure is
+// only logged, because status must then suggest the next step.
 func (w *world) follow(n *cluster.Node, command string) {
 	w.t.Helper()
 	switch {
@@ -111,7 +111,8 @@ func (w *world) join(n *cluster.Node) {
 	w.must(n, "join %s@%s:7420", strings.TrimSpace(w.must(via, "token create -q")), via.IP)
 }
 
-// remove removes a node that is off. It first types what the refusals of that command suggest.
+// remove removes a node that is off. If the removal is refused, it first runs the suggested
+// commands.
 func (w *world) remove(via *cluster.Node, node string) {
 	w.t.Helper()
 	w.eventually("node "+node+" is removed", func() error {

@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// A survivor whose clusterd keeps running through a forced quorum on another node serves its volume again.
+// A survivor whose clusterd keeps running through a forced quorum on another node serves its volume
+// again.
 func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 5})
@@ -42,8 +43,9 @@ func (w *world) forceable() (found *cluster.Node) {
 	return found
 }
 
-// The node of a pair that wins at the arbiter powers the other off as soon as it has a lease. It would
-// abandon an attempt that it gave itself earlier, and the service would wait for that attempt's deadline.
+// In a two-node cluster, the node that wins arbitration powers off the other as soon as it has a
+// lease. If it assigned itself the fence attempt any earlier, it would abandon the attempt, and the
+// service would have to wait for that attempt's deadline.
 func TestWinnerOfAPairPowersTheLoserOff(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, setup{nodes: 2})

@@ -75,7 +75,7 @@ func (w *world) writeExtent(extent int64, text string) {
 	})
 }
 
-// loseN3 cuts the power of n3 once it knows that every earlier change is committed.
+// loseN3 cuts the power of n3 once n3 has applied every earlier change.
 func (w *world) loseN3() {
 	w.t.Helper()
 	w.must(w.Nodes[2], "token create") // a later entry commits the last change
@@ -233,7 +233,8 @@ func activeExtents(n *cluster.Node) error {
 }
 
 // The majority moves a volume to n2, and the quorum is forced on n3, which has the older replica.
-// What hosts write to that replica afterwards survives a restore, whichever history the file is from.
+// Later writes to that replica survive a restore, regardless of which history the saved file is
+// from.
 func TestDiscardedReplicaLosesARestore(t *testing.T) {
 	t.Parallel()
 	t.Run("saved before the forced quorum", func(t *testing.T) { discardedReplica(t, setup{nodes: 3}, true) })

@@ -171,7 +171,7 @@ func (w *world) addLUN(node string) {
 	w.rewrite("v")
 }
 
-// serviceOn reports whether n1 says that the service is started on a node.
+// serviceOn reports whether n1 shows the service as started on a node.
 func (w *world) serviceOn(node string) bool {
 	s, err := api.Get[api.Service](w.t.Context(), w.Nodes[0].API(), api.PathServices+"/app")
 	return err == nil && s.State == api.ServiceStarted && s.Node == node

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// This file has rollbacks to a state that does not know some nodes or replicas.
+// This file tests rollbacks to a state from which some nodes or replicas are missing.
 
 // grow saves a cluster of one node, and then joins two more.
 func grow(t *testing.T) *world {
@@ -31,8 +31,9 @@ func grow(t *testing.T) *world {
 	return w
 }
 
-// A blank machine restores a file that does not know n2 and n3, although they still run. The restore
-// asks first. After a false confirmation, the two histories find each other and stop.
+// A blank machine restores a file that predates n2 and n3, although they are still running. The
+// restore requires a confirmation. After a false confirmation, the two histories detect each other
+// and stop.
 func TestRestoreNextToLaterMembers(t *testing.T) {
 	t.Parallel()
 	t.Run("with the same keys", func(t *testing.T) {
@@ -47,7 +48,7 @@ func TestRestoreNextToLaterMembers(t *testing.T) {
 		w.must(w.Nodes[0], "cluster rotate-keys --yes")
 		w.restoreBlank()
 		w.stopped("leave --force", w.Nodes[0])
-		w.must(w.Nodes[1], "token create") // old keys stop no cluster
+		w.must(w.Nodes[1], "token create") // a node with old keys cannot stop the cluster
 	})
 }
 
@@ -80,8 +81,9 @@ func (w *world) restoreBlank() {
 	}
 }
 
-// A node that lost only its log knows the later members, and names them. They cannot rejoin a state
-// from before their join, and status leads them back.
+// A node that lost only its Raft log still has a record of the later members, and the restore lists
+// them. They cannot rejoin a state from before their join, so status suggests the steps to bring
+// them back.
 func TestLaterMembersReturnAfterARestore(t *testing.T) {
 	t.Parallel()
 	w := grow(t)

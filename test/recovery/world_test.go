@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// patience is how long the cluster has for each step.
+// patience is the time limit for each step.
 const patience = time.Minute
 
 // world is a cluster with two LUNs, a service and a lock, and everything that an operator keeps
@@ -115,7 +115,8 @@ func newWorld(t *testing.T, s setup) *world {
 func (w *world) write(name, text string, mode os.FileMode) string {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
-	// A child that another test forks meanwhile would keep the file open, and executing it would fail.
+	// A child process that another test forks meanwhile would keep the file open, and executing the
+	// file would fail.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
