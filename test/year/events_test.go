@@ -17,12 +17,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// event is something that happens in a year.
+// event is an incident or a maintenance task in the life of a cluster.
 type event struct {
 	name string
-	// do lets it happen to a machine. What it returns is for the person.
+	// do applies the event to a machine. It returns the manual action that the operator must take,
+	// or nil.
 	do func(w *world, n *cluster.Node) *hand
-	// rescan: the host must look for the volume again.
+	// rescan is set if the host must rediscover the volume afterward.
 	rescan bool
 }
 
@@ -89,7 +90,7 @@ var events = []event{
 	}, false},
 }
 
-// worse are events that take long, and only make year has.
+// worse lists the slow events, which only `make year` runs.
 var worse = []event{
 	{"all machines lose power, and one is dead", func(w *world, n *cluster.Node) *hand {
 		for _, x := range w.Nodes {
@@ -110,7 +111,7 @@ var worse = []event{
 	}, false},
 	{"a package while a copy comes up to date", func(w *world, n *cluster.Node) *hand {
 		n.PowerCut()
-		time.Sleep(time.Second) // and the host writes
+		time.Sleep(time.Second) // let the host write meanwhile
 		w.disks[n.Name].Slow(5 * time.Millisecond)
 		n.Start()
 		for _, x := range w.Nodes {
@@ -134,8 +135,8 @@ var worse = []event{
 	}, false},
 }
 
-// install puts another file in the place of a machine's clusterd, and restarts it, as a package does:
-// workers go on with the program that they have.
+// install replaces a machine's clusterd binary and restarts the control process, as a package
+// upgrade does. The workers keep running the old binary.
 func install(w *world, n *cluster.Node) {
 	n.Programs = w.t.TempDir()
 	copied(w, filepath.Join(cluster.Bin(w.t), "clusterd"), n.Programs)
@@ -143,8 +144,8 @@ func install(w *world, n *cluster.Node) {
 	n.Start()
 }
 
-// upgrade is the first event of a year that begins with the programs of a release: each machine is
-// stopped, gets those of this tree, and starts.
+// upgrade is the first event of a run that starts with the binaries of a release. Each machine is
+// stopped and then started with the binaries of this tree.
 var upgrade = event{"an upgrade", func(w *world, _ *cluster.Node) *hand {
 	for _, n := range w.Nodes {
 		n.Shutdown()
@@ -155,7 +156,7 @@ var upgrade = event{"an upgrade", func(w *world, _ *cluster.Node) *hand {
 	return nil
 }, false}
 
-// fullDisk: somebody's file takes all the room of a disk. The person makes room when status says
+// fullDisk fills a disk with an unrelated file. The operator frees the space once status reports
 // which disk is full.
 func fullDisk(w *world, n *cluster.Node) *hand {
 	dir := []string{data(n), disk(n)}[w.rnd.IntN(2)]
@@ -170,8 +171,8 @@ func fullDisk(w *world, n *cluster.Node) *hand {
 	}}
 }
 
-// deadDisk: the disk for volumes is dead after a reboot. The person puts an empty one in its place
-// when status says whose disk it is.
+// deadDisk simulates a volume disk that is dead after a reboot. The operator replaces it with an
+// empty disk once status reports which node is affected.
 func deadDisk(w *world, n *cluster.Node) *hand {
 	n.Shutdown()
 	empty(w, disk(n))
@@ -187,7 +188,7 @@ func remount(w *world, dir string, flags uintptr) {
 	}
 }
 
-// empty removes what lies in a folder, and leaves what is mounted there.
+// empty removes the contents of a directory, except for the mount point "volumes".
 func empty(w *world, dir string) {
 	w.t.Helper()
 	list, err := os.ReadDir(dir)
@@ -218,8 +219,8 @@ func grow(w *world, _ *cluster.Node) *hand {
 	return nil
 }
 
-// replaced: a machine dies for good. Once the person has done about it what status says, a new one
-// with its name joins.
+// replaced destroys a machine permanently. After the operator has followed the advice of status, a
+// new machine joins under the same name.
 func replaced(w *world, n *cluster.Node) *hand {
 	if n.Running() {
 		n.PowerCut()
@@ -229,8 +230,9 @@ func replaced(w *world, n *cluster.Node) *hand {
 	return joins(w, n)
 }
 
-// neverReturns: a machine dies for good while it has the only replica of a LUN and of a plain volume.
-// The person gives both up, as the commands lead, and a new machine joins under its name.
+// neverReturns destroys a machine that has the only replica of a LUN and of a plain volume. The
+// operator gives up both by following the suggested commands, and a new machine joins under the
+// same name.
 func neverReturns(w *world, n *cluster.Node) *hand {
 	for _, command := range []string{"lun create lost --target " + w.iqn, "volume create unused"} {
 		if out, err := w.desk(n).Command(w.t.Context(), "clusteradm "+command+" --size 1M --node "+n.Name); err != nil {
@@ -240,7 +242,8 @@ func neverReturns(w *world, n *cluster.Node) *hand {
 	return replaced(w, n)
 }
 
-// joins has the person make a machine that is off a member, when status asks for one.
+// joins returns the operator action that starts a stopped machine and joins it to the cluster when
+// status suggests adding a node.
 func joins(w *world, n *cluster.Node) *hand {
 	return &hand{when: []string{"join a third node"}, what: "a new machine joins", do: func() {
 		by := w.desk(n)
@@ -255,8 +258,8 @@ func joins(w *world, n *cluster.Node) *hand {
 	}}
 }
 
-// moved: all machines have other addresses. The person knows them, and fills in what status prints.
-// The host is off meanwhile: none of its paths leads anywhere.
+// moved changes the addresses of all machines. The operator fills the new addresses into the
+// command that status prints. The host is disconnected meanwhile, because none of its paths works.
 func moved(w *world, n *cluster.Node) *hand {
 	w.led.Halt()
 	w.disconnect()
@@ -277,15 +280,15 @@ func moved(w *world, n *cluster.Node) *hand {
 	}}
 }
 
-// older: what a machine has on its disks is that of before the last writes, as after a snapshot of
-// it was restored.
+// older rolls a machine's disks back to a state before the latest writes, as restoring a snapshot
+// of the machine would.
 func older(w *world, n *cluster.Node) *hand {
 	n.Shutdown()
 	was := filepath.Join(w.t.TempDir(), "was")
 	copied(w, data(n), was)
 	n.Start()
 	w.obey(nil)
-	time.Sleep(300 * time.Millisecond) // and the host writes
+	time.Sleep(300 * time.Millisecond) // let the host write meanwhile
 	n.Shutdown()
 	empty(w, data(n))
 	empty(w, disk(n))
@@ -301,8 +304,8 @@ func copied(w *world, from, to string) {
 	}
 }
 
-// cloned: a copy of a running machine is switched on. The person switches it off when status says
-// that there are two.
+// cloned powers on a clone of a running machine. The operator powers off the clone once status
+// reports the duplicate.
 func cloned(w *world, n *cluster.Node) *hand {
 	x := n.Clone()
 	x.Start()
@@ -312,7 +315,8 @@ func cloned(w *world, n *cluster.Node) *hand {
 	}}
 }
 
-// certificates: years pass until every machine has a new certificate.
+// certificates advances the clocks by four years and waits until every machine has a new
+// certificate.
 func certificates(w *world, _ *cluster.Node) *hand {
 	ends := func(n *cluster.Node) time.Time {
 		f, err := pki.LoadFiles(filepath.Join(data(n), "pki"))

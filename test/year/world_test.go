@@ -23,14 +23,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// world is three machines with one volume that all of them have, a host that writes to it, and a
-// person.
+// world consists of three machines, a volume that is replicated on all of them, a host that writes
+// to the volume, and a simulated operator.
 type world struct {
 	*cluster.Cluster
 	t     *testing.T
 	rnd   *rand.Rand
-	clock map[string]time.Duration  // by how much the clocks of machines are ahead
-	disks map[string]*testproc.Disk // for volumes, by machine; nil: they never fail
+	clock map[string]time.Duration  // clock offset, by machine
+	disks map[string]*testproc.Disk // volume disks by machine; empty if disks cannot fail
 
 	iqn string
 	lun scsi.LUN
@@ -39,7 +39,7 @@ type world struct {
 	// blackout is set when all machines have lost power since the host opened the volume.
 	blackout bool
 
-	// patience is how long the person lets the cluster mend something by itself.
+	// patience is how long the operator waits for the cluster to recover automatically.
 	patience time.Duration
 }
 
@@ -49,10 +49,12 @@ const (
 	copies     = 3
 )
 
-// newYear begins with the programs in a folder, or with those of this tree. Disks that fail are slow.
+// newYear starts a world with the binaries in the directory programs, or with those of this tree if
+// programs is empty. If fail is set, the volume disks support fault injection, which makes them
+// slow.
 func newYear(t *testing.T, seed uint64, programs string, fail bool) *world {
 	t.Helper()
-	cluster.Bin(t) // now: the person has no time for it
+	cluster.Bin(t) // build now, so that the operator's time limits exclude it
 	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), clock: map[string]time.Duration{}, disks: map[string]*testproc.Disk{}, patience: 4 * time.Second}
 	w.Cluster = cluster.New(t, copies, cluster.Profile("fast"))
 	for _, n := range w.Nodes {
@@ -82,7 +84,7 @@ func newYear(t *testing.T, seed uint64, programs string, fail bool) *world {
 	w.led = ledger.New(nil, volumeSize/ledger.Unit/8)
 	t.Cleanup(func() {
 		if w.dev != nil {
-			_ = w.dev.Close() // first: after a failure a write may wait for ever
+			_ = w.dev.Close() // close first, because after a failure a write may block indefinitely
 		}
 		w.led.Halt()
 	})
@@ -91,11 +93,12 @@ func newYear(t *testing.T, seed uint64, programs string, fail bool) *world {
 	return w
 }
 
-// data is the folder of a machine's clusterd, disk the disk for volumes that is mounted in it.
+// data returns the data directory of a machine's clusterd. disk returns the mount point of the
+// volume disk inside it.
 func data(n *cluster.Node) string { return filepath.Join(n.Dir, "data") }
 func disk(n *cluster.Node) string { return filepath.Join(data(n), "volumes") }
 
-// scan has the host look for the volume where the machines are now.
+// scan makes the host reopen the volume at the machines' current addresses.
 func (w *world) scan() {
 	w.t.Helper()
 	w.led.Halt()
@@ -118,7 +121,7 @@ func (w *world) scan() {
 	w.led.Use(w.dev)
 }
 
-// disconnect has the host close the volume. Only after a blackout may it be told that writes were not flushed.
+// disconnect makes the host close the volume. A flush error is acceptable only after a blackout.
 func (w *world) disconnect() {
 	w.t.Helper()
 	if err := w.dev.Close(); err != nil && (!w.blackout || !errors.Is(err, block.ErrFlushFailed)) {
@@ -127,10 +130,10 @@ func (w *world) disconnect() {
 	w.dev, w.blackout = nil, false
 }
 
-// some is a machine by chance.
+// some returns a random machine.
 func (w *world) some() *cluster.Node { return w.Nodes[w.rnd.IntN(len(w.Nodes))] }
 
-// desk is where the person sits: not at the machine to which it happens, if there is one.
+// desk returns a running machine, other than not, on which the operator types commands.
 func (w *world) desk(not *cluster.Node) *cluster.Node {
 	for _, n := range w.Nodes {
 		if n != not && n.Running() {
@@ -141,7 +144,7 @@ func (w *world) desk(not *cluster.Node) *cluster.Node {
 	return nil
 }
 
-// forward moves the clocks of machines.
+// forward moves the clocks of the given machines by d.
 func (w *world) forward(d time.Duration, nodes ...*cluster.Node) {
 	w.t.Helper()
 	for _, n := range nodes {
@@ -157,8 +160,8 @@ func (w *world) forward(d time.Duration, nodes ...*cluster.Node) {
 	}
 }
 
-// play lets one thing happen under load, has the person do what status says, and sees that all is
-// there again.
+// play runs one event under load, lets the operator follow the advice of status, and verifies that
+// no data was lost.
 func (w *world) play(e event) {
 	t, began := w.t, time.Now()
 	t.Helper()
@@ -179,7 +182,7 @@ func (w *world) play(e event) {
 	t.Logf("%s: %s: all is well after %v", at.Name, e.name, time.Since(began).Round(100*time.Millisecond))
 }
 
-// compare sees that every machine has a copy with everything that was acknowledged.
+// compare verifies that every machine has a replica with all acknowledged writes.
 func (w *world) compare(after string) {
 	w.t.Helper()
 	var v api.Volume
@@ -199,24 +202,25 @@ func (w *world) compare(after string) {
 	}
 }
 
-// hand is what a person does with a machine, and no command can do.
+// hand is a manual action on a machine that no command can perform.
 type hand struct {
-	// when status prints one of these words.
+	// when lists the texts that trigger the action if status prints any of them.
 	when []string
 	what string
 	do   func()
-	// desk of the person; nil: any.
+	// at is the machine on which the operator runs status. If it is nil, any machine is used.
 	at *cluster.Node
 }
 
-// blank is a part of a command that the reader has to fill in: this one knows nothing.
+// blank matches a placeholder in a suggested command. The simulated operator cannot fill in
+// placeholders.
 var blank = regexp.MustCompile(`\b[A-Z]{3,}\b`)
 
-// obey has the person do what status says until it says that all is well.
+// obey makes the operator follow the advice of status until status reports a healthy cluster.
 func (w *world) obey(h *hand) {
 	w.t.Helper()
 	ctx, end := w.t.Context(), time.Now().Add(3*time.Minute)
-	var since time.Time // the same commands are printed
+	var since time.Time // since when status has printed the same commands
 	var before []string
 	var status string
 	var did strings.Builder
@@ -234,7 +238,7 @@ func (w *world) obey(h *hand) {
 			h = nil
 			continue
 		}
-		// Some troubles show a moment later.
+		// Require several healthy results in a row, because some problems appear with a delay.
 		if h == nil && strings.Contains(status, "state: ok\n") && len(commands) == 0 && w.members(status) {
 			if well++; well == 3 {
 				return
@@ -262,13 +266,13 @@ func (w *world) obey(h *hand) {
 	w.t.Fatalf("status does not lead out of this:\n%s\ntyped was:\n%s", status, did.String())
 }
 
-// boots tells whether a command gives up a machine that the person has switched on.
+// boots reports whether a command would remove a machine that the operator has already powered on.
 func (w *world) boots(command string) bool {
 	name, gives := strings.CutPrefix(command, "clusteradm node remove ")
 	return gives && w.Node(name).Running()
 }
 
-// members tells whether status lists all machines as online.
+// members reports whether status lists all machines as online.
 func (w *world) members(status string) bool {
 	for _, n := range w.Nodes {
 		i := strings.Index(status, "\n  "+n.Name+" ")

@@ -1,10 +1,11 @@
-// Package year plays what an administrator meets in a year: machines that boot, lose power, move,
-// die and are replaced, full and dead disks, upgrades, clocks and certificates, while a host
-// writes. A person who knows nothing types what `clusteradm status` prints, and nothing else.
+// Package year simulates a year of cluster administration while a host writes. Machines reboot,
+// lose power, change addresses, fail and are replaced. Disks fill up and fail, software is
+// upgraded, clocks jump and certificates are renewed. A simulated operator without any other
+// knowledge runs only the commands that `clusteradm status` prints.
 //
-//	make year                                200 events from a seed
-//	make year EVENTS=50 YEAR_SEED=7          so many, and those of a seed that failed
-//	make year EVENTS=9 YEAR_ONLY=disk,clock  only those whose names have one of these words
+//	make year                                  200 events from a random seed
+//	make year EVENTS=50 YEAR_SEED=7            50 events from a given seed, to repeat a failure
+//	make year EVENTS=9 YEAR_ONLY=disk,clock    only events whose names contain one of these words
 //
 // The year begins with the upgrade from a release, which the seed selects.
 package year
@@ -33,10 +34,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// clusters is how many share the events in TestEachEvent.
+// clusters is the number of clusters across which TestEachEvent distributes the events.
 const clusters = 3
 
-// TestEachEvent has every event once, on a few clusters side by side.
+// TestEachEvent runs every event once, on a few clusters in parallel.
 func TestEachEvent(t *testing.T) {
 	testproc.Tier(t, testproc.System)
 	t.Parallel()
@@ -56,7 +57,7 @@ func TestEachEvent(t *testing.T) {
 	}
 }
 
-// TestUpgrade starts a cluster with the binaries of each release, and the person upgrades it.
+// TestUpgrade starts a cluster with the binaries of each release and lets the operator upgrade it.
 func TestUpgrade(t *testing.T) {
 	testproc.Tier(t, testproc.System)
 	t.Parallel()
@@ -65,7 +66,7 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-// TestYear is `make year`.
+// TestYear implements `make year`.
 func TestYear(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	seed := uint64(time.Now().UnixNano()) % 1e6
@@ -75,7 +76,7 @@ func TestYear(t *testing.T) {
 			t.Fatalf("YEAR_SEED: %v", err)
 		}
 	}
-	only := strings.Split(os.Getenv("YEAR_ONLY"), ",") // parts of the names of events
+	only := strings.Split(os.Getenv("YEAR_ONLY"), ",") // substrings of event names
 	n := testproc.Count(t, 200)
 	t.Logf("%d events of YEAR_SEED=%d", n, seed)
 
