@@ -35,7 +35,7 @@ const (
 // estate is a volume and a host that belong to a tenant, or to the cluster if tenant is empty.
 type estate struct {
 	tenant, volume, host string
-	key                  *pki.Files // of the host
+	key                  *pki.Files // the host's credentials
 }
 
 // client is a column of the table.
@@ -45,15 +45,16 @@ type client struct {
 	own  *estate
 }
 
-// call is one request. For a list, sees is the text by which the answer shows the estate.
+// call is one request. For a list request, sees is the text whose presence in the response shows
+// that the estate is visible.
 type call struct {
 	path string
 	body any
 	sees string
 }
 
-// scenario makes a real request of a route about an estate. The argument actsForItself is true
-// if the caller is the estate's host.
+// scenario builds a valid request to a route for an estate's objects. The argument actsForItself is
+// true if the caller is the estate's host.
 type scenario func(e *estate, actsForItself bool) call
 
 // accessWorld is a cluster with four estates.
@@ -64,7 +65,7 @@ type accessWorld struct {
 	serial  int
 }
 
-// must repeats a request of root while the cluster is busy with an earlier one.
+// must posts a request as root, and retries it while the cluster is busy with an earlier one.
 func must[T any](w *accessWorld, path string, body any) T {
 	w.t.Helper()
 	v, err := again(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
@@ -269,8 +270,8 @@ func (w *accessWorld) do(c *api.Client, method string, q call) (string, error) {
 	}
 }
 
-// probe reports whether a client gets past the authorization of a route. The request changes
-// nothing, because it names objects that do not exist and has a field that no route knows.
+// probe reports whether a client passes the authorization check of a route. The request changes
+// nothing, because it names objects that do not exist and has a field that no route accepts.
 func (w *accessWorld) probe(c *api.Client, r api.Route) bool {
 	q := call{path: pathParameter.ReplaceAllString(r.Path, "99")}
 	if r.Method == http.MethodPost {
@@ -302,7 +303,8 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 	for _, e := range w.estates {
 		q := play(e, isHost && e == who.own)
 		if attach, ok := q.body.(api.DiskAttach); ok && isHost && e != who.own {
-			// The host asks for a foreign volume for itself, while that volume is free.
+			// The host tries to attach another estate's volume to itself while that volume is
+			// unattached.
 			if _, err := api.Delete(w.t.Context(), w.root, api.PathDisks+"/"+e.volume+"/"+e.host); err != nil &&
 				api.AsError(err).Code != api.CodeNotFound {
 				w.t.Fatal(err)

@@ -14,9 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestAdopt: every machine loses all but the files of volumes, and nobody has saved the cluster. A
-// new one takes the volume in again, with its data and WWID, and not from the copy that fell
-// behind.
+// TestAdopt makes every machine lose everything except its volume files, without a saved cluster. A
+// new cluster must adopt the volume with its data and WWID, and must not use the stale replica as
+// the source.
 func TestAdopt(t *testing.T) {
 	t.Parallel()
 	const block = 64 << 10
@@ -88,8 +88,9 @@ func TestAdopt(t *testing.T) {
 	})
 }
 
-// TestLogOfALoneNodeIsLost: it does not wait for others that never were, names the way out, and
-// does not say that no volume is lost.
+// TestLogOfALoneNodeIsLost checks a single-node cluster that has lost its Raft log. The node must
+// suggest a restore instead of waiting for peers that never existed, and must mark its list of lost
+// volumes as stale.
 func TestLogOfALoneNodeIsLost(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1, cluster.Profile("fast")).Up()

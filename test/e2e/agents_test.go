@@ -36,8 +36,8 @@ func nodeState(t *testing.T, by *cluster.Node, node string) (api.Node, error) {
 	return api.Node{}, errors.Join(err, errors.New("no node "+node))
 }
 
-// TestOurFenceAgents: fence_clusterd and fence_manual, installed as clusteradm compat
-// install does it and run by our own runner, which knows nothing of them.
+// TestOurFenceAgents installs fence_clusterd and fence_manual with clusteradm compat install, and
+// runs them through our own agent runner, which has no special handling for them.
 func TestOurFenceAgents(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -57,7 +57,7 @@ func TestOurFenceAgents(t *testing.T) {
 		t.Logf("%s %s %s: %s in %v", name, act, node, res.Outcome, res.Took.Round(time.Millisecond))
 		return res
 	}
-	// The victim leads, and somebody else is asked: the worst case.
+	// Test the worst case, in which the victim is the leader and the request goes to another node.
 	victim := c.Leader()
 	by := c.Node("n1")
 	if victim == by {
@@ -92,7 +92,8 @@ func TestOurFenceAgents(t *testing.T) {
 	if victim.Name != "n3" && login() == nil {
 		t.Error("it is off, and its initiator logs in")
 	}
-	// Its clusterd runs on and asks to be let in, in vain, for as long as nobody says on.
+	// The victim's clusterd keeps running and requests readmission, which is refused until the
+	// action "on" is run.
 	for range 20 {
 		// During an election a follower responds from its own state, which may predate the fence.
 		s, err := by.Status()
@@ -119,8 +120,8 @@ func TestOurFenceAgents(t *testing.T) {
 	})
 	c.Wait("its initiator logs in", 30*time.Second, func() (bool, string) { err := login(); return err == nil, fmt.Sprint(err) })
 
-	// n3, which serves the only volume, dies: no target speaks, and the agent waits for
-	// an operator's word.
+	// Kill n3, which serves the only volume. No target can confirm the fence, so the agent waits
+	// for manual confirmation.
 	by = c.Node("n1")
 	c.Node("n3").Kill()
 	c.Wait("n3 is lost", 30*time.Second, func() (bool, string) {
@@ -152,14 +153,15 @@ func TestOurFenceAgents(t *testing.T) {
 	}
 }
 
-// debianScsi: fence_scsi, unmodified, finds the key of a node by our corosync-cmapctl,
-// because there is no corosync. Its tools are replaced; test/lab has the real ones.
+// debianScsi checks that the unmodified fence_scsi finds a node's key through our corosync-cmapctl,
+// since corosync is not running. The sg3 tools are replaced with stubs here. test/lab uses the real
+// ones.
 func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 	t.Helper()
 	testproc.Need(t, "fence_scsi")
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk")
-	if err := unix.Mknod(disk, unix.S_IFBLK|0o600, int(unix.Mkdev(7, 250))); err != nil { // nobody opens it
+	if err := unix.Mknod(disk, unix.S_IFBLK|0o600, int(unix.Mkdev(7, 250))); err != nil { // the device is never opened
 		t.Fatalf("create a device node: %v", err)
 	}
 	tool := filepath.Join(dir, "sg_persist")
@@ -177,7 +179,7 @@ func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 	}
 }
 
-// foreign serves a disk that is no part of the cluster.
+// foreign serves a disk that is not part of the cluster.
 func foreign(t *testing.T) (portal, iqn string) {
 	t.Helper()
 	dev, err := mem.New(1<<20, 512)
@@ -203,14 +205,14 @@ func foreign(t *testing.T) (portal, iqn string) {
 	return at.String(), iqn
 }
 
-// TestFenceByReservation: the disk belongs to somebody else's array, so the built-in
-// agent scsi takes a dead node's key; back again, the node lets itself in.
+// TestFenceByReservation uses a disk on an external array, so the built-in agent scsi fences a dead
+// node by removing its key. When the node returns, it unfences itself.
 func TestFenceByReservation(t *testing.T) {
 	t.Parallel()
 	portal, iqn := foreign(t)
 	dir := t.TempDir()
 	record := filepath.Join(dir, "record")
-	// A power switch that writes down what it is told.
+	// This fence agent simulates a power switch and records the actions that it receives.
 	if err := os.WriteFile(filepath.Join(dir, "fence_record"), []byte(`#!/bin/sh
 while read -r l; do case $l in action=*) action=${l#action=};; plug=*) plug=${l#plug=};; esac; done
 if [ "$action" = metadata ]; then cat <<'X'
@@ -263,7 +265,8 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 			t.Fatal(err)
 		}
 	}
-	// Set up behind the nodes' start: nothing is shut by itself, and status says what to do.
+	// The device was configured after the nodes started. No node is locked out automatically, and
+	// status suggests the command to run.
 	problem := func() string {
 		s, err := c.Node("n1").Status()
 		if err != nil {
@@ -278,7 +281,7 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	}
 	c.Wait("status says so", time.Minute, func() (bool, string) { p := problem(); return p == "clusteradm fence unfence n1", p })
 	may("n2", true)
-	c.Wait("n2 is not ready", time.Minute, func() (bool, string) { // a follower hears of it later
+	c.Wait("n2 is not ready", time.Minute, func() (bool, string) { // a follower applies the change later
 		code, body := local(t, c.Node("n2"), "/readyz")
 		return code != 200 && strings.Contains(body, "not unfenced"), body
 	})
@@ -301,7 +304,7 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	}
 	may("n3", false)
 	may("n2", true)
-	// Two supplies are both off before either is on again.
+	// Both power supplies must be off before either is switched on again.
 	c.Wait("the switch has turned both supplies off and then on", time.Minute, func() (bool, string) {
 		b, err := os.ReadFile(record)
 		return err == nil && string(b) == "off an3\noff bn3\non an3\non bn3\n", fmt.Sprintf("%q, %v", b, err)

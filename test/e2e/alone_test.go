@@ -9,8 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestAloneAfterAPowerCut: the first node that is up again knows nothing of the cluster yet.
-// It neither says that a volume is gone nor ends the cluster as its last member.
+// TestAloneAfterAPowerCut checks the first node that is up after a power cut, which has no cluster
+// state yet. It must neither report a volume as missing nor dissolve the cluster as if it were the
+// last member.
 func TestAloneAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()

@@ -16,9 +16,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// x is cut off from a and b. An operator resets a and b, and x goes on by force. a and b
-// boot, still cut off from x, and are a majority. When the network is whole again there
-// are two clusters with the same volumes: both stop, until a person has chosen one.
+// TestTwoHalvesBothStop creates a split brain. Node x is partitioned from a and b. An operator
+// resets a and b and forces the quorum on x. Then a and b boot, still partitioned from x, and form
+// a majority. When the network heals, two clusters have the same volumes. Both must stop until an
+// operator chooses one.
 func TestTwoHalvesBothStop(t *testing.T) {
 	t.Parallel()
 	t.Run("the majority is chosen", func(t *testing.T) { t.Parallel(); twoHalves(t, false, false) })
@@ -28,7 +29,8 @@ func TestTwoHalvesBothStop(t *testing.T) {
 
 func leased(n *cluster.Node) string { return filepath.Join(n.Dir, "data", "leased") }
 
-// pass has a node that is off believe that it held its last lease an hour later.
+// pass edits the state of a stopped node so that its last lease appears to have been held an hour
+// later.
 func pass(t *testing.T, n *cluster.Node) {
 	t.Helper()
 	b, err := os.ReadFile(leased(n))
@@ -42,7 +44,8 @@ func pass(t *testing.T, n *cluster.Node) {
 	}
 }
 
-// With off, a and b lose their power after an hour, and boot where they reach x.
+// twoHalves runs one split brain scenario. If off is set, a and b lose power after an hour, and can
+// reach x when they boot again.
 func twoHalves(t *testing.T, forcedStays, off bool) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	a, b, x := c.Nodes[0], c.Nodes[1], c.Nodes[2]
@@ -63,7 +66,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1}); err != nil {
 		t.Fatal(err)
 	}
-	// The other volume has no copy on x.
+	// The second volume has no replica on x.
 	if _, err := api.Post[api.LUN](ctx, a.API(), api.PathLUNs,
 		api.LUNCreate{Target: iqn, Volume: "v2", Size: 4 << 20, Replicas: 1, Node: "n1", LUN: 2}); err != nil {
 		t.Fatal(err)
@@ -116,13 +119,14 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		t.Fatal(err)
 	}
 	write(8, 'x', x)
-	// Its log gets longer than that of the others will be: its workers must not refuse that.
+	// Make x's Raft log longer than that of the others will be. Its workers must still accept the
+	// shorter log later.
 	for range 80 {
 		if _, err := api.Post[api.Token](ctx, x.API(), api.PathTokens, api.TokenCreate{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	x.Kill() // stands for the cut network: a and b do not hear it while they boot
+	x.Kill() // simulates the partition: a and b cannot reach x while they boot
 	a.Start()
 	b.Start()
 	c.Wait("a and b go on", 60*time.Second, func() (bool, string) {
@@ -154,7 +158,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 	for _, n := range c.Nodes {
 		other := map[*cluster.Node]string{a: "n3:", b: "n3:", x: "n1, n2:"}[n]
 		if n == x && off {
-			other = "n" // the one that it heard first
+			other = "n" // whichever node x detected first
 		}
 		c.Wait(n.Name+" has stopped and says why", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
@@ -169,7 +173,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 			return err == nil && r.Gate == "shut", fmt.Sprint(err, r.Gate)
 		})
 	}
-	x.Kill() // a restart does not make it forget
+	x.Kill() // the split brain state must survive a restart
 	x.Start()
 	time.Sleep(2 * time.Second)
 	if q, err := x.Quorum(); err != nil || q.Quorate {
@@ -189,7 +193,8 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 	}
 	three()
 	whole(stays)
-	// What only the other half had is gone from its copies too, though no map knows of it.
+	// Writes that reached only the discarded partition must be gone from its replicas too, although
+	// no dirty bitmap records them.
 	if _, err := api.Post[api.Done](ctx, stays.API(), api.PathVolumes+"/v1/handover",
 		api.VolumeHandover{To: from.Name}); err != nil {
 		t.Fatal(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// TestAuditRecordsTheRightRequests checks the requests that the audit log could miss, report wrongly,
-// or be filled with.
+// TestAuditRecordsTheRightRequests checks the requests that the audit log could miss, report
+// wrongly, or be filled with.
 func TestAuditRecordsTheRightRequests(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1).Up()
@@ -72,7 +72,7 @@ func TestAuditRecordsTheRightRequests(t *testing.T) {
 		t.Error("the polling of a host is in the audit log")
 	}
 
-	// The server answers an unclean path with a redirect, and changes nothing.
+	// The server responds to an unclean path with a redirect, and changes nothing.
 	_, _ = api.Delete(ctx, n.API(), "/v1//volumes/missing")
 	if has("fourth", func(e api.AuditEntry) bool { return e.Method == http.MethodDelete && e.Result == api.AuditOK }) {
 		t.Error("the audit log reports a deletion that did not happen")

@@ -11,8 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestCacheModeFollowsTheVolume: a host that has read WCE=0 from a node with storage.cache = "sync" sends no
-// flushes. The volume stays write-through on a node with another setting, and while that host is logged in.
+// TestCacheModeFollowsTheVolume covers a host that has read WCE=0 from a node with storage.cache =
+// "sync" and therefore sends no flushes. The volume must stay write-through on a node with another
+// setting, and for as long as that host is logged in.
 func TestCacheModeFollowsTheVolume(t *testing.T) {
 	t.Parallel()
 	c, ctx := cluster.New(t, 3), t.Context()

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestCHAP: an account that is bound to a target is asked for at every login, its
-// secret is told to nobody, and it survives a restart of the worker.
+// TestCHAP checks that a target with a bound account requires CHAP at every login, that the secret
+// is never disclosed, and that the account survives a restart of the worker.
 func TestCHAP(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()

@@ -24,8 +24,8 @@ import (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	// Each test has a cluster of its own, which waits for elections and leases most of
-	// the time: two processors carry four of them.
+	// Each test has its own cluster, which mostly waits for elections and leases, so two processors
+	// can run four tests at a time.
 	if f := flag.Lookup("test.parallel"); f != nil {
 		_ = f.Value.Set("4")
 	}
@@ -34,7 +34,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// local gets a path of the local socket, which is not part of /v1.
+// local sends a GET request for a path outside /v1 to the node's local socket, and returns the
+// status code and the body.
 func local(t *testing.T, n *cluster.Node, path string) (int, string) {
 	t.Helper()
 	h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -73,8 +74,8 @@ func writeExecutable(name, text string) error {
 	return os.WriteFile(name, []byte(text), 0o755)
 }
 
-// TestThreeNodesAndALUN walks through what an administrator does first, on a
-// node that need not be the leader.
+// TestThreeNodesAndALUN walks through an administrator's first steps, on a node that need not be
+// the leader.
 func TestThreeNodesAndALUN(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3)
@@ -96,7 +97,8 @@ func TestThreeNodesAndALUN(t *testing.T) {
 		t.Errorf("lun create answered %s", cluster.JSON(l))
 	}
 	for _, n := range c.Nodes {
-		// On a busy machine a renewal may be late just now, which status says.
+		// On a busy machine a lease renewal may be late at this moment, and status would report
+		// that.
 		c.Wait(n.Name+" knows of three voters and one problem", 30*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && !s.Stale && s.Quorum.Quorate && len(s.Quorum.Voters) == 3 && s.Quorum.Survives == 1 && s.Health == api.HealthDegraded &&
@@ -109,8 +111,8 @@ func TestThreeNodesAndALUN(t *testing.T) {
 	}
 	c.Wait("the leader exports its metrics", time.Minute, func() (bool, string) {
 		_, m := local(t, c.Leader(), "/metrics")
-		// One of raft's (hashicorp/go-metrics), one of raft-boltdb's (armon/go-metrics),
-		// one of ours.
+		// Check one metric each from raft (hashicorp/go-metrics), raft-boltdb (armon/go-metrics)
+		// and Blockhouse.
 		for _, want := range []string{"raft_commitTime", "raft_boltdb_storeLogs", "blockhouse_fsm_applied_index", "blockhouse_stream_accepted_total"} {
 			if !strings.Contains(m, want) {
 				return false, want + " is missing"
@@ -120,8 +122,8 @@ func TestThreeNodesAndALUN(t *testing.T) {
 	})
 }
 
-// TestLeave: a node with data does not leave; one without does, and may join
-// again; a witness votes and nothing else.
+// TestLeave checks that a node with data cannot leave, that a node without data can leave and
+// rejoin, and that a witness only votes.
 func TestLeave(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -135,7 +137,7 @@ func TestLeave(t *testing.T) {
 	if err := leave(c.Node("n3")); err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "v1") {
 		t.Errorf("n3 holds the only copy of v1, and its leave gave: %v", err)
 	}
-	// The leader may leave too: it hands its leadership over first.
+	// The leader may leave too. It transfers its leadership first.
 	lead := c.Leader()
 	if lead.Name == "n3" {
 		lead = c.Node("n1")
@@ -196,14 +198,14 @@ func TestLeave(t *testing.T) {
 				t.Errorf("the witness is %s", cluster.JSON(n))
 			}
 		case lead.Name:
-			if n.Incarnation <= 1 { // never one that it had before
+			if n.Incarnation <= 1 { // an incarnation number is never reused
 				t.Errorf("%s came back in incarnation %d", n.Name, n.Incarnation)
 			}
 		}
 	}
 }
 
-// keysIn are the files below a data folder that hold keys of a cluster.
+// keysIn returns the files under a data directory that hold cluster keys.
 func keysIn(t *testing.T, dir string) (out []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {

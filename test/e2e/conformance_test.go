@@ -14,16 +14,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/interop/libiscsi"
 )
 
-// unfit prove nothing about a volume: see their names, and Sanitize.Reset needs an overwrite that lasts
-// for a minute.
+// unfit lists the libiscsi tests that prove nothing about a volume. The first two are explained at
+// their constants, and Sanitize.Reset needs an overwrite that lasts for a minute.
 var unfit = []string{libiscsi.KnownBad, libiscsi.UnmapSingle, "SCSI.Sanitize.Reset"}
 
-// reset is the unit attention behind a connection that the target has ended. The program answers no
-// ping while it sleeps or the machine is busy, logs in again, and takes what it is told for a fault.
+// reset is the unit attention that follows a connection closed by the target. The libiscsi test
+// tool does not respond to pings while it sleeps or the machine is busy. It then logs in again and
+// treats the unit attention as a failure.
 const reset = "(0x2901)"
 
-// TestVolumesConform: libiscsi's suite passes on volumes as users get them, with one copy and with
-// two. What it skips there needs a unit of a kind that test/interop/libiscsi makes.
+// TestVolumesConform runs libiscsi's test suite against volumes with default settings and one or
+// two replicas. The tests that are skipped here need special logical units, which
+// test/interop/libiscsi creates.
 func TestVolumesConform(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, libiscsi.Program)

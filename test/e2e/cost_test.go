@@ -15,10 +15,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestManyVolumes: a hundred creations at once all succeed and cost no lease, and beside what they
-// made a node costs what it cost before. With BLOCKHOUSE_PROVE=1000 it is a thousand volumes; then
-// one more volume with its target may take five times the processor time that it takes beside ten,
-// and an idle node twice that of one with a single volume.
+// TestManyVolumes creates a hundred volumes concurrently. All creations must succeed without the
+// node losing its lease, and the node's CPU usage must stay about the same. With
+// BLOCKHOUSE_PROVE=1000 it creates a thousand volumes. Creating one more volume and its target may
+// then take at most five times the CPU time that it takes with ten volumes, and an idle node may
+// use at most twice the CPU time of a node with a single volume.
 func TestManyVolumes(t *testing.T) {
 	t.Parallel()
 	many := max(testproc.Count(t, 100), 100)
@@ -70,7 +71,8 @@ func TestManyVolumes(t *testing.T) {
 			return len(s.LUNs) == made, fmt.Sprint(len(s.LUNs))
 		})
 	}
-	// The least of a few, since the garbage collector and snapshots of the log come now and then.
+	// Take the minimum of a few runs, because garbage collection and Raft snapshots add occasional
+	// cost.
 	cost := func(what func()) time.Duration {
 		t.Helper()
 		least := time.Duration(1<<63 - 1)
@@ -124,7 +126,7 @@ func TestManyVolumes(t *testing.T) {
 	if oneMany > 5*oneFew {
 		t.Errorf("three more volumes take %v beside %d and %v beside 10", oneMany, made, oneFew)
 	}
-	// Twice is the goal, and a few milliseconds are not what this is about.
+	// The goal is a factor of two. A few extra milliseconds are tolerated as noise.
 	if idleMany > 2*idleFew+10*time.Millisecond {
 		t.Errorf("an idle second takes %v with %d volumes and %v with one", idleMany, made, idleFew)
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// deadCopy is a cluster with volumes that have one copy on n1, whose disk can die, and one on n2.
+// deadCopy is a cluster whose volumes have one replica on n1, whose disk can fail, and one on n2.
 type deadCopy struct {
 	*cluster.Cluster
 	t    *testing.T
 	ctx  context.Context
-	disk *testproc.Disk // of n1
+	disk *testproc.Disk // n1's volume disk
 	iqns map[string]string
-	data []byte // at the beginning of each volume
+	data []byte // written at the start of each volume
 }
 
 func newDeadCopy(ctx context.Context, t *testing.T, volumes ...string) *deadCopy {
@@ -43,7 +43,7 @@ func newDeadCopy(ctx context.Context, t *testing.T, volumes ...string) *deadCopy
 		}
 		x.served(v, 2)
 	}
-	for _, v := range volumes { // at the end: nothing is flushed yet when the power goes
+	for _, v := range volumes { // write last, so that nothing is flushed before the power cut
 		if err := x.path(v).exec(scsi.Write(0, 8, false), x.data, nil).Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func (x *deadCopy) path(volume string) *path {
 	return newPath(x.t, x.Cluster, x.Node(v.Primary), "iqn.2026-11.test:a", x.iqns[volume])
 }
 
-// served waits until a volume has so many copies in sync, and is served.
+// served waits until a volume is served and has the given number of in-sync replicas.
 func (x *deadCopy) served(volume string, copies int) {
 	x.t.Helper()
 	what := fmt.Sprintf("%s has %d copies", volume, copies)
@@ -68,7 +68,7 @@ func (x *deadCopy) served(volume string, copies int) {
 	})
 }
 
-// kept tells that what was acknowledged is there.
+// kept checks that the volume still has the acknowledged data.
 func (x *deadCopy) kept(volume string) {
 	x.t.Helper()
 	got := make([]byte, len(x.data))
@@ -77,7 +77,7 @@ func (x *deadCopy) kept(volume string) {
 	}
 }
 
-// told waits until status says what to do about a volume.
+// told waits until status suggests the given action for a volume.
 func (x *deadCopy) told(volume, action string) {
 	x.t.Helper()
 	x.Wait("status says of "+volume+": "+action, 40*time.Second, func() (bool, string) {
@@ -88,9 +88,10 @@ func (x *deadCopy) told(volume, action string) {
 	})
 }
 
-// TestDeadDiskAndPowerCut: the disk with one copy dies while the machine with the other one loses power,
-// and everything but the disk is started again. Status says what helps: a good disk, which loses nothing,
-// or the other copy, and then the dead one is given up by name.
+// TestDeadDiskAndPowerCut fails the disk of one replica while the machine with the other replica
+// loses power. Everything except the disk is then restarted. Status must offer two remedies:
+// repairing the disk, which loses nothing, or promoting the other replica, which requires giving up
+// the dead one by name.
 func TestDeadDiskAndPowerCut(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -126,8 +127,9 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	x.served("v2", 2)
 }
 
-// TestOnlyGoodCopyOnADeadDisk: the other copy fell behind before the disk died. Who does what status says
-// goes on with that one.
+// TestOnlyGoodCopyOnADeadDisk fails the disk of the only in-sync replica after the other replica
+// has fallen behind. Following the advice of status must bring the volume back on the stale
+// replica.
 func TestOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)

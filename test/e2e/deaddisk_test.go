@@ -17,9 +17,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestDeadDisk: the disk with one copy of a volume dies, and what is in its place takes no
-// writes, and then is empty. Status names the copy and a command; that command leaves the volume
-// as it is as long as it cannot help, and then makes the copy anew, though no other node is free.
+// TestDeadDisk replaces the disk of one replica with an empty filesystem that is read-only at
+// first. Status must name the replica and suggest a command. While the disk is read-only, that
+// command must leave the volume unchanged. Once the disk is writable, it must rebuild the replica
+// there, although no other node is free.
 func TestDeadDisk(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()

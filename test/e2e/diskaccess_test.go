@@ -124,7 +124,8 @@ func isDataProtect(err error) bool {
 	return ok && sense.Key == scsi.DataProtect
 }
 
-// disk serve ends with an error, instead of waiting indefinitely, when a new token replaces its secret.
+// TestServedDiskEndsWithItsSecret checks that disk serve exits with an error, instead of waiting
+// indefinitely, when a new token replaces its secret.
 func TestServedDiskEndsWithItsSecret(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1, cluster.Profile("fast")).Up()

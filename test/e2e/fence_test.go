@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// fenced waits until a node's fence is closed and gives its record.
+// fenced waits until a node's fence is closed and returns its record.
 func fenced(t *testing.T, c *cluster.Cluster, by *cluster.Node, node string, limit time.Duration) api.FenceEvent {
 	t.Helper()
 	var out api.FenceEvent
@@ -38,9 +38,9 @@ func fenced(t *testing.T, c *cluster.Cluster, by *cluster.Node, node string, lim
 	return out
 }
 
-// TestFenceByTarget: a node dies while its kernel, so to say, writes on: what has
-// its initiator's name is cut off at the target before the fence is committed, and
-// no write of it is acknowledged afterwards.
+// TestFenceByTarget kills a node while a session with its initiator name keeps writing, as its
+// kernel would. The target must revoke that initiator's access before the fence is committed, and
+// must acknowledge none of its writes afterward.
 func TestFenceByTarget(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -58,7 +58,9 @@ func TestFenceByTarget(t *testing.T) {
 	}
 	bystander := startStream(t, n3.IP+":3260", l.Target, 1)
 	var acked atomic.Uint64
-	var last atomic.Int64 // when the newest acknowledged write was sent; its answer may wait long for a processor
+	// last is the send time of the newest acknowledged write. The time of the response is not used,
+	// because it can be delayed by scheduling.
+	var last atomic.Int64
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(t.Context())
 	defer wg.Wait()
@@ -79,8 +81,8 @@ func TestFenceByTarget(t *testing.T) {
 		})
 	}
 	c.Wait("writes", 60*time.Second, func() (bool, string) { return acked.Load() > 100, fmt.Sprint(acked.Load()) })
-	// A leader that dies takes the grants' timing with it: n2 must not lead for the
-	// figure to be one of a member.
+	// The timing of the lease grants is lost when the leader dies, so the measured time applies to
+	// an ordinary member only if n2 is not the leader.
 	leads := c.Leader().Name
 	killed := time.Now()
 	n2.Kill()
@@ -103,7 +105,7 @@ func TestFenceByTarget(t *testing.T) {
 	}
 	t.Logf("PROOF killed (leader: %s) to Fenced: %v, %d writes of the victim acknowledged before", leads, e.Time.Sub(killed).Round(time.Millisecond), acked.Load())
 
-	// It is back: another incarnation, and its initiator is welcome again.
+	// The node returns in a new incarnation, and its initiator may log in again.
 	n2.Start()
 	c.Wait("n2 is a member again", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
@@ -161,8 +163,8 @@ func serviceOn(t *testing.T, c *cluster.Cluster, node string) {
 	})
 }
 
-// TestFenceByAgent: where a target-level fence is not enough, the configured agents
-// are tried in order, and a failing one is followed by the next.
+// TestFenceByAgent checks that the configured agents are tried in order if target-level fencing is
+// not enough, and that a failing agent is followed by the next.
 func TestFenceByAgent(t *testing.T) {
 	t.Parallel()
 	powerFenceCases(t, fenceByAgent)
@@ -174,7 +176,7 @@ func fenceByAgent(t *testing.T, prepare func(*cluster.Cluster)) {
 	c := cluster.New(t, 3, cluster.Config(fmt.Sprintf("[fence]\nagent_dirs = [%q, \"/usr/sbin\"]\n", dir))).Up()
 	n1 := c.Node("n1")
 	prepare(c)
-	// An agent that always fails, in the contract.
+	// This agent follows the fence agent API but always fails.
 	broken := `#!/bin/sh
 action=; while read -r l; do case $l in action=*) action=${l#action=};; esac; done
 if [ "$action" = metadata ]; then cat <<'X'
@@ -245,7 +247,7 @@ exit 1
 			t.Errorf("the device's password is in the log of %s", n.Name)
 		}
 	}
-	// An operator wants a live node gone.
+	// Fencing a live node on an operator's request requires the right confirmation.
 	if _, err := api.Post[api.Done](ctx, a, api.PathFenceRun, api.FenceRun{Node: "n2", Confirm: "n1"}); err == nil {
 		t.Error("the wrong name confirms a fence")
 	}

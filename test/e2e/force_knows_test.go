@@ -13,8 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// Three vote, the fourth only listens. One voter stands still while something is changed,
-// then the other two are lost: the listener has the change, the last voter has not.
+// TestForceKnowsThatAListenerKnowsMore uses three voters and one non-voter. One voter is paused
+// during a change, and then the other two are lost. The non-voter has the change and the remaining
+// voter does not, so the quorum can be forced only on the non-voter.
 func TestForceKnowsThatAListenerKnowsMore(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 4, cluster.Profile("fast"))

@@ -24,9 +24,10 @@ func waitTokenApplied(ctx context.Context, c *cluster.Cluster, n *cluster.Node, 
 	})
 }
 
-// TestForceQuorum loses two of three voters for good. Nothing moves until an operator
-// says so; then the last voter's state is the cluster's, the lost ones are fenced by
-// that word, a member without a vote comes along, and so does a lost one that returns.
+// TestForceQuorum permanently loses two of three voters. Nothing changes until an operator forces
+// the quorum. The last voter's state then becomes the cluster state, and the operator's
+// confirmation fences the lost nodes. The non-voter follows the new cluster, and so does a lost
+// node that returns.
 func TestForceQuorum(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 4, cluster.Profile("fast"))
@@ -119,7 +120,7 @@ func TestForceQuorum(t *testing.T) {
 	if err != nil || !slices.ContainsFunc(l.Items, func(x api.Token) bool { return x.ID == tok.ID }) {
 		t.Errorf("what was acknowledged is gone: %v %s", err, cluster.JSON(l.Items))
 	}
-	// They were not off for good after all.
+	// The lost nodes return after all.
 	for _, v := range lost {
 		c.Node(v).Start()
 	}
@@ -133,8 +134,9 @@ func TestForceQuorum(t *testing.T) {
 	})
 }
 
-// All machines lose their power, and one comes back. It knows nobody from its log before there is
-// a leader, and says all the same whom an operator gives up by taking the quorum.
+// TestForceAfterAPowerCut cuts the power of all machines and restarts one. Without a leader, that
+// node has not loaded the members from its Raft log. It must still list the nodes that an operator
+// gives up by forcing the quorum.
 func TestForceAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()

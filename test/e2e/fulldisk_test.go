@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestFullDataDir: something fills the disk of a node's data folder to the last byte while
-// clusterd is down. The node starts, is a member again and says what is full; a volume that is
-// deleted makes room.
+// TestFullDataDir completely fills the disk of a node's data directory while clusterd is down. The
+// node must start, rejoin and report which disk is full, and it must be possible to delete a volume
+// to free space.
 func TestFullDataDir(t *testing.T) {
 	testproc.NeedRoot(t, "to mount a filesystem")
 	c := cluster.New(t, 3, cluster.Profile("fast"))
@@ -72,7 +72,7 @@ func TestFullDataDir(t *testing.T) {
 	}
 }
 
-// fill writes to a file until its disk has no byte left.
+// fill writes to a file until its disk is completely full.
 func fill(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.Create(path)

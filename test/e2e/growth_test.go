@@ -17,9 +17,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestGrowth: a volume grows while the node of one copy is away, twice and with checksums;
-// the copy is brought up to date with its old bytes and can serve. A volume on a user's file
-// grows after the file, under a session that is told.
+// TestGrowth grows a volume with checksums twice while the node of one replica is down. That
+// replica must then resynchronize, keep its old data and be able to serve. The test also grows a
+// volume on a user's file after the file has grown, and checks that an open session is notified.
 func TestGrowth(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()

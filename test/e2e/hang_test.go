@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestArbiterHangs: two nodes vote, and the machine of their
-// arbiter hangs. A third node would vote, which the arbiter must know first, and the leader
-// tries that again and again. The third node dies.
+// TestArbiterHangs freezes the arbiter of two voters and joins a third node. The arbiter must be
+// notified before that node can vote, so the leader keeps retrying. When the third node dies, the
+// leader must still evict it.
 func TestArbiterHangs(t *testing.T) {
 	d := newDuel(t)
 	if _, err := api.Post[api.Done](t.Context(), d.Nodes[0].API(), api.PathArbiter, d.arbiter); err != nil {
@@ -28,7 +28,8 @@ func TestArbiterHangs(t *testing.T) {
 	n3.Start()
 	n3.Join(d.Nodes[0])
 
-	// Status says what hangs; from then on the loop of old accused nobody.
+	// Wait until status reports the blocked task. That task must not keep the leader from detecting
+	// failed nodes.
 	d.Wait("status names what the leader waits for", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "change who votes") }), fmt.Sprint(err, cluster.JSON(s.Problems))

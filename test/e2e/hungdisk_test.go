@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestHungDisk: status names a volume whose disk hangs, also after its LUN was deleted, and the node
-// serves a new LUN on another disk meanwhile.
+// TestHungDisk checks that status names a volume whose disk hangs, even after its LUN was deleted,
+// and that the node can serve a new LUN on another disk meanwhile.
 func TestHungDisk(t *testing.T) {
 	t.Parallel()
 	testproc.NeedFUSE(t)
@@ -49,7 +49,8 @@ func TestHungDisk(t *testing.T) {
 	defer stop()
 	go func() {
 		write := scsi.Write(0, 8, true)
-		_, _ = p.s.Exec(writing, 1, write.Bytes(), scsi.DirOut, make([]byte, 4096), nil) // the deletion ends it
+		// the deletion aborts this write
+		_, _ = p.s.Exec(writing, 1, write.Bytes(), scsi.DirOut, make([]byte, 4096), nil)
 	}()
 	reported(true)
 

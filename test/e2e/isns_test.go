@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestNameService: hosts find their targets at any node, what others register is the same at all,
-// and a node that is killed leaves nobody without an answer.
+// TestNameService checks that hosts find their targets through iSNS on any node, that all nodes
+// return the same registrations, and that every query is still served when a node is killed.
 func TestNameService(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -47,7 +47,8 @@ func TestNameService(t *testing.T) {
 		return err == nil && strings.Count(out, "open") == 3, out
 	})
 
-	// What a node says is what discovery says at each node that has the disk.
+	// The iSNS results of every node must match SendTargets discovery on each node that has a
+	// replica.
 	v, err := api.Get[api.Volume](ctx, n1.API(), api.PathVolumes+"/db")
 	if err != nil || len(v.Replicas) != 2 {
 		t.Fatalf("%+v, %v", v, err)
@@ -95,7 +96,7 @@ func TestNameService(t *testing.T) {
 		}
 	}
 
-	// So it is at an address that a node gets later.
+	// The same applies to an address that is added to a node later.
 	spare := c.Spare()
 	do(n1, "clusteradm portal add "+n1.Name+" "+spare)
 	c.Wait("n1 answers at its new address", 60*time.Second, func() (bool, string) {
@@ -108,7 +109,7 @@ func TestNameService(t *testing.T) {
 	registerElsewhere(t, c, do)
 	askWhenTold(t, c)
 
-	// An array registers at one node, and the others know it.
+	// An array registers with one node and becomes visible on the others.
 	const array = "iqn.2026-01.org.example:array"
 	ask := func(n *cluster.Node, source string, f wire.Function, attrs ...wire.Attr) error {
 		_, err := isns.Ask(ctx, n.IP, &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, source), wire.Ask(wire.Delimiter)}, attrs...)})
@@ -129,12 +130,13 @@ func TestNameService(t *testing.T) {
 	if out := do(n1, "clusteradm isns domain list"); !strings.Contains(out, "night") {
 		t.Errorf("domains:\n%s", out)
 	}
-	if got := found(rest[0], friend); got != "" { // the array has no portal, and the domain nothing else
+	if got := found(rest[0], friend); got != "" { // the array has no portal, and the domain has no other target
 		t.Errorf("in a domain without disks it sees\n%s", got)
 	}
 	do(n1, "clusteradm isns domain delete night")
 
-	// 500 hosts ask while the node that leads is killed. One that gets no answer asks the next node.
+	// 500 hosts send queries while the leader is killed. A host that gets no response tries the
+	// next node.
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var slowest time.Duration
@@ -182,7 +184,8 @@ func TestNameService(t *testing.T) {
 	})
 }
 
-// askWhenTold: who is told of a host asks for it at once, and every node knows it.
+// askWhenTold subscribes to state change notifications and queries each new host as soon as it is
+// notified. Every node must already return that host.
 func askWhenTold(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -255,8 +258,8 @@ func askWhenTold(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// registerElsewhere has the cluster register at another server. That it is refused there is in the
-// status until it is not.
+// registerElsewhere makes the cluster register with an external iSNS server. Status must report a
+// rejected registration until it succeeds.
 func registerElsewhere(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, string) string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -313,7 +316,7 @@ func registerElsewhere(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, 
 	})
 }
 
-// askFrom asks for the targets of an initiator, as a host with an address of its own.
+// askFrom queries the targets of an initiator from the given source address.
 func askFrom(ctx context.Context, from, server, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

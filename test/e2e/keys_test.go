@@ -52,8 +52,8 @@ func certificates(t *testing.T, n *cluster.Node) *pki.Files {
 	}
 }
 
-// anotherKey makes a certificate for a name of the cluster, over a key that its node does not have.
-// by has the authority's key.
+// anotherKey issues a certificate for a node name, with a key that the node itself does not have.
+// The node by must have the CA's key.
 func anotherKey(t *testing.T, by *cluster.Node, name string) *pki.Files {
 	t.Helper()
 	ca, err := pki.LoadCA(filepath.Join(by.Dir, "data", "pki"))
@@ -71,7 +71,7 @@ func anotherKey(t *testing.T, by *cluster.Node, name string) *pki.Files {
 	return f
 }
 
-// allOnline waits until all nodes are online and the state is as it should be.
+// allOnline waits until all nodes are online and the cluster has a quorum.
 func allOnline(c *cluster.Cluster, by *cluster.Node) {
 	c.Wait("all nodes are online", 90*time.Second, func() (bool, string) {
 		s, err := by.Status()
@@ -110,9 +110,10 @@ func waitKeys(t *testing.T, c *cluster.Cluster, by *cluster.Node, what string, o
 
 func done(k api.KeyChange) bool { return k.Phase == "done" }
 
-// TestNewKeysUnderIO: the cluster gets new keys, years pass, its certificates are renewed, and every
-// control is restarted, while a host writes to a volume with three copies over one connection. It
-// notices nothing. What a removed machine still has is worth nothing then.
+// TestNewKeysUnderIO rotates the cluster's keys, advances the clocks by years so that the
+// certificates are renewed, and restarts every control process. Meanwhile a host writes to a volume
+// with three replicas over one connection, and must not be disturbed. The old keys, which a removed
+// machine may still have, must be rejected afterward.
 func TestNewKeysUnderIO(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("wan"))
@@ -130,7 +131,7 @@ func TestNewKeysUnderIO(t *testing.T) {
 	}
 	waitVolume(ctx, t, c, n1.API(), "v1", "three copies", func(v *api.Volume) bool { return len(v.ISR) == 3 })
 	s := startStream(t, n1.IP+":3260", iqn, 2)
-	// A target that asks for a secret, which lies in the log under the old key.
+	// This target requires a CHAP secret, which is stored in the Raft log under the old key.
 	secret := "0123456789abcd"
 	safe := n1.OpenTarget(ctx, "safe")
 	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathAccounts,
@@ -155,7 +156,7 @@ func TestNewKeysUnderIO(t *testing.T) {
 	}
 	login("at first")
 
-	// 1. New keys.
+	//  1. Rotate the keys.
 	stolen := certificates(t, c.Nodes[2])
 	if said := getAPI(t, &stolen.Cert, "1", n1); !strings.Contains(said, `"cluster": "demo"`) {
 		t.Fatalf("before the change n3 was told %s", tail(said, 300))
@@ -181,7 +182,7 @@ func TestNewKeysUnderIO(t *testing.T) {
 		t.Fatalf("the initiator noticed the new keys: %v", err)
 	}
 
-	// 2. Four years later.
+	//  2. Advance the clocks by four years.
 	before := certificates(t, n1).Leaf().NotAfter
 	wall(4*365*24*time.Hour, c.Nodes...)
 	for _, n := range c.Nodes {
@@ -191,7 +192,7 @@ func TestNewKeysUnderIO(t *testing.T) {
 		})
 	}
 
-	// 3. Two more: with the old certificates nothing would start again.
+	//  3. Advance them by two more years. With the old certificates, no node could restart now.
 	wall(6*365*24*time.Hour, c.Nodes...)
 	for _, n := range c.Nodes {
 		ops = s.ops.Load()
@@ -210,8 +211,9 @@ func TestNewKeysUnderIO(t *testing.T) {
 		s.ops.Load())
 }
 
-// TestNewKeysWait: a change of the keys waits for a node that is away, also when the leader dies
-// meanwhile, and goes on by itself when the node is back; or a person leaves it out.
+// TestNewKeysWait checks that a key rotation waits for a node that is down, even if the leader dies
+// meanwhile, and continues automatically when the node returns. Alternatively, an operator can
+// exclude the node.
 func TestNewKeysWait(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -244,7 +246,7 @@ func TestNewKeysWait(t *testing.T) {
 	waitKeys(t, c, n1, "it is done", done)
 	allOnline(c, n1)
 
-	// The next one goes without it.
+	// The next rotation excludes n3.
 	n3.Kill()
 	away()
 	changeKeys(t, c, n1, api.RotateKeys{Without: []string{"n3"}})
@@ -290,9 +292,9 @@ func TestNewKeysWait(t *testing.T) {
 	allOnline(c, n1)
 }
 
-// TestCertificatesEndWhileOff: machines that were off for longer than their certificates last come
-// back by themselves, with the authority's key (n2) and without (the witness). One of them has a
-// clock that is decades ahead at first.
+// TestCertificatesEndWhileOff checks that machines whose certificates expired while they were off
+// rejoin automatically, both with the CA's key (n2) and without it (the witness). One of them
+// starts with a clock that is decades ahead.
 func TestCertificatesEndWhileOff(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 2)
@@ -327,7 +329,8 @@ func TestCertificatesEndWhileOff(t *testing.T) {
 		}
 	}
 
-	// The witness gets its certificate of a new authority from those who sign, and not their key.
+	// After a rotation, the witness gets a certificate of the new CA from the signing nodes, but
+	// not the CA's key.
 	changeKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "the change of the keys is done", done)
 	allOnline(c, n1)

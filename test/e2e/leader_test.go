@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// creator makes volumes without end and notes the acknowledged ones. A request
-// that got no answer is repeated with its request id.
+// creator creates volumes continuously and records the acknowledged ones. It repeats an unanswered
+// request with the same request ID.
 type creator struct {
 	c      *cluster.Cluster
 	prefix string
@@ -45,9 +45,8 @@ func (k *creator) run(ctx context.Context) {
 	}
 }
 
-// TestLeaderKilledUnderLoad kills the control process of the leader again and
-// again while volumes are created, and looks for every acknowledged one after
-// each.
+// TestLeaderKilledUnderLoad repeatedly kills the leader's control process while volumes are being
+// created. After each kill it checks that every acknowledged volume exists.
 func TestLeaderKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, profile := range []string{"normal", "fast"} {
@@ -89,7 +88,8 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 			slices.Sort(times)
 			t.Logf("PROOF leader killed %d times, profile %s: %d acknowledged volumes, all present; new leader after p50 %v max %v",
 				kills, profile, total, times[len(times)/2].Round(time.Millisecond), times[len(times)-1].Round(time.Millisecond))
-			// 1.06 s and 0.35 s; the bound is five times the goal.
+			// The limits are five times the goal. For comparison, the profiles take about 1.06 s
+			// and 0.35 s.
 			limit := map[string]time.Duration{"normal": 6 * time.Second, "fast": 2500 * time.Millisecond}[profile]
 			if p50 := times[len(times)/2]; p50 > limit {
 				t.Errorf("p50 of the time to a new leader is %v, more than %v", p50, limit)
@@ -98,8 +98,9 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// ledAt waits until a node other than old leads, and returns when it began to lead: its barrier was
-// committed, so that it could act. Elections before since do not count. The clock is the one of this machine.
+// ledAt waits until a node other than old is the leader. It returns the time, on this machine's
+// clock, at which the new leader's barrier was committed, so that it could act. Elections before
+// since do not count.
 func ledAt(t *testing.T, c *cluster.Cluster, old *cluster.Node, since time.Time) time.Time {
 	t.Helper()
 	other := c.Nodes[old.Index%len(c.Nodes)]
@@ -134,8 +135,8 @@ func ackedVolumes(loads []*creator) map[string]string {
 	return all
 }
 
-// missing fails the test for every acknowledged volume that is not there. It
-// returns how many were acknowledged.
+// missing fails the test if an acknowledged volume does not exist. It returns the number of
+// acknowledged volumes.
 func missing(t *testing.T, c *cluster.Cluster, loads []*creator, round int) int {
 	t.Helper()
 	want := ackedVolumes(loads)

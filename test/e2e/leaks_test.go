@@ -116,12 +116,14 @@ func savedState(t *testing.T, file, passphrase string) []byte {
 	return state
 }
 
-// leakSearch plants secrets in a cluster, and looks for them in all that the cluster emits.
+// leakSearch plants secrets in a cluster, and searches for them in everything that the cluster
+// emits.
 type leakSearch struct {
 	canaries
 	t *testing.T
 	c *cluster.Cluster
-	// node gets the commands. It does not lead at first, so that the requests are forwarded.
+	// node receives the commands. It is not the leader at first, so that the requests are
+	// forwarded.
 	node *cluster.Node
 }
 

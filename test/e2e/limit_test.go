@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestVolumeLimit: a limit holds from its answer on while hosts use the volume, outlives a restart,
-// and is lifted.
+// TestVolumeLimit checks that an I/O limit takes effect while hosts use the volume, survives a
+// restart, and can be removed.
 func TestVolumeLimit(t *testing.T) {
 	t.Parallel()
 	// The lease must outlast a pause of a busy machine, or the reads fail.

@@ -22,8 +22,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// counting adds one to a file and prints the sum. Without a lock two at a time would lose some. It notes when
-// somebody else is at it, or was later given the lock.
+// counting is a script that increments a counter in a file and prints the new value. Without a
+// lock, concurrent runs would lose increments. The script records a violation if another run is
+// active, or if a run with a later lock token has already executed.
 const counting = `
 flock -n -E 99 section sh -c '
 	test "$BLOCKHOUSE_LOCK_TOKEN" -gt "$(cat token)" || echo "token $BLOCKHOUSE_LOCK_TOKEN after $(cat token)" >>broken
@@ -34,19 +35,19 @@ flock -n -E 99 section sh -c '
 test $? != 99 || echo "two at a time" >>broken
 `
 
-// lockRuns are commands under one lock, on all nodes.
+// lockRuns runs commands under one lock on all nodes.
 type lockRuns struct {
 	t   *testing.T
 	c   *cluster.Cluster
 	dir string
 
 	mu      sync.Mutex
-	running map[int]bool // runners, by pid
-	seen    map[int]bool // sums that were printed
-	killed  int          // runs that did not come to their end
+	running map[int]bool // lock run processes, by PID
+	seen    map[int]bool // counter values that were printed
+	killed  int          // runs that did not complete
 }
 
-// run runs a command under the lock on a node, and gives what it prints.
+// run runs a command under the lock on a node and returns its output.
 func (r *lockRuns) run(ctx context.Context, n *cluster.Node, command string) (string, error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(cluster.Bin(r.t), "clusteradm"), "lock", "run", "counter", "--wait", "1m", "--", "sh", "-c", command)
 	cmd.Dir, cmd.Env = r.dir, append(os.Environ(), "BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock"))
@@ -68,7 +69,7 @@ func (r *lockRuns) run(ctx context.Context, n *cluster.Node, command string) (st
 	return out.String(), err
 }
 
-// count counts until so many runs have come to their end.
+// count runs the counting script until the given number of runs have completed.
 func (r *lockRuns) count(ctx context.Context, n *cluster.Node, times int) {
 	for times > 0 && ctx.Err() == nil {
 		out, err := r.run(ctx, n, counting)
@@ -85,19 +86,19 @@ func (r *lockRuns) count(ctx context.Context, n *cluster.Node, times int) {
 		}
 		r.mu.Unlock()
 		if err != nil {
-			time.Sleep(50 * time.Millisecond) // its node may be away
+			time.Sleep(50 * time.Millisecond) // the node may be down
 		}
 	}
 }
 
-// sums is how many runs have come to their end.
+// sums returns the number of completed runs.
 func (r *lockRuns) sums() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.seen)
 }
 
-// killOne kills a runner, or its keeper.
+// killOne kills a lock run process or its child, the keeper.
 func (r *lockRuns) killOne() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,7 +114,8 @@ func (r *lockRuns) killOne() {
 	}
 }
 
-// Commands of three nodes share a lock, whatever is killed. At the end a node stands still.
+// TestLockRun checks that commands on three nodes exclude each other under a lock while processes
+// and nodes are killed. Finally it pauses a node.
 func TestLockRun(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -127,7 +129,8 @@ func TestLockRun(t *testing.T) {
 	r.freeze()
 }
 
-// Nobody serves a disk, so no target can vouch for a machine that lost its power: its lock waits for an operator.
+// TestLockRunWithoutLUNs uses a cluster without LUNs, so no target can confirm the fence of a
+// machine that lost power. That machine's lock is held until an operator confirms the fence.
 func TestLockRunWithoutLUNs(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -168,8 +171,8 @@ func TestLockRunWithoutLUNs(t *testing.T) {
 	<-ended
 }
 
-// contend has commands count under one lock, while they, lock managers and nodes are killed, the leader among
-// them: no sum is lost, and never are two at it.
+// contend runs counting commands under one lock while it kills commands, lock managers and nodes,
+// including the leader. No increment may be lost, and no two commands may overlap.
 func (r *lockRuns) contend(total int) {
 	t, c := r.t, r.c
 	t.Helper()
@@ -185,7 +188,7 @@ func (r *lockRuns) contend(total int) {
 	for i := range 6 {
 		wg.Go(func() { r.count(ctx, c.Nodes[i%3], (total+5)/6) })
 	}
-	// What is killed holds all up for a moment: so each turn waits until some have counted since.
+	// Each kill stalls all commands briefly, so wait for a few increments before the next kill.
 	for turn, next := 0, 0; next < total && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		if r.sums() < next {
 			continue
@@ -217,13 +220,14 @@ func (r *lockRuns) contend(total int) {
 	t.Logf("PROOF %d runs, and %d that were killed", len(r.seen), r.killed)
 }
 
-// freeze has the processes of a node stand still, and the node fenced at once by a target. The command there ends
-// with the lease, though nobody tells it to, and the next one begins after that.
+// freeze pauses a node's processes and has a target fence the node immediately. The command on that
+// node must be killed when the lease expires, without any notification, and the next command may
+// start only after that.
 func (r *lockRuns) freeze() {
 	t := r.t
 	t.Helper()
 	leader := r.c.Leader()
-	n := r.c.Nodes[1] // the first one has the target
+	n := r.c.Nodes[1] // the first node serves the target
 	if n == leader {
 		n = r.c.Nodes[2]
 	}

@@ -19,15 +19,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// section is what a cluster lock protects: one may be inside at a time, and counts.
+// section is a critical section that a cluster lock protects. It counts entries and detects
+// overlaps.
 type section struct {
 	inside atomic.Int32
 	count  atomic.Int64
-	token  uint64 // of who was inside last
+	token  uint64 // lock token of the last holder
 	broken atomic.Pointer[string]
 }
 
-// enter works under a lock for a moment, or until it is lost.
+// enter stays in the section briefly, or until the lock is lost.
 func (s *section) enter(l *dlm.Lock, node string) {
 	if n := s.inside.Add(1); n != 1 {
 		why := fmt.Sprintf("%d are inside at once, one of them on %s", n, node)
@@ -46,8 +47,8 @@ func (s *section) enter(l *dlm.Lock, node string) {
 	s.inside.Add(-1)
 }
 
-// contend takes the lock again and again until enough is closed, and counts in times how often it was inside.
-// A lost lock is taken again.
+// contend takes the lock repeatedly until enough is closed, and counts its entries into the section
+// in times. It retakes a lost lock.
 func contend(ctx context.Context, n *cluster.Node, s *section, times *atomic.Int64, enough <-chan struct{}) error {
 	once := func() error {
 		k, err := dlm.Open(ctx, filepath.Join(n.Run, dlm.SocketName))
@@ -80,15 +81,16 @@ func contend(ctx context.Context, n *cluster.Node, s *section, times *atomic.Int
 	}
 }
 
-// Programs of three nodes share a lock, while lock managers and nodes are killed, the leader among them: never
-// are two inside, and everybody comes to be.
+// TestClusterLocks lets clients on three nodes share a lock while lock managers and nodes are
+// killed, including the leader. Two clients must never hold the lock at once, and every client must
+// eventually get it.
 func TestClusterLocks(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
-	// A lock outlives the control process, and nobody notices.
+	// A lock survives a restart of the control process, without any effect on its holder.
 	k, err := dlm.Open(ctx, filepath.Join(c.Nodes[0].Run, dlm.SocketName))
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +148,7 @@ func TestClusterLocks(t *testing.T) {
 		leader.Start()
 		goesOn("the leader was reset")
 		other.Stop()
-		goesOn("a node was stopped") // nobody waits for its fence
+		goesOn("a node was stopped") // a planned stop needs no wait for a fence
 		other.Start()
 	}
 	// The restarted node is back only when its own clients get the lock again.
@@ -163,7 +165,7 @@ func TestClusterLocks(t *testing.T) {
 		t.Error(*why)
 	}
 
-	// Who has just used a lock can leave the cluster, and who uses one cannot.
+	// A node can leave the cluster right after it has used a lock, but not while it is using one.
 	if _, err := api.Post[api.Done](ctx, c.Nodes[2].API(), api.PathLeave, api.Leave{}); err != nil {
 		t.Errorf("a node that has used a lock does not leave: %v", err)
 	}
@@ -179,7 +181,7 @@ func TestClusterLocks(t *testing.T) {
 		t.Errorf("a node leaves while a program uses its locks: %v", err)
 	}
 
-	// Without a quorum nobody waits for a list.
+	// Without a quorum, listing the locks fails instead of blocking.
 	c.Nodes[1].Kill()
 	c.Wait("a list says that there is no quorum", 50*time.Second, func() (bool, string) {
 		out, err := c.Nodes[0].Command(ctx, "clusteradm lock list --timeout 10m")

@@ -15,8 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// Debian's lvm2 on three nodes shares a disk, and clusterd alone gives it locks. A volume of a node that loses its
-// power is free when that is fenced.
+// TestLVM2UsesClusterLocks lets Debian's lvm2 share a disk on three nodes, with clusterd as its
+// only lock manager. A logical volume of a node that loses power is released once that node is
+// fenced.
 func TestLVM2UsesClusterLocks(t *testing.T) {
 	t.Parallel()
 	dev := testlvm.Disk(t, 64<<20)
@@ -68,8 +69,9 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 	}
 	two.Wants(false, "LV locked by other host: vg0/data", testlvm.Change("vg0/data", "-aey")...)
 
-	// Nobody can tell whether a silent node still writes, but a person who has cut its power: the targets cut it off,
-	// and not from this disk.
+	// Only an operator who has cut the power can confirm that an unresponsive node no longer
+	// writes. Target-level fencing revokes the node's access to the cluster's LUNs, but not to this
+	// disk.
 	lun(t, c, c.Nodes[1].Name, 1<<20)
 	c.Nodes[0].PowerCut()
 	name := c.Nodes[0].Name

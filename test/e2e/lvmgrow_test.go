@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// lvm2 extends a volume that is a LUN, on any host, and initiators see its new size. Nothing else of lvm2 touches it.
+// TestLVM2ExtendsALUN checks that lvm2 on any host can extend a logical volume that backs a LUN,
+// and that initiators see the new size. Other lvm2 operations on that volume are refused.
 func TestLVM2ExtendsALUN(t *testing.T) {
 	t.Parallel()
 	s, dev := newSharedLUN(t)
@@ -49,7 +50,9 @@ func TestLVM2ExtendsALUN(t *testing.T) {
 	}
 }
 
-// The manual's way from a local LUN to one that fails over keeps the data. The group cannot be shared under the LUN.
+// TestALocalLUNBecomesShared checks that the manual's procedure for converting a local LUN into one
+// that fails over keeps the data. The volume group cannot be converted to a shared one while the
+// LUN exists.
 func TestALocalLUNBecomesShared(t *testing.T) {
 	t.Parallel()
 	s, dev := newSharedLUN(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// The node that serves a volume of a shared group loses its way to the disks, and the others do not: one of them serves
-// the volume, with all that was written.
+// TestTheWayToSharedDisksIsLost makes only the node that serves a volume of a shared group lose its
+// path to the disks. Another node must take over the volume with all written data.
 func TestTheWayToSharedDisksIsLost(t *testing.T) {
 	t.Parallel()
 	below := t.TempDir()
@@ -63,7 +63,7 @@ func TestTheWayToSharedDisksIsLost(t *testing.T) {
 	l.write(10)
 	l.read()
 
-	// What is mended stays where it is.
+	// The volume does not fail back after the path is repaired.
 	disk.Mend()
 	time.Sleep(5 * time.Second)
 	s.served(0, by)

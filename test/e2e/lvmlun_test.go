@@ -25,7 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// sharedLUN is a cluster whose nodes share a disk with a volume group of LVM2.
+// sharedLUN is a cluster whose nodes share a disk with an LVM2 volume group.
 type sharedLUN struct {
 	t     *testing.T
 	c     *cluster.Cluster
@@ -68,7 +68,7 @@ func (s *sharedLUN) volume(node int) api.Volume {
 	return v
 }
 
-// locks is the lockspace of the group.
+// locks returns the volume group's lockspace.
 func (s *sharedLUN) locks(node int) (x api.Lockspace) {
 	s.t.Helper()
 	l, err := api.Get[api.List[api.Lockspace]](s.t.Context(), s.c.Nodes[node].API(), api.PathLockspaces)
@@ -130,7 +130,7 @@ func (s *sharedLUN) register(n *cluster.Node) {
 			return false, err.Error()
 		}
 		defer r.s.Close()
-		for range 4 { // there are unit attentions first
+		for range 4 { // unit attentions come first
 			res, err := r.pout(scsi.SARegisterAndIgnoreKey, 0, scsi.PROut{NewKey: 7})
 			if err != nil || res.Status == scsi.StatusGood {
 				return err == nil, fmt.Sprint(err)
@@ -142,7 +142,7 @@ func (s *sharedLUN) register(n *cluster.Node) {
 	})
 }
 
-// ledger writes block after block, and remembers what was acknowledged.
+// ledger writes consecutive blocks and records how many were acknowledged.
 type ledger struct {
 	t *testing.T
 	d block.Device
@@ -175,7 +175,8 @@ func (l *ledger) read() {
 	}
 }
 
-// newSharedLUN is a cluster of three nodes that see one disk, dev, each with an lvm2 of its own.
+// newSharedLUN starts a cluster of three nodes that share the disk dev. Each node has its own lvm2
+// setup.
 func newSharedLUN(t *testing.T) (s *sharedLUN, dev string) {
 	t.Helper()
 	dev = testlvm.Disk(t, 64<<20)
@@ -189,13 +190,14 @@ func newSharedLUN(t *testing.T) (s *sharedLUN, dev string) {
 	return s, dev
 }
 
-// A volume of a group that nodes share is a LUN: one of them serves it, under the lock that lvm2 takes to activate it.
-// Another one does so only when nothing of the first can write to it any more.
+// TestSharedLogicalVolumeAsLUN exports a logical volume of a shared group as a LUN. One node serves
+// it while holding the lock that lvm2 takes for activation. Another node may take over only when
+// the first can no longer write to the volume.
 func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	t.Parallel()
 	s, dev := newSharedLUN(t)
 	n1, n2 := s.c.Nodes[0], s.c.Nodes[1]
-	s.must(2, "lvm", "enable") // the third has lvm2, the others do without
+	s.must(2, "lvm", "enable") // only the third node uses lvm2
 	s.must(0, "vg", "create", "--shared", "-s", "1m", "vg0", dev)
 	s.must(0, "lv", "create", "-L", "4m", "-n", "data", "vg0")
 	s.hosts[2].Run("vgchange", "--driverloaded", "n", "--lockstart", "vg0")
@@ -212,7 +214,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	l := &ledger{t: t, d: d}
 	l.write(50)
 
-	// lvm2 cannot have it, and hears who does.
+	// lvm2 cannot activate the volume, and the lock list shows the holder.
 	s.hosts[2].Wants(false, "LV locked by other host: vg0/data", testlvm.Change("vg0/data", "-aey")...)
 	if out := s.must(2, "lvm", "locks"); !strings.Contains(out, "data") || !strings.Contains(out, n1.Name) {
 		t.Errorf("who has the volume is not shown: %s", out)
@@ -222,7 +224,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 		s.refused(2, "volume db, LUN 1 of "+s.iqn, append(append([]string{"lv"}, args...), "vg0/data")...)
 	}
 
-	// It grows from any node, and hosts are told.
+	// The volume can be extended from any node, and hosts are notified.
 	out := s.must(2, "lv", "extend", "-L", "8m", "vg0/data")
 	if !strings.Contains(out, "Volume db of the cluster has grown") {
 		t.Errorf("lv extend says %s", out)
@@ -235,7 +237,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 		t.Errorf("its new end: %v", err)
 	}
 
-	// The worker is killed: the next one of the node goes on.
+	// If the worker is killed, the node's next worker continues to serve.
 	w, err := n1.Worker(link.Storage)
 	if err == nil {
 		err = syscall.Kill(w.PID, syscall.SIGKILL)
@@ -246,7 +248,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	l.write(50)
 	s.served(1, n1.Name)
 
-	// A node that cannot open it gives it back.
+	// A node that cannot open the volume hands it back.
 	busy, err := locks.Files{Dir: s.hosts[1].Dir}.Lock(t.Context(),
 		locks.Resource{Group: "vg0", Volume: s.volume(0).LV}, locks.Exclusive)
 	if err != nil {
@@ -259,7 +261,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 		t.Error(err)
 	}
 
-	// By a command it moves at once, and so does its lock.
+	// A handover moves the volume and its lock immediately.
 	s.must(1, "volume", "handover", "db", "--to", n2.Name)
 	l.write(50)
 	s.served(0, n2.Name)
@@ -267,8 +269,10 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 		t.Errorf("after the handover: %s", out)
 	}
 
-	// Its node loses its power. Nobody can tell, but a person. Targets cut it off from their volumes, and that closes its
-	// fence, since no command has written to the group there; its disks are others, so lvm2 does not get its locks either.
+	// The serving node loses power, which only an operator can confirm. The targets revoke its
+	// access to their volumes, and that closes its fence, because no command on that node has
+	// written to the group. The group's disks are not behind those targets, so the node's locks are
+	// still not released to lvm2.
 	s.must(0, "lun", "create", "plain", "--target", "disks", "--size", "4M", "--replicas", "1", "--node", n1.Name)
 	n2.PowerCut()
 	lost := make(chan error, 1)
@@ -313,13 +317,13 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	}
 	l.read()
 
-	// It comes back, and leaves the volume where it is.
+	// The node returns, and the volume does not fail back.
 	n2.Start()
 	s.online()
 	s.served(1, by)
 	l.write(10)
 
-	// A planned stop is no loss: another node has it before.
+	// Before a planned stop, the node hands the volume over to another node.
 	s.c.Node(by).Stop()
 	stopped := by
 	l.write(10)
@@ -335,7 +339,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	s.c.Node(stopped).Start()
 	s.online()
 
-	// Without a quorum nothing is written: the lock may be another one's soon.
+	// Without a quorum no write succeeds, because the lock may soon be granted to another node.
 	at := s.c.Node(by)
 	for _, n := range s.c.Nodes {
 		if n != at {
@@ -360,19 +364,20 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 		t.Error(err)
 	}
 
-	// What can be taken back is not removed under it. Nobody has its lock meanwhile.
+	// The logical volume cannot be removed while the deleted volume can still be undeleted,
+	// although no node holds its lock meanwhile.
 	s.must(0, "lun", "delete", s.iqn, "1", "--yes")
 	s.must(0, "volume", "delete", "db", "--yes")
 	s.refused(1, "deleted volume db, which can be taken back until", "lv", "remove", "-f", "vg0/data")
 	s.must(0, "volume", "undelete", "db")
 	s.served(0, by)
 	s.must(0, "volume", "delete", "--now", "db", "--yes")
-	s.hosts[2].Run("vgchange", "--driverloaded", "n", "--lockstart", "vg0") // it may be the one that was stopped
+	s.hosts[2].Run("vgchange", "--driverloaded", "n", "--lockstart", "vg0") // this may be the node that was stopped
 	s.hosts[2].Wants(true, "", testlvm.Change("vg0/data", "-aey")...)
 	s.hosts[2].Run(testlvm.Change("vg0/data", "-an")...)
 	s.must(1, "lv", "remove", "-f", "vg0/data")
 
-	// No node that has served it keeps anything that looks like a lost volume.
+	// No node that has served the volume may keep anything that looks like a lost volume.
 	s.c.Wait("nothing is left of it", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.LostVolume]](t.Context(), n1.API(), api.PathLost)
 		return err == nil && len(l.Items) == 0, fmt.Sprint(err, l.Items)

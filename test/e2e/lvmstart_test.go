@@ -7,8 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 )
 
-// A shared group that lvm2 has started on a host is started there again when clusterd was stopped, and when the machine
-// lost its power: nobody types vgchange --lockstart twice.
+// TestGroupsStartAgain checks that a shared group that lvm2 has started on a host is restarted
+// automatically after a stop of clusterd and after a power loss, so that vgchange --lockstart is
+// needed only once.
 func TestGroupsStartAgain(t *testing.T) {
 	t.Parallel()
 	s, dev := newSharedLUN(t)

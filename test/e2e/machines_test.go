@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// whole waits until all nodes are members and their storage serves, as via sees it.
+// whole waits until via reports that want nodes are online and their storage workers are serving.
 func whole(c *cluster.Cluster, via *cluster.Node, want int) {
 	c.Wait(fmt.Sprintf("%d nodes that serve", want), 2*time.Minute, func() (bool, string) {
 		s, err := via.Status()
@@ -34,8 +34,8 @@ func whole(c *cluster.Cluster, via *cluster.Node, want int) {
 	})
 }
 
-// TestMachinesBoot: whichever machines go down and come back, in whatever order, the
-// cluster is whole afterwards and nobody had to do anything.
+// TestMachinesBoot reboots different sets of machines in different orders. The cluster must recover
+// fully without operator action.
 func TestMachinesBoot(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
@@ -82,9 +82,9 @@ func TestMachinesBoot(t *testing.T) {
 	}
 }
 
-// TestACopyIsNoReboot: a copy of a running machine is switched on. The original stays a
-// member, the copy is turned away with words, and both are named. When the original is
-// off, the copy is the machine.
+// TestACopyIsNoReboot powers on a clone of a running machine. The original must stay a member, the
+// clone must be rejected with an explanation, and status must name both. Once the original is
+// confirmed to be off, the clone takes its place.
 func TestACopyIsNoReboot(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -123,7 +123,8 @@ func TestACopyIsNoReboot(t *testing.T) {
 		}
 	}
 
-	// That the original is silent proves nothing: the copy must wait for somebody's word.
+	// That the original does not respond proves nothing, so the clone must wait for manual
+	// confirmation.
 	n3.PowerCut()
 	c.Wait("the way out", 40*time.Second, func() (bool, string) {
 		s, err := n1.Status()
@@ -139,10 +140,9 @@ func TestACopyIsNoReboot(t *testing.T) {
 	})
 }
 
-// TestMachinesThatNeverComeBack: all machines lose power under writes that nobody
-// flushed, and one never comes back: that which served the volume, or another one. Whoever runs
-// the commands that status names, one after the other, has the volume again, and neither of the
-// copies that are left was overruled.
+// TestMachinesThatNeverComeBack cuts the power of all machines with unflushed writes. One machine
+// never returns, either the primary or another one. Running the commands that status suggests, in
+// order, must bring the volume back without discarding either of the remaining replicas.
 func TestMachinesThatNeverComeBack(t *testing.T) {
 	t.Parallel()
 	for _, away := range []int{0, 2} {
@@ -203,21 +203,22 @@ func neverBack(t *testing.T, away int) {
 		if command == "" {
 			return
 		}
-		// Nobody gives up by the way what the others wait for.
+		// A plain replica remove must not give up the replica that the others are waiting for.
 		if gone := c.Nodes[away].Name; last == "the power cut" {
 			if out, err := asks.Command(ctx, "clusteradm volume replica remove v1 "+gone+" --yes"); err == nil {
 				t.Fatalf("the copy on %s is taken away as any other: %s", gone, out)
 			}
 		}
 		out, err := asks.Type(ctx, command)
-		if strings.Contains(out, "its epoch is") { // the volume has changed meanwhile: look again
+		if strings.Contains(out, "its epoch is") { // the volume has changed meanwhile, so check status again
 			last = "a change"
 			continue
 		}
 		if err != nil {
 			t.Fatalf("status says %q, which says: %s", command, out)
 		}
-		last = out[strings.LastIndex(out, "# ")+2:] // a refusal may have led to another one, and status back to the first
+		// A refusal may have led to another command, and status may lead back to the first one.
+		last = out[strings.LastIndex(out, "# ")+2:]
 	}
 	t.Error("eight steps were not enough")
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// stamp is what a write says of itself: who wrote it, in which of its lives.
+// stamp identifies a write by its writer, the writer's incarnation and a sequence number.
 type stamp struct {
 	writer, life, seq uint64
 }
@@ -32,8 +32,8 @@ func readStamp(b []byte) (s stamp, ok bool) {
 	return stamp{binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])}, true
 }
 
-// medium is the disk of a volume, served to its storage worker over NBD: it sees
-// every write at the moment it lands, and can be made to hold writes back.
+// medium is the backing store of a volume, served to the storage worker over NBD. It records when
+// each write is applied, and can delay writes.
 type medium struct {
 	t    *testing.T
 	sock string
@@ -41,14 +41,14 @@ type medium struct {
 
 	mu    sync.Mutex
 	data  []byte
-	hold  chan struct{} // writes wait for it; nil: none does
+	hold  chan struct{} // writes block on this channel; nil if they are not held
 	held  int
-	last  map[[2]uint64]time.Time // by writer and life: when its last write landed
+	last  map[[2]uint64]time.Time // time of the last applied write, by writer and incarnation
 	count map[[2]uint64]int
 }
 
 func newMedium(t *testing.T, size int) *medium {
-	dir, err := os.MkdirTemp("", "bh-nbd-") // unix socket paths are short
+	dir, err := os.MkdirTemp("", "bh-nbd-") // unix socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func newMedium(t *testing.T, size int) *medium {
 	return m
 }
 
-// stall holds writes of stamped blocks back until release.
+// stall blocks writes of stamped blocks until release is called.
 func (m *medium) stall() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,16 +94,17 @@ func (m *medium) release() {
 	}
 }
 
-// landed is how many writes of a life landed, and when the last did.
+// landed returns the number of applied writes of a writer's incarnation, the number of writes held
+// since the last stall, and the time of the incarnation's last applied write.
 func (m *medium) landed(writer, life uint64) (n, held int, last time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.count[[2]uint64{writer, life}], m.held, m.last[[2]uint64{writer, life}]
 }
 
-// serve speaks the NBD protocol as far as a store needs it
-// (NetworkBlockDevice/nbd doc/proto.md): fixed newstyle, EXPORT_NAME, simple
-// replies. Each write has its own goroutine: one that is held holds no other.
+// serve implements the part of the NBD protocol that a backing store needs (NetworkBlockDevice/nbd
+// doc/proto.md): fixed newstyle, EXPORT_NAME and simple replies. Each write has its own goroutine,
+// so a held write does not block others.
 func (m *medium) serve(c net.Conn) error {
 	be := binary.BigEndian
 	hello := be.AppendUint64(be.AppendUint64(nil, 0x4e42444d41474943), 0x49484156454f5054)

@@ -33,7 +33,7 @@ func (p *path) caching(control uint64) scsi.ModePage {
 	return m.Pages[0]
 }
 
-// selects selects a mode page.
+// selects sets a mode page with MODE SELECT.
 func (p *path) selects(page scsi.ModePage) {
 	p.t.Helper()
 	page.Saveable = false
@@ -48,8 +48,8 @@ func (p *path) selects(page scsi.ModePage) {
 	}
 }
 
-// TestModesFollowTheVolume: a host that has switched the write cache off does not flush any
-// more. So it stays off wherever the volume is served next, from the first command on.
+// TestModesFollowTheVolume covers a host that has disabled the write cache and therefore no longer
+// flushes. The cache must stay disabled on every later primary, from the first command on.
 func TestModesFollowTheVolume(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.System) // the temporary directory must be on a disk
@@ -62,7 +62,8 @@ func TestModesFollowTheVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// served waits until the volume has so many copies in sync, and opens a path to its primary.
+	// served waits until the volume has the given number of in-sync replicas, and opens a path to
+	// its primary.
 	var vol api.Volume
 	served := func(copies int, but string) (p *path) {
 		t.Helper()
@@ -75,7 +76,7 @@ func TestModesFollowTheVolume(t *testing.T) {
 				return false, cluster.JSON(vol)
 			}
 
-			// A port that is about to serve may still end its sessions.
+			// A port that is about to become active may still close its sessions.
 			p = newPath(t, c, c.Node(vol.Primary), "iqn.2026-11.test:a", iqn)
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
@@ -90,7 +91,8 @@ func TestModesFollowTheVolume(t *testing.T) {
 		})
 		return p
 	}
-	// write has a write acknowledged, and returns how much of the copies is not durable then.
+	// write performs a write and returns the number of replica pages that are not durable once it
+	// is acknowledged.
 	write := func(p *path) (n uint64) {
 		t.Helper()
 		data := make([]byte, 64<<10)

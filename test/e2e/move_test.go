@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestMachinesMove: one node gets another address, then all of them do, and two swap
-// theirs. For those somebody has to say where they are.
+// TestMachinesMove changes the address of one node, and then of all nodes, two of which swap
+// addresses. An operator has to supply the new addresses of those two.
 func TestMachinesMove(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()

@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestOldDiskStartsAlone: both machines with a copy lose their power, in one the disk with its
-// volumes is put back to an older state, and it comes back first. It waits for the other one, and a host reads
-// what it wrote last.
+// TestOldDiskStartsAlone cuts the power of both machines that have a replica. The volume disk of
+// one is rolled back to an older state, and that machine starts first. It must wait for the other
+// machine, and a host must read its latest write.
 func TestOldDiskStartsAlone(t *testing.T) {
 	const block = 64 << 10
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -61,9 +61,10 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	old.Start()
 	inSync()
 	put(2)
-	time.Sleep(13 * time.Second) // the Raft log records the age of a replica at most every 10 s (core.Options.AgeEvery)
+	// The Raft log records a replica's data generation at most every 10 s (core.Options.AgeEvery).
+	time.Sleep(13 * time.Second)
 
-	// They are gone together, the primary first: none is taken out of the set.
+	// Both fail together, the primary first, so that neither is removed from the in-sync set.
 	v := inSync()
 	other := c.Node(v.ISR[0])
 	if other == old {

@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// copyData copies a data folder as a snapshot of the machine would.
+// copyData copies a data directory as a snapshot of the machine would.
 func copyData(t *testing.T, from, to string) {
 	t.Helper()
 	if out, err := exec.Command("cp", "-a", "--sparse=always", from, to).CombinedOutput(); err != nil {
@@ -24,10 +24,10 @@ func copyData(t *testing.T, from, to string) {
 	}
 }
 
-// TestMachineWithAnOldDisk: a machine is put back to an older state of its disk, from before
-// its copy came back last, and from the time since. What a host wrote meanwhile is on no
-// map of what it lacks. It counts as in sync when it has all of it, and the others notice
-// that its log is shorter than it was.
+// TestMachineWithAnOldDisk rolls a machine's disk back twice: to a state from before its replica
+// last rejoined, and to a state from after that. No dirty bitmap records the writes since the
+// snapshot. The replica may count as in sync only when it has all of them, and the other nodes must
+// detect that its Raft log has become shorter.
 func TestMachineWithAnOldDisk(t *testing.T) {
 	const block = 64 << 10
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()

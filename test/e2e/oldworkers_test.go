@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/release"
 )
 
-// TestOldWorkers upgrades as a package does, which leaves the storage workers running. Status lists them,
-// and what they would get wrong is refused until they are restarted.
+// TestOldWorkers upgrades as a package does, which leaves the old storage workers running. Status
+// must list them, and operations that they would handle incorrectly must be refused until they are
+// restarted.
 func TestOldWorkers(t *testing.T) {
 	t.Parallel()
 	release.Each(t, func(t *testing.T, from release.Release) {

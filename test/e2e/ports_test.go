@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestShutPortIsNamed: a firewall on a node lets nobody in at two ports any more. The
-// streams that are open go on, so that nothing else tells.
+// TestShutPortIsNamed makes a node's firewall reject new connections on two ports. Established
+// connections keep working, so there is no other symptom, and status must name the ports.
 func TestShutPortIsNamed(t *testing.T) {
 	d := newDuel(t)
 	q, err := d.Nodes[0].Quorum()

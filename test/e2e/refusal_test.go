@@ -45,7 +45,7 @@ func TestRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// n2 comes to be evicted and admitted again: incarnation 1 is an old one then.
+	// Get n2 evicted and readmitted, so that incarnation 1 is outdated.
 	n2.Kill()
 	c.Wait("n2 is lost", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
@@ -55,7 +55,7 @@ func TestRefusals(t *testing.T) {
 		return s.Nodes[1].State == api.NodeLost, string(s.Nodes[1].State)
 	})
 	n2.Start()
-	var now uint64 // 2, or more if the machine was so busy that it was lost again
+	var now uint64 // 2, or more if a busy machine caused another eviction
 	c.Wait("n2 is back in another incarnation", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		if err != nil {
@@ -65,7 +65,8 @@ func TestRefusals(t *testing.T) {
 		return s.Nodes[1].State == api.NodeOnline && now >= 2, cluster.JSON(s.Nodes[1])
 	})
 
-	// HTTP/2 is not spoken to anybody: it would begin before a certificate is judged.
+	// The API port must not offer HTTP/2, because an HTTP/2 session would start before the
+	// certificate is validated.
 	h2 := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"}}
 	if conn, err := tls.Dial("tcp", n1.IP+":7420", h2); err == nil {
 		_ = conn.Close()
@@ -140,8 +141,8 @@ func tail(s string, n int) string {
 	return s
 }
 
-// dialRaft opens a Raft stream with real keys and says which incarnation it is.
-// The response is the refusal's text, or "" if there was none. The mark is the boot ID.
+// dialRaft opens a Raft stream with valid keys and claims the given incarnation. The response is
+// the text of the refusal, or "" if there was none. The mark is the boot ID.
 func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) attempt {
 	t.Helper()
 	bootID := fmt.Sprintf("test-boot-%d", inc)
@@ -170,8 +171,8 @@ func dialBare(t *testing.T, cert *tls.Certificate, to *cluster.Node) string {
 	return dialBareFrom(t, "", cert, to).response
 }
 
-// dialBareFrom speaks TLS to the Raft port, with the certificate or none. The mark is
-// the connection's source address.
+// dialBareFrom opens a TLS connection to the Raft port, with cert if it is not nil. The mark is the
+// connection's source address.
 func dialBareFrom(t *testing.T, from string, cert *tls.Certificate, to *cluster.Node) attempt {
 	t.Helper()
 	cfg := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{raftlog.ALPNRaft}, MinVersion: tls.VersionTLS13}
@@ -186,7 +187,7 @@ func dialBareFrom(t *testing.T, from string, cert *tls.Certificate, to *cluster.
 	mark := c.LocalAddr().String()
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
-	// Not even a hello: half a frame, as from a scanner.
+	// Send a partial frame instead of a hello, as a port scanner might.
 	_, _ = c.Write(bytes.Repeat([]byte{0}, 64))
 	b, err := io.ReadAll(c)
 	if len(b) == 0 && err != nil {

@@ -399,7 +399,7 @@ func look(t *testing.T, c *cluster.Cluster, target string) (out []disk) {
 	return out
 }
 
-// openRelease opens a LUN, with the secret, over all portals.
+// openRelease opens a LUN through all portals, using the stored CHAP secret.
 func openRelease(ctx context.Context, t *testing.T, c *cluster.Cluster, target string, lun int) *multipath.Device {
 	t.Helper()
 	o := multipath.Options{Session: initiator.Config{InitiatorName: "iqn.2026-11.test:host",
@@ -509,7 +509,7 @@ func storeRelease(t *testing.T, r release.Release) {
 		}
 	}
 
-	// n3 loses power and misses writes, so the other nodes store which blocks it lacks.
+	// n3 loses power and misses writes, so the other nodes record the blocks that it is missing.
 	n3.PowerCut()
 	c.Wait("n3 is fenced", time.Minute, func() (bool, string) {
 		n, err := api.Get[api.Node](ctx, n1.API(), api.PathNodes+"/n3")

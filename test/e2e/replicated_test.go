@@ -18,8 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// path is a session through one node's portal, of an initiator that has one through
-// each.
+// path is the session through one node's portal of an initiator that has a session with every node.
 type path struct {
 	t    *testing.T
 	node *cluster.Node
@@ -84,8 +83,8 @@ func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path)
 	return p
 }
 
-// missedPing reports whether the target has ended a session because a ping took more than its limit
-// of one second. A busy machine causes that, and a host's initiator then logs in again.
+// missedPing reports whether the target has closed a session because a ping exceeded its limit of
+// one second. A busy machine causes that, and a host's initiator then logs in again.
 func (p *path) missedPing() bool {
 	for end := time.Now().Add(10 * time.Second); p.login != nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		if strings.Count(p.node.Logs(), "the initiator does not answer a NOP-In") > p.resets {
@@ -95,7 +94,7 @@ func (p *path) missedPing() bool {
 	return false
 }
 
-// exec runs a command on LUN 1 and notes the unit attentions before it.
+// exec runs a command on LUN 1 and records the unit attentions that precede it.
 func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 	p.t.Helper()
 	dir := scsi.DirNone
@@ -128,7 +127,7 @@ func (p *path) exec(cdb scsi.CDB, out, in []byte) *initiator.Result {
 	}
 }
 
-// ready is the sense of TEST UNIT READY, 0: the port is active.
+// ready returns the additional sense code of TEST UNIT READY, or 0 if the port is active.
 func (p *path) ready() scsi.ASC {
 	p.t.Helper()
 	var s *scsi.Sense
@@ -138,8 +137,8 @@ func (p *path) ready() scsi.ASC {
 	return 0
 }
 
-// lunOnly leaves the designators of VPD page 83 that name the logical unit or the
-// target; those of the port differ, which is what they are for.
+// lunOnly returns the designators of VPD page 83 that identify the logical unit or the target. It
+// drops the port designators, which are meant to differ between nodes.
 func lunOnly(b []byte) (out []byte) {
 	for b = b[4:]; len(b) >= 4 && len(b) >= 4+int(b[3]); b = b[4+int(b[3]):] {
 		if b[1]>>4&3 != 1 {
@@ -149,10 +148,10 @@ func lunOnly(b []byte) (out []byte) {
 	return out
 }
 
-// TestVolumeThroughEveryNode: a volume on three nodes, seen by an initiator through each of
-// them. The volume is the same one everywhere, byte by byte; reservations are taken
-// through any port; a handover and the death of the process that serves move it, and
-// neither data nor reservations notice.
+// TestVolumeThroughEveryNode accesses a volume with three replicas through each node. Its identity
+// must be byte-for-byte the same everywhere, and reservations must work through any port. A
+// handover and the death of the serving process must move the volume without affecting data or
+// reservations.
 func TestVolumeThroughEveryNode(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
@@ -180,11 +179,11 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	for _, n := range c.Nodes {
 		paths[n.Name] = newPath(t, c, n, "iqn.2026-11.test:a", iqn)
 	}
-	// active waits until one port is active and the others stand by, and returns it.
+	// active waits until one port is active and the others are not, and returns the active path.
 	active := func(but string) (p *path) {
 		t.Helper()
 		for n, x := range paths {
-			if x.s.Err() != nil { // its worker died, or served under a lease that ended
+			if x.s.Err() != nil { // its worker died, or its lease expired
 				paths[n] = newPath(t, c, x.node, "iqn.2026-11.test:a", iqn)
 			}
 		}
@@ -211,7 +210,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		t.Fatalf("%s serves, n1 was asked for", p.node.Name)
 	}
 
-	// One identity, whoever is asked.
+	// Every node must report the same identity.
 	type question struct {
 		name string
 		cdb  scsi.CDB
@@ -242,7 +241,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	}
 	same := func(when string) {
 		t.Helper()
-		// The other nodes learn with Raft's next message that the record has changed.
+		// The other nodes receive the changed record with the next Raft message.
 		c.Wait(when+": all nodes report the same port states, and every port can serve", time.Minute, func() (bool, string) {
 			var first []byte
 			for _, n := range c.Nodes {
@@ -282,7 +281,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	}
 	same("at first")
 
-	// Registered through every port, reserved through one that stands by.
+	// Register through every port, and reserve through a standby port.
 	pout := func(p *path, sa int, typ scsi.PRType, o scsi.PROut) *initiator.Result {
 		t.Helper()
 		list := o.Bytes(sa)
@@ -316,7 +315,8 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 				}
 				return in[:res.N]
 			}
-			// Who neither serves nor was asked hears of a change a moment later.
+			// A node that is neither the primary nor the recipient of the command applies the
+			// change slightly later.
 			c.Wait(when+": "+n.Name+" knows the reservations", time.Minute, func() (bool, string) {
 				gen, keys, err := scsi.ParseReadKeys(get(scsi.SAReadKeys))
 				_, holder, ty, err2 := scsi.ParseReadReservation(get(scsi.SAReadReservation))
@@ -349,7 +349,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	}
 	write(p, 0)
 
-	// A handover: no session ends, everybody is told.
+	// A handover closes no session and notifies every session.
 	for _, x := range paths {
 		x.told = nil
 	}
@@ -370,8 +370,8 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	same("after a handover")
 	reserved("after a handover")
 
-	// The process that serves dies. Its successor is quick, and may be the next primary;
-	// with every process of the node another node is.
+	// Kill the serving worker. Its replacement starts quickly and may become the next primary. Then
+	// kill the whole node, so that another node must take over.
 	epoch := whole().Epoch
 	w, err := p.node.Worker(link.Storage)
 	if err == nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// reserver is an initiator port that uses reservations on LUN 1; its name fixes its
-// ISID, so that it is the same nexus after a new login.
+// reserver is an initiator port that uses reservations on LUN 1. Its ISID is derived from its name,
+// so it is the same nexus after a new login.
 type reserver struct {
 	t      *testing.T
 	c      *cluster.Cluster
@@ -41,7 +41,7 @@ func newReserver(t *testing.T, c *cluster.Cluster, n *cluster.Node, name string)
 	return r
 }
 
-// login logs in, again if there was a session, and takes what a login is told.
+// login closes any existing session, logs in, and clears the unit attentions of the new session.
 func (r *reserver) login() {
 	r.t.Helper()
 	if r.s != nil {
@@ -54,7 +54,7 @@ func (r *reserver) login() {
 		r.s = s
 		return err == nil, fmt.Sprint(err)
 	})
-	// A worker that has just started shows the LUN when its epoch is committed.
+	// A worker that has just started exposes the LUN once its epoch is committed.
 	r.c.Wait("the LUN is ready for "+r.name, time.Minute, func() (bool, string) {
 		res, err := r.exec(scsi.TestUnitReady(), nil, nil)
 		if err != nil { // the gate was still opening
@@ -96,7 +96,8 @@ func (r *reserver) write() (initiator.Result, error) {
 	return r.exec(scsi.Write(0, 1, false), make([]byte, 512), nil)
 }
 
-// want checks a status; text is of the sense, with CHECK CONDITION.
+// want returns a function that checks a command's status. For CHECK CONDITION, text must occur in
+// the description of the sense data.
 func (r *reserver) want(what string, st scsi.Status, text string) func(initiator.Result, error) {
 	return func(res initiator.Result, err error) {
 		r.t.Helper()
@@ -119,7 +120,7 @@ func (r *reserver) keys() (gen uint32, keys []uint64, holder uint64, typ scsi.PR
 			r.t.Fatal(err)
 		}
 		res, err := r.exec(cdb, nil, in)
-		if err != nil { // the node was admitted anew: its sessions were reset
+		if err != nil { // the node was readmitted, which reset its sessions
 			r.login()
 			res, err = r.exec(cdb, nil, in)
 		}
@@ -152,9 +153,10 @@ func killWorker(t *testing.T, n *cluster.Node) {
 	}
 }
 
-// TestReservations: they are facts of the cluster. A worker that is killed enforces
-// them from the first login on, whatever APTPL said; RESERVE ends with its nexus;
-// the other nexuses are told once; people see who holds what.
+// TestReservations checks that persistent reservations are cluster state. After a worker is killed,
+// the new worker enforces them from the first login on, regardless of APTPL. A RESERVE is released
+// together with its nexus, other nexuses get each unit attention once, and the API shows the
+// holders.
 func TestReservations(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -173,10 +175,10 @@ func TestReservations(t *testing.T) {
 		if gen, keys, holder, typ := a.keys(); gen != uint32(1+round) || len(keys) != 1 || keys[0] != 0xA || holder != 0xA || typ != scsi.PRWriteExclusiveRegOnly {
 			t.Fatalf("after the kill: generation %d, keys %x, holder %x, type %v", gen, keys, holder, typ)
 		}
-		// The second round with APTPL=1.
+		// The second round runs with APTPL=1.
 		a.want("register with APTPL", scsi.StatusGood, "")(a.pout(scsi.SARegister, 0, scsi.PROut{Key: 0xA, NewKey: 0xA, APTPL: true}))
 	}
-	// The other is told of what concerns it, once.
+	// The other nexus gets exactly one unit attention for a change that affects it.
 	b.want("register", scsi.StatusGood, "")(b.pout(scsi.SARegister, 0, scsi.PROut{NewKey: 0xB}))
 	b.want("write of a registrant", scsi.StatusGood, "")(b.write())
 	a.want("preempt and abort", scsi.StatusGood, "")(a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly, scsi.PROut{Key: 0xA, NewKey: 0xB}))
@@ -197,7 +199,7 @@ func TestReservations(t *testing.T) {
 		t.Errorf("events: %v", events)
 	}
 
-	// RESERVE is the nexus': it goes with the worker that knew it.
+	// A RESERVE belongs to its nexus, so it is released when the worker of that nexus dies.
 	a.want("clear", scsi.StatusGood, "")(a.pout(scsi.SAClear, 0, scsi.PROut{Key: 0xA}))
 	six := func(op scsi.Opcode) scsi.CDB {
 		cdb, err := scsi.Build(op, scsi.NoSA)
@@ -226,7 +228,7 @@ func TestReservations(t *testing.T) {
 	})
 }
 
-// reservationEvents are those that each leader told, in the log's order.
+// reservationEvents returns the reservation events of all leaders, in Raft log order.
 func reservationEvents(t *testing.T, c *cluster.Cluster) (out []map[string]any) {
 	t.Helper()
 	for _, e := range leaderEvents(t, c, "reservation.changed") {
@@ -237,10 +239,10 @@ func reservationEvents(t *testing.T, c *cluster.Cluster) (out []map[string]any) 
 	return out
 }
 
-// TestReservationDecidedOnce: the leader dies between the commit and the answer;
-// controls are restarted while requests are under way; leases end. Each request is
-// applied once or not at all, and the answer says which. A history of one initiator:
-// each REGISTER AND IGNORE adds one to PRGENERATION, and to nothing else.
+// TestReservationDecidedOnce kills the leader between the commit and the response, restarts control
+// processes while requests are in flight, and lets leases expire. Each request must be applied once
+// or not at all, and the response must show which. The test uses one initiator, for which each
+// REGISTER AND IGNORE increments PRGENERATION by exactly one.
 func TestReservationDecidedOnce(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3)
@@ -249,7 +251,8 @@ func TestReservationDecidedOnce(t *testing.T) {
 	c.Up()
 	lun(t, c, "n3", 16<<20)
 	a := newReserver(t, c, n3, "a")
-	// On a busy machine another may lead by now than the founder, who is to die.
+	// The first node is the one that is set to crash, but on a busy machine another node may have
+	// become the leader.
 	for l := c.Leader(); l != n1; l = c.Leader() {
 		l.KillControl()
 		c.Wait("another leads", 30*time.Second, func() (bool, string) {
@@ -276,7 +279,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 		}()
 		return out
 	}
-	// check says whether the answer is the truth.
+	// check verifies that the response matches the reservation state.
 	check := func(when string, x answer) initiator.Result {
 		t.Helper()
 		res, err := x.res, x.err
@@ -341,7 +344,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 			check(fmt.Sprintf("round %d: %s is killed", i, l.Name), x)
 		}
 	}
-	// The control of the target's node comes back while a request waits for it.
+	// The control process of the target's node restarts while a request waits for it.
 	c.Wait("n3 serves", 30*time.Second, func() (bool, string) {
 		r, err := n3.Report(link.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
@@ -357,11 +360,12 @@ func TestReservationDecidedOnce(t *testing.T) {
 	if res := check("all is well", <-send()); res.Status != scsi.StatusGood {
 		t.Errorf("%v", res.Err())
 	}
-	// Without control no request is ever GOOD; writes go on (SAFETY §2).
+	// Without the control process no reservation request returns GOOD, but writes continue (SAFETY
+	// §2).
 	const ended = "control connection ended\t" + `{"worker": "storage"`
 	seen := strings.Count(n3.Logs(), ended)
 	n3.KillControl()
-	// Before the worker knows, it cannot tell what became of a request.
+	// Until the worker has detected the disconnect, it cannot determine the outcome of a request.
 	c.Wait("the worker notices", time.Minute, func() (bool, string) { return strings.Count(n3.Logs(), ended) > seen, "" })
 	last := <-send()
 	var se *scsi.Sense

@@ -24,8 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// again repeats a request whose outcome a busy machine left open, as a user would:
-// the cluster answers one that was done already as done, or as existing.
+// again retries a request whose outcome is unknown because the machine is busy, as a user would. If
+// the request has already been applied, the cluster reports success or that the object exists.
 func again[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
@@ -48,7 +48,7 @@ func again[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
 	}
 }
 
-// lun makes a LUN on a node, open to everybody.
+// lun creates a LUN on a node that is open to every initiator.
 func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 	t.Helper()
 	a := c.Nodes[0].API()
@@ -90,13 +90,13 @@ func postLUN(t *testing.T, c *cluster.Cluster, q api.LUNCreate) api.LUN {
 	return l
 }
 
-// stream writes and reads back stamped blocks on one connection, which it opens
-// once: when the connection ends, so does the stream.
+// stream writes and reads back stamped blocks on a single connection. It never reconnects, so it
+// stops when the connection closes.
 type stream struct {
 	dials atomic.Int32
 	local atomic.Pointer[string]
 	ops   atomic.Uint64
-	last  atomic.Int64 // env.Boot of when the newest acknowledged operation was begun
+	last  atomic.Int64 // start time (env.Boot) of the newest acknowledged operation
 	dev   block.Device
 	err   atomic.Pointer[error]
 	wg    sync.WaitGroup
@@ -164,12 +164,12 @@ func (s *stream) failure() error {
 	return nil
 }
 
-// TestControlRestartUnderIO: control is killed and started again, and neither
-// the worker nor the initiator notices.
+// TestControlRestartUnderIO kills and restarts the control process. Neither the worker nor the
+// initiator may be affected.
 func TestControlRestartUnderIO(t *testing.T) {
 	t.Parallel()
-	// A wide lease: this is about adoption, not about how fast a noisy machine
-	// starts a process.
+	// Use a long lease, because this test is about adopting the workers, not about how fast a busy
+	// machine starts a process.
 	c := cluster.New(t, 3, cluster.Profile("wan")).Up()
 	n3 := c.Node("n3")
 	lun(t, c, "n3", 64<<20)
@@ -213,8 +213,8 @@ func TestControlRestartUnderIO(t *testing.T) {
 		s.ops.Load(), after.PID, after.Start, addr)
 }
 
-// TestControlStaysDown: without control I/O goes on until lease end + T_orphan,
-// and stops then.
+// TestControlStaysDown checks that without the control process, I/O continues until the end of the
+// lease plus T_orphan and then stops.
 func TestControlStaysDown(t *testing.T) {
 	t.Parallel()
 	const orphan = 3 * time.Second
@@ -233,8 +233,9 @@ func TestControlStaysDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	end := rep.LeaseEnd
-	// Both ends share two busy processors with everybody else: an answer may come late,
-	// and the next operation be late. What is begun too late must not be answered at all.
+	// Initiator and target share two busy processors with other tests, so a response and the next
+	// operation may be late. An operation that starts after the deadline must never be
+	// acknowledged.
 	if early := end.Add(orphan).Sub(stopped); early > orphan/2 {
 		t.Errorf("the last operation was begun %v before lease end + T_orphan", early)
 	}
@@ -243,7 +244,7 @@ func TestControlStaysDown(t *testing.T) {
 	}
 	t.Logf("PROOF control down: I/O stopped %v after the lease's end (T_orphan %v), noticed %v later, with: %v",
 		stopped.Sub(end).Round(time.Millisecond), orphan, now.Sub(stopped).Round(time.Millisecond), s.failure())
-	// Nobody may log in now.
+	// Logins must be refused now.
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks", initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
@@ -255,7 +256,7 @@ func TestControlStaysDown(t *testing.T) {
 	if err != nil || rep.Gate != "shut" {
 		t.Errorf("gate %q, %v", rep.Gate, err)
 	}
-	// And when control comes back, so does I/O, on new sessions.
+	// When the control process returns, I/O resumes on new sessions.
 	back := time.Now()
 	n3.Start()
 	c.Wait("n3 serves again", 60*time.Second, func() (bool, string) {
@@ -263,8 +264,8 @@ func TestControlStaysDown(t *testing.T) {
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 	t.Logf("n3 serves again %v after the start of its control", time.Since(back).Round(time.Millisecond))
-	// The gate is open; the target hears of it in a moment, and until then it says "service
-	// unavailable", which initiators take as "try again".
+	// The gate is open, but the target is notified slightly later. Until then it responds with
+	// "service unavailable", which initiators retry.
 	c.Wait("a login", time.Minute, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -276,16 +277,16 @@ func TestControlStaysDown(t *testing.T) {
 	})
 }
 
-// TestOldControlIsNotObeyed starts a control on a data folder of earlier, cut
-// off from the others: the worker must not be told anything older than it has.
-// Control says nothing before it has caught up, and the worker would refuse it;
-// each of the two is shown to hold alone, and with both off the test sees the
-// worker go back.
+// TestOldControlIsNotObeyed starts a control process on an old data directory, isolated from the
+// other nodes. The worker must never apply a state that is older than its current one. Two rules
+// ensure this: the control process sends nothing before it has caught up, and the worker rejects
+// older state. The test shows that each rule suffices alone, and that the worker rolls back if both
+// are disabled.
 func TestOldControlIsNotObeyed(t *testing.T) {
 	t.Parallel()
 	for _, m := range []struct {
 		mutation string
-		backward bool // the worker is expected to go back: both rules are off
+		backward bool // both rules are off, so the worker is expected to roll back
 	}{
 		{"", false},
 		{"control-catches-up", false},
@@ -304,8 +305,8 @@ func TestOldControlIsNotObeyed(t *testing.T) {
 			}
 			c.Up()
 			lun(t, c, "n3", 1<<20)
-			// A snapshot makes the old state loadable without a leader: raft restores
-			// it at start.
+			// With a snapshot the old state can be loaded without a leader, because Raft restores
+			// it at startup.
 			old := filepath.Join(n3.Dir, "old")
 			snapshotAndCopy(t, c, n3, old)
 			create(t, c, 5)
@@ -323,7 +324,7 @@ func TestOldControlIsNotObeyed(t *testing.T) {
 			}
 			n3.KillControl()
 			n3.UseData(old)
-			// Nobody answers it: the others are frozen.
+			// Freeze the other nodes, so that none responds to n3.
 			for _, n := range c.Nodes[:2] {
 				if err := n.Proc().Freeze(); err != nil {
 					t.Fatal(err)
@@ -366,10 +367,11 @@ func create(t *testing.T, c *cluster.Cluster, n int) {
 	}
 }
 
-// snapshotAndCopy ends n's control, which makes it take a snapshot, and copies its data
-// folder. After a stop of the whole node the snapshot could say that it is evicted, and
-// then control tells workers nothing. The copy's control gets a high number: the rule
-// under test is not the one that refuses a control of a lower number.
+// snapshotAndCopy stops n's control process, which makes it take a snapshot, and copies its data
+// directory. It does not stop the whole node, because the snapshot could then record the node as
+// evicted, and the control process would send the workers nothing. The copy gets a high control
+// incarnation, so that the test does not trigger the separate rule that rejects a control process
+// with a lower number.
 func snapshotAndCopy(t *testing.T, c *cluster.Cluster, n *cluster.Node, to string) {
 	t.Helper()
 	n.Replace()
@@ -391,8 +393,8 @@ func workerRuns(n *cluster.Node, pidFile string) bool {
 	return err == nil && p.Alive()
 }
 
-// TestWorkerKilled: a new storage worker serves under a new epoch (SAFETY §1.12), and
-// what was flushed is there.
+// TestWorkerKilled checks that a new storage worker serves under a new epoch (SAFETY §1.12) and
+// that flushed data survives.
 func TestWorkerKilled(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -455,8 +457,9 @@ func TestWorkerKilled(t *testing.T) {
 	_ = d.Close()
 }
 
-// TestPlannedRestart: control is replaced, as by an upgrade, and the next one takes
-// three leases' time to start. Nobody is evicted and no I/O notices, whoever leads.
+// TestPlannedRestart replaces the control process as an upgrade does, with a gap of three lease
+// periods. No node may be evicted and no I/O may be disturbed, whether or not the node is the
+// leader.
 func TestPlannedRestart(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -475,7 +478,7 @@ func TestPlannedRestart(t *testing.T) {
 		return n
 	}
 	for _, n := range []*cluster.Node{n3, c.Leader()} {
-		by := c.Nodes[n.Index%3] // another one
+		by := c.Nodes[n.Index%3] // another node
 		was := state(by, n.Name).Incarnation
 		ops := s.ops.Load()
 		n.Replace()
@@ -499,7 +502,7 @@ func TestPlannedRestart(t *testing.T) {
 	if err := s.failure(); err != nil || s.dials.Load() != 1 {
 		t.Errorf("the initiator noticed: %v, %d connections", err, s.dials.Load())
 	}
-	// The longer lease does not stay: a death is noticed as soon as before.
+	// The extended lease must be revoked again, so that a failure is detected as quickly as before.
 	c.Wait("the longer lease is taken back", 60*time.Second, func() (bool, string) {
 		return strings.Contains(c.Node("n1").Logs()+c.Node("n2").Logs()+n3.Logs(), "ordinary leases again"), ""
 	})

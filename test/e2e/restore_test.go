@@ -15,10 +15,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestEveryLogIsLost: all three machines lose the log, and two of them everything but the files of
-// volumes. The cluster begins anew as it was saved, on the machine whose copy is the oldest: since
-// the save it fell behind. Nobody is served from that copy, and the host finds all that it wrote,
-// under the same WWID.
+// TestEveryLogIsLost makes all three machines lose the Raft log, and two of them everything except
+// their volume files. The saved cluster is restored on the machine whose replica has fallen behind
+// since the save. That replica must not serve, and the host must find all of its data under the
+// same WWID.
 func TestEveryLogIsLost(t *testing.T) {
 	const block, phrase = 64 << 10, "correct horse"
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -79,7 +79,7 @@ func TestEveryLogIsLost(t *testing.T) {
 		}
 	}
 
-	// As long as anybody has the log there is nothing to restore.
+	// A restore is refused as long as any node still has the Raft log.
 	lose(n1, "volumes")
 	n1.Start()
 	n3.Kill()
@@ -113,7 +113,7 @@ func TestEveryLogIsLost(t *testing.T) {
 	})
 
 	step("status names who is missing")
-	n2.Start() // it has its identity, and comes back by itself
+	n2.Start() // n2 still has its identity and rejoins automatically
 	n3.Start()
 	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathRestore, api.Restore{File: saved.File, Passphrase: phrase}); err != nil {
 		t.Fatal(err)

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// zeros makes a file that stands for a shared disk.
+// zeros creates a zero-filled file that simulates a shared disk.
 func zeros(t *testing.T, name string, size int64) string {
 	t.Helper()
 	p := filepath.Join(t.TempDir(), name)
@@ -28,9 +28,9 @@ func zeros(t *testing.T, name string, size int64) string {
 	return p
 }
 
-// TestSharedDisks: a node whose heuristics fail gives the leadership away; one that
-// dies is silent on the quorum disk, which its eviction says, and is fenced through
-// its sbd mailbox when a target-level fence is not enough, not before msgwait is over.
+// TestSharedDisks checks that a node whose heuristics fail gives up its leadership, and that the
+// eviction of a dead node mentions its silence on the quorum disk. If target-level fencing is not
+// enough, the dead node is fenced through its sbd mailbox, but not before msgwait has elapsed.
 func TestSharedDisks(t *testing.T) {
 	t.Parallel()
 	powerFenceCases(t, sharedDisks)
@@ -107,7 +107,7 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	if x, err := api.Post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: "n3"}); err != nil || x.OK || !strings.Contains(cluster.JSON(x), "has no slot") {
 		t.Errorf("test of a node that has no mailbox: %s, %v", cluster.JSON(x), err)
 	}
-	slot, err := box.Allocate(ctx, env.Real{}, "n3") // as its clusterd would, or sbd
+	slot, err := box.Allocate(ctx, env.Real{}, "n3") // as n3's clusterd or sbd would
 	if err != nil {
 		t.Fatal(err)
 	}

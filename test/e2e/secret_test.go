@@ -15,9 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestSecretPerIncarnation (SAFETY §3): a node that is evicted and admitted again
-// logs in with a new secret. The kernel of its old life, which tries without a pause,
-// never gets in with the old one: not before the fence, not during it, not after.
+// TestSecretPerIncarnation (SAFETY §3) checks that a node that is evicted and readmitted logs in
+// with a new secret. The kernel of its old incarnation keeps retrying with the old secret and must
+// never get in, whether before, during or after the fence.
 func TestSecretPerIncarnation(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -65,7 +65,7 @@ func TestSecretPerIncarnation(t *testing.T) {
 		t.Errorf("status: %s, %v", cluster.JSON(st.Nodes), err)
 	}
 
-	// The word of an operator evicts it; it is alive and asks to be let in again.
+	// An operator evicts n2. The node is still running and requests readmission.
 	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathFenceRun, api.FenceRun{Node: "n2", Confirm: "n2", Reason: "test"}); err != nil {
 		t.Fatal(err)
 	}
@@ -78,9 +78,10 @@ func TestSecretPerIncarnation(t *testing.T) {
 			select {
 			case <-stop:
 				return
-			case <-time.After(200 * time.Millisecond): // ten wrong answers a minute would have the address held up
+			// Ten failed logins per minute would get the address throttled.
+			case <-time.After(200 * time.Millisecond):
 			}
-			// Until the eviction has reached the target the old secret is the right one.
+			// The old secret remains valid until the eviction has reached the target.
 			x, err := login(old)
 			if err == nil {
 				_ = x.Close()

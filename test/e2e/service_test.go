@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// counter is an init script that counts in a file under a lock for as long as it runs, and notes
-// when somebody else does so at the same time.
+// counter is an init script that appends to a file under a lock for as long as it runs. It records
+// a violation if another instance runs at the same time.
 const counter = `#!/bin/sh
 case $1 in
 start) setsid sh -c 'flock -n -E 99 DIR/lock sh -c "while :; do echo >>DIR/count; sleep 0.02; done"; test $? != 99 || echo two >>DIR/two' & ;;
@@ -21,8 +21,8 @@ status) ! flock -n DIR/lock true ;;
 esac
 `
 
-// TestServiceMoves: a service runs on one node of three. It moves when it is told to, and when its
-// node is killed, also though nothing can switch that off; never two of it run.
+// TestServiceMoves runs a service on one of three nodes. The service must move on request and when
+// its node is killed, even without power fencing. Two instances must never run at once.
 func TestServiceMoves(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
@@ -54,7 +54,8 @@ func TestServiceMoves(t *testing.T) {
 		c.Wait("it counts", time.Minute, func() (bool, string) { return size() > was, "it stands still" })
 	}
 
-	// The target of its disk shuts a dead node out, and is never the victim: so no person is needed.
+	// The target of this LUN fences a dead node and is never the victim itself, so no manual
+	// confirmation is needed.
 	target := c.Nodes[0].OpenTarget(t.Context(), "disks")
 	if _, err := api.Post[api.LUN](t.Context(), leader(), api.PathLUNs, api.LUNCreate{Target: target, Volume: "v", Size: 1 << 20, Replicas: 1, Node: c.Nodes[2].Name, LUN: -1}); err != nil {
 		t.Fatal(err)
@@ -69,7 +70,8 @@ func TestServiceMoves(t *testing.T) {
 	first := started("it starts", func(string) bool { return true })
 	counts()
 
-	// Within its lease the node keeps it (node/runner proves that); a busy machine may take longer.
+	// The node keeps the service if its control process restarts within the lease, which
+	// node/runner tests. A busy machine may take longer, so the service may move here.
 	n := c.Node(first)
 	n.KillControl()
 	n.Start()

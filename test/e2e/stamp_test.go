@@ -19,9 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// ghost is a host's kernel: its initiator writes stamped blocks through a proxy, many
-// at a time, whatever happens to the daemons beside it, and logs in again when it
-// can.
+// ghost simulates a host's kernel. Its initiator writes many stamped blocks concurrently through a
+// proxy, regardless of what happens to the host's daemons, and logs in again whenever it can.
 type ghost struct {
 	name   string
 	writer uint64
@@ -30,13 +29,13 @@ type ghost struct {
 	flying atomic.Int32
 	proxy  *testnet.Proxy
 	stop   context.CancelFunc
-	halt   atomic.Pointer[context.CancelFunc] // of the session
+	halt   atomic.Pointer[context.CancelFunc] // cancels the current session
 	wg     sync.WaitGroup
 }
 
 const (
 	ghostDepth  = 24
-	ghostFlying = 16 // writes in flight at each fault, at least
+	ghostFlying = 16 // minimum number of writes in flight at each fault
 )
 
 func newGhost(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *ghost {
@@ -46,8 +45,8 @@ func newGhost(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *gh
 	}
 	g := &ghost{name: fmt.Sprintf("n%d", i), writer: i}
 	g.life.Store(1)
-	// The storage network is not the cluster's: what cuts the node off does not hinder
-	// its kernel.
+	// The storage network is separate from the cluster network, so partitioning the node does not
+	// affect its kernel's I/O.
 	g.proxy = testnet.StartProxy(t, ln, func(ctx context.Context) (net.Conn, error) { return hub.Dial(ctx, "tcp", portal) })
 	ctx, cancel := context.WithCancel(context.Background())
 	g.stop = cancel
@@ -67,13 +66,13 @@ func newGhost(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *gh
 	return g
 }
 
-// reboot begins another life. What the old one had sent is not taken back.
+// reboot starts a new incarnation. Writes that the old incarnation has sent remain in flight.
 func (g *ghost) reboot() {
 	g.life.Add(1)
 	(*g.halt.Load())()
 }
 
-// session is one login, until it fails.
+// session logs in once and writes until the session fails.
 func (g *ghost) session(ctx context.Context, iqn string) {
 	life := g.life.Load()
 	s, err := initiator.Login(ctx, g.proxy.Addr(), iqn, initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:node." + g.name, NopInterval: -1})
@@ -83,7 +82,8 @@ func (g *ghost) session(ctx context.Context, iqn string) {
 	defer s.Close()
 	dev, err := s.OpenLUN(ctx, 1)
 	if err != nil || g.life.Load() != life {
-		return // a login of the old life may have waited until the new one was admitted
+		// A login of the old incarnation may have been delayed until the new one was admitted.
+		return
 	}
 	var wg sync.WaitGroup
 	for w := range uint64(ghostDepth) {
@@ -104,7 +104,7 @@ func (g *ghost) session(ctx context.Context, iqn string) {
 	wg.Wait()
 }
 
-// A way to lose a node, and to get it back.
+// loss is a way to lose a node and to bring it back.
 type loss struct {
 	what string
 	do   func(n *cluster.Node, p *testnet.Port)
@@ -117,11 +117,11 @@ var losses = []loss{
 	{"cut off", func(_ *cluster.Node, p *testnet.Port) { p.Down() }, func(_ *cluster.Node, p *testnet.Port) { p.Up() }},
 }
 
-// epochProof is what writerEpoch saw.
+// epochProof is the result of writerEpoch.
 type epochProof struct {
 	behind, stalled, leaders int
 	kinds                    map[string]int
-	times                    []time.Duration // from the fault to its Fenced
+	times                    []time.Duration // time from each fault to its Fenced record
 }
 
 func (p *epochProof) String() string {
@@ -130,9 +130,10 @@ func (p *epochProof) String() string {
 		p.times[len(p.times)/2].Round(time.Millisecond), p.times[len(p.times)-1].Round(time.Millisecond))
 }
 
-// writerEpoch loses nodes whose kernels write on, and counts the faults after which a
-// write of the lost life lands behind its Fenced. env is the target's. With one in it at
-// least one fault shall show: if none has, there are up to ten more.
+// writerEpoch fails nodes whose kernels keep writing, and counts the faults after which a write of
+// the lost incarnation is applied after its Fenced record. env is the environment of the target's
+// node. If env is set, at least one fault is expected to show such a write, and up to ten more
+// faults are injected until one does.
 func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 	tn := testnet.New(t)
 	seg := tn.Bridge("10.79.0.254/24")
@@ -187,7 +188,7 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		fenced       time.Time
 		fault        int
 	}
-	var over []life // all that have ended
+	var over []life // all finished incarnations
 	guilty := map[int]bool{}
 	judge := func() {
 		for _, l := range over {
@@ -222,8 +223,8 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 				return held >= ghostDepth/2, fmt.Sprint(held)
 			})
 		}
-		// It writes on, and what it sends from now on arrives around the fence, or in any
-		// case behind it.
+		// The kernel keeps writing, and its writes from now on arrive either around the time of the
+		// fence or definitely after it.
 		if k%2 == 0 {
 			g.proxy.SetStall(true)
 		} else {
@@ -236,7 +237,7 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 			n := len(fenceEvents(t, disk, victim.Name, "evict"))
 			return n > evicted, fmt.Sprint(n)
 		})
-		// The disk comes to itself when a fence that did not wait for it is over.
+		// The disk resumes only after a fence that did not wait for it would have completed.
 		stuck := time.AfterFunc(time.Duration(500+r.IntN(1500))*time.Millisecond, m.release)
 		var e api.FenceEvent
 		c.Wait(victim.Name+" fenced", 60*time.Second, func() (bool, string) {
@@ -252,7 +253,7 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		out.times = append(out.times, e.Time.Sub(began))
 		g.proxy.SetStall(false)
 		g.proxy.SetDelay(0)
-		time.Sleep(100 * time.Millisecond) // what was on the way arrives
+		time.Sleep(100 * time.Millisecond) // let the writes in flight arrive
 		stuck.Stop()
 		m.release()
 		time.Sleep(50 * time.Millisecond)
@@ -262,15 +263,16 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		how.undo(victim, port)
 		whole(victim.Name + " is a member again")
 	}
-	judge() // also what came later
+	judge() // include writes that were applied later
 	out.behind = len(guilty)
 	return out
 }
 
-// fenceEvents are a node's lines of the fence history, of one kind.
+// fenceEvents returns a node's fence history entries of one kind.
 func fenceEvents(t *testing.T, by *cluster.Node, node, event string) (out []api.FenceEvent) {
 	t.Helper()
-	// No answer is not an empty history: who counts would take old lines for new ones.
+	// Retry instead of treating an error as an empty history. A caller that counts events would
+	// otherwise mistake old events for new ones.
 	l, err := again(t, func(ctx context.Context) (api.List[api.FenceEvent], error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
@@ -287,8 +289,8 @@ func fenceEvents(t *testing.T, by *cluster.Node, node, event string) (out []api.
 	return out
 }
 
-// TestWriterEpoch is the end-to-end proof of fencing: no block of a lost node's life
-// lands behind its Fenced, whatever was on the wire or in the backend.
+// TestWriterEpoch is the end-to-end proof of fencing. No write of a lost node's incarnation may be
+// applied after its Fenced record, even if it was on the wire or in the backend.
 func TestWriterEpoch(t *testing.T) {
 	t.Parallel()
 	n := testproc.Count(t, 4)
@@ -299,8 +301,8 @@ func TestWriterEpoch(t *testing.T) {
 	t.Logf("PROOF %d faults, %d with writes behind Fenced: %v", n, p.behind, &p)
 }
 
-// TestWriterEpochMutations: the same with the cut switched off, wholly and in part,
-// must show it, in one of forty faults at least.
+// TestWriterEpochMutations repeats TestWriterEpoch with target-level fencing fully or partly
+// disabled. At least one in forty faults must then show a late write.
 func TestWriterEpochMutations(t *testing.T) {
 	t.Parallel()
 	for _, m := range []string{"cut-drains-first", "targets-cut"} {

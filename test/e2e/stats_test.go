@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// eventsOf are the remembered events of a node of one kind.
+// eventsOf returns a node's recent events of one kind.
 func eventsOf(t *testing.T, n *cluster.Node, kind string) (out []api.Event) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -43,8 +43,9 @@ func leaderEvents(t *testing.T, c *cluster.Cluster, kind string) (out []api.Even
 	return out
 }
 
-// TestObserved: a portal that another program holds is told with its name; what a
-// session does is in the answers of another node, in /metrics and in the events.
+// TestObserved checks that a portal that another process occupies is reported with the name of that
+// process, and that a session's activity appears in another node's API responses, in /metrics and
+// in the events.
 func TestObserved(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -110,7 +111,7 @@ func TestObserved(t *testing.T) {
 	}
 	// The initiator can receive a response before the target has counted the command.
 	c.Wait("the statistics have every command", time.Minute, func() (bool, string) {
-		st, err := api.Get[api.Stats](ctx, n1.API(), api.PathStats) // n1 asks n3
+		st, err := api.Get[api.Stats](ctx, n1.API(), api.PathStats) // n1 queries n3
 		if err != nil || len(st.Nodes) != 3 {
 			return false, fmt.Sprint(err, cluster.JSON(st))
 		}
@@ -146,7 +147,7 @@ func TestObserved(t *testing.T) {
 		}
 	}
 
-	// Events: the login, the logout, and who has no right.
+	// The login, the logout and a refused login each produce an event.
 	if _, err := initiator.Login(ctx, n3.IP+":3260", l.Target+"x", initiator.Config{InitiatorName: name}); err == nil {
 		t.Error("logged in to a target that does not exist")
 	}
@@ -164,7 +165,7 @@ func TestObserved(t *testing.T) {
 		return strings.Contains(m, "blockhouse_storage_up 1") && !strings.Contains(m, name), m
 	})
 
-	// Who comes to n1 is sent to n3, where it is taken.
+	// A login at n1 is redirected to n3, which accepts it.
 	to := map[string]string{api.RedirectAddress: n3.IP}
 	if _, err := api.Post[api.Target](ctx, n2.API(), api.PathTargets+"/"+l.Target, api.TargetSet{Params: to}); err != nil {
 		t.Fatal(err)
@@ -198,7 +199,8 @@ func TestObserved(t *testing.T) {
 
 	portals(ctx, t, c, l.Target)
 
-	// A failed authentication is told with address and name; a flood of them is not.
+	// A failed authentication is reported with its address and name, but these events are
+	// rate-limited.
 	const secret = "twelve-bytes+"
 	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathAccounts, api.AccountCreate{Name: "christina", Secret: secret}); err != nil {
 		t.Fatal(err)
@@ -206,7 +208,7 @@ func TestObserved(t *testing.T) {
 	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathBindings, api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
 		t.Fatal(err)
 	}
-	for range 6 { // each answer is delayed more
+	for range 6 { // each response is delayed longer
 		_, err := initiator.Login(ctx, n3.IP+":3260", l.Target, initiator.Config{InitiatorName: name, CHAP: &iscsi.CHAPCredentials{User: "clyde", Secret: []byte(secret)}})
 		if err == nil {
 			t.Fatal("logged in")
@@ -220,17 +222,17 @@ func TestObserved(t *testing.T) {
 		return len(es) == 5 && strings.Contains(es[0].Text, name) && strings.Contains(es[0].Text, "clyde") &&
 			strings.HasPrefix(fmt.Sprint(es[0].Data["address"]), "127."), cluster.JSON(es)
 	})
-	// A control that was started again has what its worker still has.
+	// A restarted control process recovers the events that its worker still has.
 	n3.KillControl()
 	n3.Start()
 	c.Wait("the events are still there", 30*time.Second, func() (bool, string) {
 		es := eventsOf(t, n3, "session.login")
-		return len(es) == 5, cluster.JSON(es) // two of them of portals
+		return len(es) == 5, cluster.JSON(es) // two of them are from portals
 	})
 }
 
-// portals adds a portal to n3 by way of another node, uses it, and takes it away;
-// one that is held keeps nothing else from being served.
+// portals adds a portal to n3 through another node, uses it and removes it. A portal whose port is
+// in use must not keep the other portals from serving.
 func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) {
 	t.Helper()
 	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
@@ -269,7 +271,7 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 		}
 		return s
 	}
-	if err := login(n3.IP + ":3260").Close(); err != nil { // the others are served meanwhile
+	if err := login(n3.IP + ":3260").Close(); err != nil { // the other portals work meanwhile
 		t.Error(err)
 	}
 	_ = foreign.Close()
@@ -298,7 +300,7 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 		return err != nil, "still open"
 	})
 	c.Wait("it is no longer listed", time.Minute, state(second, "", ""))
-	if err := d.ReadAt(ctx, make([]byte, 4096), 0); err != nil { // as with tgtd
+	if err := d.ReadAt(ctx, make([]byte, 4096), 0); err != nil { // the session survives, as with tgtd
 		t.Errorf("the session that came through it: %v", err)
 	}
 	if err := s.Close(); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// lockIn takes a lock in a lockspace that nobody has used before, which starts only without open fences.
+// lockIn takes a lock in a new lockspace. A new lockspace starts only if no fence is open.
 func lockIn(t *testing.T, n *cluster.Node, space string, limit time.Duration) error {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -35,13 +35,13 @@ func lockIn(t *testing.T, n *cluster.Node, space string, limit time.Duration) er
 	return l.Unlock(ctx)
 }
 
-// TestAStopInOrderWaitsForNobody: no method can fence n3 but an operator's word. When it is stopped in order
-// nobody has to give it, and when it dies they do.
+// TestAStopInOrderWaitsForNobody uses a cluster in which only manual confirmation can fence n3. A
+// clean stop of n3 must need no confirmation, but a crash must.
 func TestAStopInOrderWaitsForNobody(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	n3 := c.Node("n3")
-	lun(t, c, "n3", 1<<20) // nobody else could say that n3 is cut off from it
+	lun(t, c, "n3", 1<<20) // no other node can confirm that n3 has lost access to this LUN
 
 	for _, victim := range []func() *cluster.Node{func() *cluster.Node { return n3 }, c.Leader} {
 		v := victim()

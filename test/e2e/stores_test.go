@@ -22,7 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// stores is a cluster of one node with a target that lets everybody in.
+// stores is a single-node cluster with a target that is open to every initiator.
 type stores struct {
 	t   *testing.T
 	c   *cluster.Cluster
@@ -64,8 +64,8 @@ func (s *stores) volume(name string) api.Volume {
 	return v
 }
 
-// checksums is what the worker says of a volume's, waited for: one that has just started
-// serves before its control has heard of it.
+// checksums waits for the worker's checksum report of a volume and returns it. A worker that has
+// just started serves the volume before its control process has received a report.
 func (s *stores) checksums(name string) (c api.Checksums) {
 	s.t.Helper()
 	s.c.Wait("a report of volume "+name, 30*time.Second, func() (bool, string) {
@@ -78,8 +78,8 @@ func (s *stores) checksums(name string) (c api.Checksums) {
 	return c
 }
 
-// atomicWrites: a volume offers WRITE ATOMIC (16); what was acknowledged survives
-// kill -9 of the worker, and what was half done is undone by the next worker.
+// atomicWrites checks that a volume supports WRITE ATOMIC (16). An acknowledged write must survive
+// kill -9 of the worker, and the next worker must undo a partial write.
 func (s *stores) atomicWrites(t *testing.T) {
 	ctx := t.Context()
 	img := filepath.Join(t.TempDir(), "torn.img")
@@ -90,7 +90,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Its second write, and the undoing of it, fail: the journal keeps its record.
+	// This volume's second write fails, and so does undoing it, so the journal keeps its record.
 	given, err := s.lun(api.LUNCreate{Volume: "torn", Store: "fault:on=write&err=io&skip=1@file:" + img + "?integrity=on", BlockSize: 512})
 	if err != nil {
 		t.Fatal(err)
@@ -160,7 +160,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 		v := s.volume("torn")
 		return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "could not be undone"), cluster.JSON(v)
 	})
-	// Half of it lies on the disk.
+	// Put half of the write on the disk.
 	f, err := os.OpenFile(img, os.O_RDWR, 0)
 	if err == nil {
 		_, err = f.WriteAt(neu[:n/2], off)
@@ -191,7 +191,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	}
 }
 
-// sense asserts the sense of an error.
+// sense checks the sense key and additional sense code of an error.
 func sense(t *testing.T, what string, err error, key scsi.Key, code scsi.ASC) {
 	t.Helper()
 	var se *scsi.Sense
@@ -200,7 +200,7 @@ func sense(t *testing.T, what string, err error, key scsi.Key, code scsi.ASC) {
 	}
 }
 
-// TestStores goes through the kinds of stores end to end.
+// TestStores tests each kind of backing store end to end.
 func TestStores(t *testing.T) {
 	t.Parallel()
 	s := newStores(t)
@@ -238,7 +238,8 @@ func TestStores(t *testing.T) {
 			})
 			return v
 		}
-		// A new volume on a store that exists is in doubt until it was read once.
+		// The checksums of a new volume on an existing backing store are unverified until it has
+		// been read once.
 		s.c.Wait("nothing in doubt", 30*time.Second, func() (bool, string) {
 			v := s.volume("sums")
 			return v.Checksums != nil && v.Checksums.Doubt == 0, cluster.JSON(v)
@@ -271,7 +272,8 @@ func TestStores(t *testing.T) {
 			t.Error(err)
 		}
 		ended("stopped")
-		// The worker dies; what was acknowledged is there, and nothing is damaged.
+		// After the worker is killed, the acknowledged data must be present and no block may be
+		// damaged.
 		_ = d.WriteAt(ctx, p, 1<<20, 0)
 		w, err := s.c.Nodes[0].Worker(link.Storage)
 		if err == nil {
@@ -341,8 +343,8 @@ func TestStores(t *testing.T) {
 		if err := errors.Join(d.WriteAt(ctx, p, 0, 0), d.Flush(ctx), d.ReadAt(ctx, got, 0)); err != nil || !bytes.Equal(got, p) {
 			t.Fatalf("%v", err)
 		}
-		// The server goes with an acknowledged write unflushed: the store is failed,
-		// also when the server is back.
+		// The server exits with an acknowledged write unflushed. The backing store must remain
+		// failed even after the server is back.
 		if err := d.WriteAt(ctx, p, 0, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -379,7 +381,7 @@ func TestStores(t *testing.T) {
 			t.Fatalf("no tmpfs can be mounted here: %v", err)
 		}
 		defer func() {
-			if err := unix.Unmount(mnt, unix.MNT_DETACH); err != nil { // the worker has the store open
+			if err := unix.Unmount(mnt, unix.MNT_DETACH); err != nil { // the worker still has the backing store open
 				t.Error(err)
 			}
 		}()

@@ -22,13 +22,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// falseToken is the id of a token that no cluster made.
+// falseToken is the ID of a token that no cluster has issued.
 const falseToken = "zzfalsezz"
 
-// cost is what a node has used: memory of control and of the storage worker, and files.
+// cost is a node's resource usage: the memory of its control process and storage worker, and the
+// sizes of its log file and Raft database.
 type cost struct{ rss, worker, log, raft int64 }
 
-// memoryOf is the resident memory of a process in bytes.
+// memoryOf returns the resident memory of a process in bytes.
 func memoryOf(t *testing.T, pid int) int64 {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -61,7 +62,7 @@ func costOf(t *testing.T, n *cluster.Node) cost {
 		log: size(n.Proc().LogPath()), raft: size(filepath.Join(n.Dir, "data/raft/raft.db"))}
 }
 
-// falseJoin asks a node to be let in with a token that is none, and returns the answer.
+// falseJoin sends a node a join request with an invalid token and returns the response.
 func falseJoin(ctx context.Context, addr string, i int) (string, error) {
 	body := fmt.Sprintf(`{"request":"r%d","token":"%s","proof":"%064d","csr":"%s","node":{"name":"x%d","boot_id":"b",`+
 		`"format":9,"addresses":{"raft":"192.0.2.1:1"}}}`, i, falseToken, 0, strings.Repeat("y", 30<<10), i)
@@ -80,12 +81,12 @@ func falseJoin(ctx context.Context, addr string, i int) (string, error) {
 	return string(b), err
 }
 
-// halfJoin begins a request of 4 MiB and sends no more than size of it. The connection is
-// open until ctx ends.
+// halfJoin starts a 4 MiB request but sends only size bytes of its body. The connection stays open
+// until ctx is done.
 func halfJoin(ctx context.Context, addr string, size int) {
 	c, err := (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", addr) //nolint:gosec // it is our own node
 	if err != nil {
-		return // it has enough of them
+		return // the node has reached its connection limit
 	}
 	defer c.Close()
 	if _, err := fmt.Fprintf(c, "POST /v1/cluster/join HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", 4<<20, strings.Repeat(" ", size)); err == nil {
@@ -93,8 +94,8 @@ func halfJoin(ctx context.Context, addr string, size int) {
 	}
 }
 
-// discover begins the i-th discovery session of an initiator that no ACL names, and asks
-// nothing. The connection is open until ctx ends.
+// discover opens the i-th discovery session, for an initiator that is in no ACL, and sends no
+// request in it. The connection stays open until ctx is done.
 func discover(ctx context.Context, addr string, i int) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -103,9 +104,9 @@ func discover(ctx context.Context, addr string, i int) {
 	defer c.Close()
 	keys := fmt.Sprintf("InitiatorName=iqn.2026-11.example:x%d\x00SessionType=Discovery\x00", i)
 	pdu := make([]byte, 48, 48+len(keys)+3) // a login request, RFC 7143 11.12
-	pdu[0], pdu[1] = 0x43, 0x87             // to the full feature phase at once
+	pdu[0], pdu[1] = 0x43, 0x87             // go directly to the full feature phase
 	binary.BigEndian.PutUint32(pdu[4:], uint32(len(keys)))
-	pdu[8] = 0x80 // an ISID of any kind
+	pdu[8] = 0x80 // a random-format ISID
 	binary.BigEndian.PutUint32(pdu[10:], uint32(i))
 	pdu = append(pdu, keys...)
 	for len(pdu)%4 != 0 {
@@ -116,9 +117,10 @@ func discover(ctx context.Context, addr string, i int) {
 	}
 }
 
-// Callers without certificate and with a false token cost a cluster nothing: no memory, no
-// record, a few lines in the log, no lease. Who has a right one joins beside them. With
-// BLOCKHOUSE_PROVE there are 10000 within a minute.
+// TestStrangersCostNothing checks that clients without a certificate and with an invalid token cost
+// the cluster no significant memory, no Raft log entry and no lease, and only a few log lines. A
+// node with a valid token must be able to join meanwhile. With BLOCKHOUSE_PROVE the test sends
+// 10000 requests within a minute.
 func TestStrangersCostNothing(t *testing.T) {
 	t.Parallel()
 	joins, halves, within := 600, 90, 4*time.Second
@@ -150,14 +152,14 @@ func TestStrangersCostNothing(t *testing.T) {
 	}
 	var denied, broken atomic.Int64
 	var crowd sync.WaitGroup
-	const at = 16 // a time
+	const at = 16 // concurrent clients
 	for k := range at {
 		crowd.Go(func() {
 			for i := k; i < joins && ctx.Err() == nil; i += at {
 				due := time.After(within * at / time.Duration(joins))
 				switch a, err := falseJoin(ctx, three[i%3].IP+":7420", i); {
 				case err != nil:
-					broken.Add(1) // pushed aside by others
+					broken.Add(1) // displaced by other connections
 				case strings.Contains(a, `"denied"`):
 					denied.Add(1)
 				default:

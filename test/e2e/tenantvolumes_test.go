@@ -45,13 +45,13 @@ func TestTenantVolumes(t *testing.T) {
 			return api.TenantCreate{Name: name, Quota: quota, CredentialCreate: cc}
 		})
 	}
-	old := admin.create(api.VolumeCreate{Name: "red.old", Size: size, RequestID: "r"}) // older than its namesake
+	old := admin.create(api.VolumeCreate{Name: "red.old", Size: size, RequestID: "r"}) // created before the tenant red
 	red, blue := tenant("red", 3*size), tenant("blue", 0)
 	operator := login("olga", api.PathUsers, func(cc api.CredentialCreate) any {
 		return api.UserCreate{Name: "olga", Role: api.RoleOperator, CredentialCreate: cc}
 	})
 
-	// Each caller has request IDs of its own.
+	// Request IDs are scoped to the caller.
 	mine := red.create(api.VolumeCreate{Name: "red.a", Size: size, RequestID: "r"})
 	theirs := blue.create(api.VolumeCreate{Name: "blue.a", Size: size, Replicas: 2, RequestID: "r"})
 	given := admin.create(api.VolumeCreate{Name: "red.b", Size: size, Tenant: "red"})
@@ -68,7 +68,7 @@ func TestTenantVolumes(t *testing.T) {
 		t.Errorf("the volumes of blue are %q", names)
 	}
 
-	// A hidden volume cannot be told from a missing one.
+	// A hidden volume must be indistinguishable from a missing one.
 	for _, route := range []struct {
 		method, suffix string
 		in             any

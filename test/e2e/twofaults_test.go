@@ -19,8 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestOlderCopyByForce: two copies fell behind, one after the other, and the only one in sync never
-// comes back. Whoever names the older one is refused, told which one is newer, and gets that one.
+// TestOlderCopyByForce lets two replicas fall behind, one after the other, and permanently loses
+// the only in-sync replica. Force-promoting the older replica must be refused with a hint that
+// leads to the newer one.
 func TestOlderCopyByForce(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast"))
@@ -75,8 +76,9 @@ func TestOlderCopyByForce(t *testing.T) {
 	})
 }
 
-// TestFullDiskAndPowerCut: one copy's disk has no room for a write at the moment in which the machine
-// with the other one loses power. The volume is served again by itself, with all that was acknowledged.
+// TestFullDiskAndPowerCut makes a write fail for lack of space on one replica's disk just as the
+// machine with the other replica loses power. The volume must recover automatically with all
+// acknowledged writes.
 func TestFullDiskAndPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast"))
@@ -106,7 +108,7 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 		big := make([]byte, 1<<20)
 		big[0] = 1
 		cdb := scsi.Write(16384, 2048, false)
-		_, _ = p.s.Exec(ctx, 1, cdb.Bytes(), scsi.DirOut, big, nil) // it has no promise to keep
+		_, _ = p.s.Exec(ctx, 1, cdb.Bytes(), scsi.DirOut, big, nil) // this write need not succeed
 	}()
 	n2.PowerCut()
 	<-ended

@@ -19,19 +19,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// duel is two nodes and an arbiter, each in a network namespace of its own.
+// duel is a cluster of two nodes and an arbiter, each in its own network namespace.
 type duel struct {
 	*cluster.Cluster
 	t     *testing.T
 	net   *testnet.Net
-	ports []*testnet.Port // of the nodes
-	third *testnet.Port   // of the arbiter
+	ports []*testnet.Port // the nodes' ports
+	third *testnet.Port   // the arbiter's port
 	faults
 	arbiter api.ArbiterSet
 	judge   *testproc.Proc // the arbiter that was started last
 
 	mu    sync.Mutex
-	acked []string // ids of tokens: the changes that were acknowledged
+	acked []string // token IDs of the acknowledged changes
 }
 
 type faults []*testnet.Fault
@@ -43,8 +43,8 @@ func (f *faults) heal() {
 	*f = nil
 }
 
-// newDuel starts everything: two members, of which one votes, and an arbiter that is
-// not set up yet.
+// newDuel starts two members, of which one votes, and an arbiter that the cluster is not yet
+// configured to use.
 func newDuel(t *testing.T) *duel {
 	t.Helper()
 	d := &duel{t: t, net: testnet.New(t)}
@@ -54,7 +54,7 @@ func newDuel(t *testing.T) *duel {
 	}
 	third := d.net.Node("third")
 	d.third = br.Attach(third, "10.98.0.13/24")
-	// The arbiter's machine may be a witness instead.
+	// The arbiter's machine can also be used as a witness.
 	d.Cluster = cluster.New(t, 2, cluster.Profile("fast"), cluster.Apart(d.ports[0], d.ports[1], d.third), cluster.Config("[fence]\nhold_out = \"0s\"\n"))
 
 	d.arbiter.Address, d.arbiter.Secret = d.runArbiter("third", third, "10.98.0.13")
@@ -88,7 +88,8 @@ func (d *duel) runArbiter(name string, in *testnet.Node, ip string) (addr, token
 	return addr, string(b)
 }
 
-// paired waits until both vote and either could go on alone.
+// paired waits until both nodes vote and either could continue alone. It returns the cluster's
+// incarnation.
 func (d *duel) paired() (life uint64) {
 	d.t.Helper()
 	d.Wait("both vote and the arbiter knows", 60*time.Second, func() (bool, string) {
@@ -102,7 +103,7 @@ func (d *duel) paired() (life uint64) {
 	return life
 }
 
-// change makes one change through a node and notes it if it was acknowledged within limit.
+// change makes one change through a node, and records it if it is acknowledged within limit.
 func (d *duel) change(ctx context.Context, n *cluster.Node, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -116,7 +117,7 @@ func (d *duel) change(ctx context.Context, n *cluster.Node, limit time.Duration)
 	return true
 }
 
-// load changes things through both nodes until stop; nothing is lost by waiting.
+// load makes changes through both nodes until stop is called. A change that times out is harmless.
 func (d *duel) load() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -134,8 +135,8 @@ func (d *duel) load() (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
-// intact looks for every acknowledged change, through both nodes. On a busy machine the
-// two may just be choosing a leader.
+// intact checks through both nodes that every acknowledged change exists. It retries, because on a
+// busy machine the two may be electing a leader.
 func (d *duel) intact(round string) {
 	d.t.Helper()
 	d.mu.Lock()
@@ -162,8 +163,8 @@ func (d *duel) intact(round string) {
 	}
 }
 
-// survivor waits until one node goes on alone, in an incarnation after life, and makes
-// sure that the other does not.
+// survivor waits until one node continues alone, in a cluster incarnation later than life, and
+// checks that the other node does not.
 func (d *duel) survivor(round string, life uint64, among ...*cluster.Node) (*cluster.Node, uint64) {
 	d.t.Helper()
 	var s *cluster.Node
@@ -171,7 +172,7 @@ func (d *duel) survivor(round string, life uint64, among ...*cluster.Node) (*clu
 	d.Wait(round+": one goes on alone", 60*time.Second, func() (bool, string) {
 		var said []string
 		for _, n := range among {
-			// Also who has lost must say so soon, and not wait for the one that led.
+			// The loser must also respond promptly, instead of waiting for the former leader.
 			q, err := n.Quorum()
 			if err != nil {
 				d.t.Errorf("%s: %s does not tell its state: %v", round, n.Name, err)
@@ -210,9 +211,9 @@ func (d *duel) cut() {
 	d.faults = append(d.faults, d.net.Drop(d.ports[0], d.ports[1]), d.net.Drop(d.ports[1], d.ports[0]))
 }
 
-// TestTwoNodeRace cuts two voters from each other, or kills one, again and again: one
-// goes on each time and never two, nothing acknowledged is lost, and after a loss of
-// both only the one that went on alone starts alone.
+// TestTwoNodeRace repeatedly partitions two voters or kills one. Exactly one node must continue
+// each time, and no acknowledged change may be lost. After both have failed, only the node that won
+// the tiebreak may start alone.
 func TestTwoNodeRace(t *testing.T) {
 	t.Parallel()
 	cluster.Bin(t)
@@ -285,8 +286,8 @@ func TestTwoNodeRace(t *testing.T) {
 		rounds, won, len(d.acked), downs, took[len(took)/2].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond))
 }
 
-// plannedStop ends a node in the planned way, the leader: the other goes on alone at once,
-// without a race, and they are two again when it is back.
+// plannedStop stops the leader gracefully. The other node must continue alone immediately, without
+// a tiebreak, and both must vote again after the restart.
 func (d *duel) plannedStop(life uint64) {
 	d.t.Helper()
 	n := d.Leader()
@@ -310,8 +311,8 @@ func (d *duel) plannedStop(life uint64) {
 	}
 }
 
-// thirdVoter joins a witness and takes it out again. With three voters nobody may win at
-// the arbiter: a majority that does not know of it may go on.
+// thirdVoter joins a witness and removes it again. With three voters no node may win at the
+// arbiter, because a majority that is unaware of that win could continue too.
 func (d *duel) thirdVoter() {
 	d.t.Helper()
 	w := d.Add("w1")
@@ -334,7 +335,8 @@ func (d *duel) thirdVoter() {
 	is("two vote and the arbiter is open", api.ArbiterReady, 2)
 }
 
-// refusals: an arbiter must be somewhere else.
+// refusals checks that invalid arbiters are refused. In particular, an arbiter must be outside the
+// cluster.
 func (d *duel) refusals(ctx context.Context) {
 	d.t.Helper()
 	n1 := d.Nodes[0]
@@ -356,7 +358,8 @@ func (d *duel) refusals(ctx context.Context) {
 	}
 }
 
-// bothDown kills both while s goes on alone. The other does not start alone; s does.
+// bothDown kills both nodes while s is running alone. Afterward s must be able to start alone, and
+// the other node must not.
 func (d *duel) bothDown(round string, s *cluster.Node, life uint64) {
 	d.t.Helper()
 	o := d.other(s)
@@ -366,16 +369,16 @@ func (d *duel) bothDown(round string, s *cluster.Node, life uint64) {
 		}
 	}
 	o.Start()
-	// As long as a race takes, and some more.
+	// Wait somewhat longer than a tiebreak takes.
 	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		if q, err := o.Quorum(); err == nil && q.Quorate {
 			d.t.Fatalf("%s: %s had lost and starts alone: %s", round, o.Name, cluster.JSON(q))
 		}
 	}
 	if len(d.faults) == 0 {
-		d.cut() // it shall start alone
+		d.cut() // s must start without its peer
 	}
-	// Only the arbiter knows whether it is still the one.
+	// Only the arbiter can confirm that s is still the winner.
 	f := d.net.Drop(d.ports[s.Index-1], d.third)
 	s.Start()
 	for end := time.Now().Add(1500 * time.Millisecond); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {

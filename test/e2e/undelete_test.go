@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// deletedOf are the names of the volumes that can be taken back.
+// deletedOf returns the names of the volumes that can be undeleted.
 func deletedOf(t *testing.T, n *cluster.Node) (names []string) {
 	t.Helper()
 	l, err := api.Get[api.List[api.DeletedVolume]](t.Context(), n.API(), api.PathDeleted)
@@ -32,9 +32,9 @@ func deletedOf(t *testing.T, n *cluster.Node) (names []string) {
 	return names
 }
 
-// TestUndelete: a volume is deleted, with data that no host has flushed. Its name is used again,
-// every process is killed, and the node that served it stays away. What comes back has every byte
-// and the WWID; what is to go at once, goes.
+// TestUndelete deletes a volume with unflushed data. It then reuses the name, kills every process,
+// and leaves the former primary down. The undeleted volume must have all of its data and its WWID.
+// A volume that is deleted for immediate erasure must be erased.
 func TestUndelete(t *testing.T) {
 	t.Parallel()
 	const block = 64 << 10
@@ -80,7 +80,7 @@ func TestUndelete(t *testing.T) {
 		}
 	}
 
-	// The processes that had it open have it again, and each time something new is in it.
+	// Undelete repeatedly in the same worker processes, with new data each time.
 	for i := range 3 {
 		must(do("DELETE", api.PathLUNs+"/"+iqn+"/1", nil))
 		must(do("DELETE", api.PathVolumes+"/v1", nil))
@@ -151,8 +151,8 @@ func TestUndelete(t *testing.T) {
 	}
 }
 
-// TestDeletedVolumesMakeRoom: a host writes more than there is room for beside deleted volumes.
-// The oldest of them goes in time, and the other one can still be taken back.
+// TestDeletedVolumesMakeRoom makes a host write more than fits next to two deleted volumes. The
+// older one must be erased in time, and it must still be possible to undelete the other.
 func TestDeletedVolumesMakeRoom(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to mount a filesystem")
@@ -210,7 +210,7 @@ func TestDeletedVolumesMakeRoom(t *testing.T) {
 		return s.Nodes[0].Space.Deleted >= 80*mib, cluster.JSON(s.Nodes[0].Space)
 	})
 
-	// The last 16 MiB are kept from hosts, and a little more from deleted volumes.
+	// Hosts cannot use the last 16 MiB, and deleted volumes are erased slightly before that limit.
 	p := lun("new", 256*mib)
 	free, _, err := file.Space(dir)
 	must(err)

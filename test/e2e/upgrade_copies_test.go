@@ -66,8 +66,9 @@ func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
 		n.Start()
 		write(3)
 		v := whole(3)
-		if n.Name != v.Primary { // the new one serves, and an old one comes back to it
-			c.Wait("the new program takes it over", 60*time.Second, func() (bool, string) { // not at once after a start
+		if n.Name != v.Primary { // an upgraded node is primary, and an old node resynchronizes from it
+			// a handover is refused right after a start
+			c.Wait("the new program takes it over", 60*time.Second, func() (bool, string) {
 				_, err := api.Post[map[string]any](ctx, c.Leader().API(), api.PathVolumes+"/v1/handover", api.VolumeHandover{To: n.Name})
 				return err == nil, fmt.Sprint(err)
 			})

@@ -64,14 +64,15 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 
 	for i, n := range []*cluster.Node{c.Nodes[2], c.Nodes[1], c.Nodes[0]} {
 		if i == 1 {
-			n.Replace() // its workers stay those of the old program
+			n.Replace() // its workers keep running the old binary
 		} else {
 			n.Stop()
 		}
 		n.Programs = ""
 		n.Start()
 		healthy(n)
-		// The leader answers for status, and may do so before the node has reconnected to its workers.
+		// The leader serves the status request, possibly before the node has reconnected to its
+		// workers.
 		want := map[bool][]string{true: {"storage", "locks"}}[i == 1]
 		c.Wait(fmt.Sprintf("%s runs the old workers %v", n.Name, want), time.Minute, func() (bool, string) {
 			u, err := api.Get[api.Upgrade](ctx, n.API(), api.PathUpgrade)

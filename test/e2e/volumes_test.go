@@ -17,8 +17,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestWorkerDeathIsEvidence: the death of a storage worker is committed at once, and so
-// is who lives after it. Nothing else lets its volumes be taken over before leases end.
+// TestWorkerDeathIsEvidence checks that the death of a storage worker is committed immediately, and
+// so is the start of its replacement. Only these records allow its volumes to be taken over before
+// the leases expire.
 func TestWorkerDeathIsEvidence(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -64,7 +65,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 	})
 }
 
-// waitVolume waits until a volume is as wanted, and returns it.
+// waitVolume waits until ok accepts a volume's state, and returns the volume.
 func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Client, name, what string, ok func(v *api.Volume) bool) (v api.Volume) {
 	t.Helper()
 	c.Wait(what, 60*time.Second, func() (bool, string) {
@@ -77,9 +78,9 @@ func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Cl
 	return v
 }
 
-// TestScrubMendsBothCopies: bits that flip on either disk are found by a scrub and made
-// good from the other copy. Without checksums two copies that differ stay as they are until
-// somebody says which one is right.
+// TestScrubMendsBothCopies checks that a scrub finds flipped bits on either disk and repairs them
+// from the other replica. Without checksums, two differing replicas remain unchanged until an
+// operator chooses the correct one.
 func TestScrubMendsBothCopies(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -103,7 +104,7 @@ func TestScrubMendsBothCopies(t *testing.T) {
 		}
 		v := wait("two copies are in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != "" })
 		file := func(node string) string { return filepath.Join(c.Node(node).Dir, "data", "volumes", v.UUID+".img") }
-		damaged := []int64{5000, 3 << 20} // a block of each copy
+		damaged := []int64{5000, 3 << 20} // one block in each replica
 		if !tc.integrity {
 			damaged = damaged[:1]
 		}
@@ -147,8 +148,8 @@ func TestScrubMendsBothCopies(t *testing.T) {
 	})
 }
 
-// TestReplicatedVolume: what clusteradm can do with a volume on several nodes, each
-// step on a real cluster, judged by its status.
+// TestReplicatedVolume runs clusteradm's operations on a replicated volume in a real cluster, and
+// checks the volume's status after each step.
 func TestReplicatedVolume(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
@@ -196,7 +197,8 @@ func TestReplicatedVolume(t *testing.T) {
 		return v.Health == api.HealthOK && !slices.Contains(v.Replicas, second) && slices.Contains(v.ISR, third)
 	})
 
-	// A lease of the former primary may run on for a while; this is about the next one's.
+	// Wait until the former primary's lease has expired, because the next step tests the current
+	// primary's lease.
 	time.Sleep(3 * time.Second)
 	v = wait("it is served", func(v *api.Volume) bool { return v.Next != "" && v.Handover == "" })
 	p, err := c.Node(v.Primary).Worker(link.Storage)
@@ -207,13 +209,13 @@ func TestReplicatedVolume(t *testing.T) {
 	if err := syscall.Kill(p.PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	// Whoever asks first: the other copy, or the worker that control has started anew.
+	// The first to request it becomes primary: either the other replica or the restarted worker.
 	epoch := v.Epoch
 	v = wait("it is served in another epoch", func(v *api.Volume) bool { return v.Epoch > epoch && v.Health != api.HealthFaulted })
 	t.Logf("%s took over %v after the death of %s's worker; it says %v", v.Primary, time.Since(began).Round(time.Millisecond), old, v.Failover)
 	v = wait("and the first is back in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 })
 
-	// With both copies alive nobody may be overruled.
+	// A forced promotion is refused while both replicas are alive.
 	_, err = api.Post[api.Done](ctx, a, api.PathVolumes+"/v1/force", api.VolumeForce{Node: old, Operator: "test", Reason: "test", Confirm: "v1"})
 	if code := api.AsError(err).Code; code != api.CodeRefused {
 		t.Errorf("force-promote beside living copies: %v", err)

@@ -1,5 +1,5 @@
-// Package demo runs clusteradm demo as a user does: real programs, three nodes,
-// no root.
+// Package demo runs clusteradm demo as a user does, with the real binaries and three nodes, and
+// without root.
 package demo
 
 import (
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// user is an account that may do nothing; the tests themselves often run as
-// root, and then prove nothing about "no root".
+// nobody is the ID of an unprivileged account. The tests often run as root, and without switching
+// to this account they would not prove that the demo works without root.
 const nobody = 65534
 
 type demo struct {
@@ -44,7 +44,7 @@ type demo struct {
 func newDemo(t *testing.T) *demo {
 	t.Helper()
 	bin := cluster.Bin(t)
-	home, err := os.MkdirTemp("", "bh") // short, for the sockets' names
+	home, err := os.MkdirTemp("", "bh") // short, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +63,8 @@ func newDemo(t *testing.T) *demo {
 	return d
 }
 
-// tidy leaves nothing behind, shows the logs of a failed test, and wants that a
-// test that passed has left nothing.
+// tidy kills any remaining demo processes. If the test failed, it prints the logs. Otherwise it
+// reports each remaining process as an error.
 func (d *demo) tidy() {
 	d.t.Helper()
 	pids := d.processes()
@@ -89,7 +89,7 @@ type result struct {
 	out, err string
 }
 
-// run runs a program of ours as an ordinary user.
+// run runs one of our binaries as an unprivileged user.
 func (d *demo) run(prog string, args ...string) result {
 	d.t.Helper()
 	ctx, cancel := context.WithTimeout(d.t.Context(), 3*time.Minute)
@@ -117,7 +117,7 @@ func (d *demo) adm(args ...string) result {
 	return d.run("clusteradm", append([]string{"demo", "--dir", d.dir}, args...)...)
 }
 
-// must wants exit status 0.
+// must runs a demo subcommand and requires exit status 0.
 func (d *demo) must(args ...string) result {
 	d.t.Helper()
 	r := d.adm(args...)
@@ -127,7 +127,7 @@ func (d *demo) must(args ...string) result {
 	return r
 }
 
-// until asks for the status until ok likes it.
+// until polls the status until ok returns true.
 func (d *demo) until(what string, ok func(api.Status) bool) api.Status {
 	d.t.Helper()
 	var st api.Status
@@ -149,7 +149,7 @@ func (d *demo) until(what string, ok func(api.Status) bool) api.Status {
 	return st
 }
 
-// processes finds what carries the demo's mark in its environment or arguments.
+// processes returns the PIDs whose environment or arguments contain the demo's directory.
 func (d *demo) processes() []int {
 	var pids []int
 	ents, _ := os.ReadDir("/proc")
@@ -192,7 +192,7 @@ func problem(st api.Status, re string) *api.Problem {
 	return nil
 }
 
-// The demo from up to down, as README tells it.
+// TestDemo runs the demo from up to down, as the README describes it.
 func TestDemo(t *testing.T) {
 	testproc.Need(t, "iscsi-readcapacity16")
 	d := newDemo(t)
@@ -234,12 +234,13 @@ func TestDemo(t *testing.T) {
 	}
 	d.filesystem(up.err)
 
-	// Twice is safe.
+	// Running up a second time is safe.
 	if r := d.must("up"); !strings.Contains(r.err, "already up") || strings.Contains(r.err, "started again") {
 		t.Error("a second up did more than to say that it is up")
 	}
 
-	// A node dies: quorate with two, the target cut it off, and status says what to do.
+	// Kill a node. The other two keep the quorum, the target fences the node, and status suggests
+	// what to do.
 	d.runsOn("n1")
 	d.must("kill", "n1")
 	st = d.until("n1 fenced by the target, quorate with two", func(s api.Status) bool {
@@ -253,7 +254,7 @@ func TestDemo(t *testing.T) {
 		t.Error("the text does not say it either")
 	}
 
-	// What was killed starts again.
+	// Running up restarts the killed node.
 	if r := d.must("up"); !strings.Contains(r.err, "started again: n1") {
 		t.Error("up did not start n1")
 	}
@@ -266,8 +267,8 @@ func TestDemo(t *testing.T) {
 		t.Errorf("write --for: exit %d", r.code)
 	}
 
-	// The node that serves the disk goes while it is written to: another one does, and
-	// nothing that was acknowledged is missing.
+	// Kill the node that serves the disk during writes. Another node must take over without losing
+	// an acknowledged write.
 	victim, r := d.killUnderWriter()
 	var w struct {
 		Writes, Checked, Lost uint64
@@ -339,7 +340,7 @@ func (d *demo) killUnderWriter() (victim string, r result) {
 	return victim, r
 }
 
-// down ends the demo and looks what is left.
+// down stops the demo and checks that it leaves nothing behind.
 func (d *demo) down() {
 	d.t.Helper()
 	d.must("down")
@@ -355,7 +356,7 @@ func (d *demo) down() {
 	}
 }
 
-// runsOn waits until the demo's service says that it runs on a node.
+// runsOn waits until the demo's service logs that it runs on the given node.
 func (d *demo) runsOn(node string) {
 	d.t.Helper()
 	var log []byte
@@ -368,12 +369,12 @@ func (d *demo) runsOn(node string) {
 	d.t.Fatalf("the service never runs on %s:\n%s", node, log)
 }
 
-// filesystem reads the superblock back through another initiator than ours.
+// filesystem checks the capacity of the filesystem's LUN with an initiator other than ours.
 func (d *demo) filesystem(said string) {
 	d.t.Helper()
 	url := regexp.MustCompile(`iscsi://\S+`).FindString(said)
 	const tool = "iscsi-readcapacity16"
-	// It knows one portal: the first one serves the disk.
+	// The tool accepts only one portal. Keep the first, which serves the disk.
 	url = regexp.MustCompile(`,[^/]*`).ReplaceAllString(url, "")
 	out, err := exec.Command(tool, url).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "268435456") {
@@ -381,7 +382,7 @@ func (d *demo) filesystem(said string) {
 	}
 }
 
-// Two demos stand beside each other: the second finds other addresses.
+// TestTwoDemos runs two demos at the same time. The second must choose other addresses.
 func TestTwoDemos(t *testing.T) {
 	a, b := newDemo(t), newDemo(t)
 	a.must("up")
@@ -389,7 +390,8 @@ func TestTwoDemos(t *testing.T) {
 	b.must("kill", "n2")
 	a.until("the other demo untouched", func(s api.Status) bool { return online(s) == 3 })
 
-	// What a service has on this machine goes with its demo.
+	// Stopping the demo must also stop its services, so that they release their resources on this
+	// machine.
 	has := filepath.Join(filepath.Dir(a.dir), "has")
 	script := fmt.Sprintf("#!/bin/sh\ncase $1 in start) touch %[1]s ;; stop) rm %[1]s ;; status) test -e %[1]s ;; esac\n", has)
 	if err := os.WriteFile(has+".sh", []byte(script), 0o755); err != nil {
@@ -406,7 +408,7 @@ func TestTwoDemos(t *testing.T) {
 	b.down()
 }
 
-// ^C in the middle of up leaves nothing.
+// TestUpInterrupted checks that ^C during up leaves nothing behind.
 func TestUpInterrupted(t *testing.T) {
 	d := newDemo(t)
 	c := exec.Command(filepath.Join(d.bin, "clusteradm"), "demo", "--dir", d.dir, "up")

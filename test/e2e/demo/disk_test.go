@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// as makes a command that the ordinary user runs.
+// as returns a command that runs as the unprivileged user.
 func (d *demo) as(prog string, args ...string) *exec.Cmd {
 	c := exec.Command(prog, args...)
 	c.Env, c.Dir = []string{"PATH=" + d.bin + ":/usr/bin:/bin:/usr/sbin:/sbin", "HOME=/nonexistent"}, "/"
@@ -30,8 +30,9 @@ func (d *demo) as(prog string, args ...string) *exec.Cmd {
 	return c
 }
 
-// TestServedDisk: without root, and without iSCSI in the kernel, QEMU's tools, ours and fio use a volume.
-// The node that serves it dies under them: nobody sees an error, and everything that was acknowledged is there.
+// TestServedDisk uses a volume with QEMU's tools, our tools and fio, without root and without the
+// kernel's iSCSI initiator. The node that serves the volume is killed meanwhile. No client may see
+// an error, and every acknowledged write must survive.
 func TestServedDisk(t *testing.T) {
 	testproc.Need(t, "qemu-img", "fio")
 	testproc.NeedFUSE(t)
@@ -78,7 +79,8 @@ func TestServedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	led := ledger.New(c, 256)
-	if err := c.WriteZeroes(t.Context(), 0, int64(led.Blocks())*ledger.Unit, 0); err != nil { // the filesystem that was there
+	// erase the earlier filesystem
+	if err := c.WriteZeroes(t.Context(), 0, int64(led.Blocks())*ledger.Unit, 0); err != nil {
 		t.Fatal(err)
 	}
 	led.Load(4, 2, 2*time.Millisecond)
@@ -118,13 +120,13 @@ func TestServedDisk(t *testing.T) {
 	d.down()
 }
 
-// served is what disk serve tells.
+// served is the JSON output of disk serve.
 type served struct {
 	Size int64
 	NBD  string
 }
 
-// serve offers a volume to the programs of a node, until the test ends.
+// serve runs disk serve for a volume on a node until the test finishes.
 func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 	t := d.t
 	t.Helper()
@@ -160,8 +162,9 @@ func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 	return c, disk
 }
 
-// TestServedDiskIsOneHosts: while a host serves a volume no other one gets it, also when the process was killed.
-// When the volume is taken from it, what it still writes is nowhere.
+// TestServedDiskIsOneHosts checks that no other host can attach a volume while one host has it
+// through disk serve, even after that process was killed. Once the volume is forcibly detached, the
+// old host's writes must not reach it.
 func TestServedDiskIsOneHosts(t *testing.T) {
 	d := newDemo(t)
 	d.must("up")
@@ -202,7 +205,7 @@ func TestServedDiskIsOneHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = one.Wait()
-	one, _ = d.serve("n1", "mine", "--nbd", sock) // follows the killed one
+	one, _ = d.serve("n1", "mine", "--nbd", sock) // takes over from the killed process
 
 	c := open(sock)
 	defer c.Close()

@@ -6,8 +6,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// A node that was evicted while it was down comes back by itself: nothing of its
-// former life is left on its host, and its clusterd proves that.
+// TestLostNodeComesBack checks that a node that was evicted while it was down rejoins
+// automatically. Its clusterd verifies that nothing of the previous incarnation remains on the
+// machine.
 func TestLostNodeComesBack(t *testing.T) {
 	d := newDemo(t)
 	d.must("up")
@@ -15,7 +16,7 @@ func TestLostNodeComesBack(t *testing.T) {
 	if lun.code != 0 {
 		t.Fatal("no LUN with one copy")
 	}
-	d.must("kill", "n3") // it has the only copy, so no target can speak for it
+	d.must("kill", "n3") // n3 has the only replica, so no target can confirm its fence
 	d.until("n3 lost", func(s api.Status) bool { return s.Quorum.Quorate && problem(s, `n3 is lost`) != nil })
 	d.must("up")
 	d.until("three nodes online", func(s api.Status) bool { return online(s) == 3 && len(s.Fences) == 0 })

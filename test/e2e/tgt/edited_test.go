@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// logsIn tells whether another host with a secret is let in.
+// logsIn reports whether another host can log in with the given CHAP credentials.
 func (s *side) logsIn(t *testing.T, iqn, user, secret string) bool {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -30,7 +30,7 @@ func (s *side) logsIn(t *testing.T, iqn, user, secret string) bool {
 	return true
 }
 
-// wwid is by what hosts know the first disk of the first target.
+// wwid returns the WWID of the first LUN of the first target.
 func wwid(t *testing.T, n *cluster.Node) string {
 	t.Helper()
 	st, err := n.Status()
@@ -40,8 +40,8 @@ func wwid(t *testing.T, n *cluster.Node) string {
 	return st.Targets[0].LUNs[0].WWID
 }
 
-// A file that is read again changes what was edited in it: under the sessions that there are, and
-// leaving alone what people changed by other commands.
+// TestEditedFile checks that rereading targets.conf applies the edits in the file, keeps existing
+// sessions, and preserves changes that were made with other commands.
 func TestEditedFile(t *testing.T) {
 	s, c := ours(t)
 	const iqn = "iqn.2013-05.com.example:a"
@@ -68,7 +68,7 @@ func TestEditedFile(t *testing.T) {
 	s.login(t, []string{iqn, "joe", "first-secret-1"})
 	id := wwid(t, c.Nodes[0])
 
-	// What an administrator does beside the file stays.
+	// Changes that an administrator makes outside the file are preserved.
 	s.expect(t, "tgtadm --op update --mode target --tid 1 -n FirstBurstLength -v 2048", "")
 	write("backing-store $DEV/sda5", "backing-store $DEV/sda6", "incominguser joe second-secret", "initiator-address 127.0.0.0/8", "initiator-address 192.0.2.1")
 	s.expect(t, again, "")
@@ -77,7 +77,7 @@ func TestEditedFile(t *testing.T) {
 		t.Error("the new secret does not count")
 	}
 
-	// A disk is not taken from under a host.
+	// A LUN is not removed while a host is logged in.
 	write("backing-store $DEV/sda5", "incominguser joe second-secret", "initiator-address 127.0.0.0/8")
 	s.expect(t, again, "# LUN 2 of "+iqn+" stays as it is: hosts are logged in. Take their sessions away, or add --force")
 	shown("sda6", "not 192.0.2.1")
@@ -86,14 +86,14 @@ func TestEditedFile(t *testing.T) {
 	s.expect(t, again, "")
 	shown("not sda6", "readonly 1", "write-cache off")
 
-	// Made anew, it is the same disk to hosts.
+	// A recreated LUN is the same disk to hosts.
 	write("backing-store $DEV/sda5", "incominguser joe third-secret-3")
 	s.expect(t, "tgt-admin --update ALL -c "+file, "")
 	if !s.logsIn(t, iqn, "joe", "third-secret-3") || wwid(t, c.Nodes[0]) != id {
 		t.Errorf("another disk, or no login: was %s, is %s", id, wwid(t, c.Nodes[0]))
 	}
 
-	// On a host that does not know what the file said before, nothing is guessed.
+	// A host that has no record of the file's previous contents does not guess what was edited.
 	if err := os.Remove(filepath.Join(c.Nodes[0].Run, "imported-targets.json")); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,8 @@ func TestEditedFile(t *testing.T) {
 		t.Error("the secret was changed")
 	}
 
-	// What fails in the middle leaves nothing half made, nor a secret that others use.
+	// A failure partway through leaves no partial target behind, and does not change a secret that
+	// other targets use.
 	const other = "iqn.2013-05.com.example:b"
 	file = filepath.Join(t.TempDir(), "b.conf")
 	again = "tgt-admin -e -c " + file

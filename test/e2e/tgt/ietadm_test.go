@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// iscsitarget's words for the same, LUN 0 included.
+// TestIetadm performs the same operations with iscsitarget's command syntax, including LUN 0.
 func TestIetadm(t *testing.T) {
 	s, c := ours(t)
 	s.expect(t, "ietadm --op new --tid=0 --params Name=iqn.2001-04.com.example:disk2", "")

@@ -14,9 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// A node whose state is older than accounts gets the sealing key from the others
-// and then asks for secrets; before that it lets nobody in. A store that is named
-// lies on the node that was asked, also when another leads.
+// TestKeyAndStoreOnOtherNodes checks that a node whose state predates accounts fetches the sealing
+// key from the other nodes and then enforces CHAP. Until then it must refuse all logins. It also
+// checks that an explicit backing store refers to the node that received the request, even if
+// another node is the leader.
 func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
@@ -85,7 +86,7 @@ func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 		}
 		return true, ""
 	})
-	// Nobody but a node gets the key.
+	// Only nodes may fetch the key.
 	var rep map[string]any
 	if err := lead.API().Do(ctx, "POST", "/v1/cluster/sealing-key", map[string]string{"id": "x"}, &rep); api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("the key over the local socket: %v, %v", rep, err)

@@ -15,13 +15,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// options of tgtadm with a value that its client takes.
+// matrixOptions lists the options of tgtadm, each with a value that the client accepts.
 var matrixOptions = []string{"", "--tid 1", "--sid 1", "--cid 0", "--lun 1", "--name a", "--value b", "--backing-store /x", "--bstype rdwr", "--bsopts x", "--bsoflags sync",
 	"--blocksize 512", "--targetname iqn.2001-01.a:b", "--initiator-address ALL", "--initiator-name iqn.2001-01.c:d", "--user u", "--password p", "--host 1", "--force", "--outgoing",
 	"--params portal=1", "--bus 1", "--device-type disk"}
 
-// What the client refuses by itself: every mode with every operation and option,
-// and pairs of options, without a daemon on either side.
+// TestEveryModeOperationAndOption compares the client-side validation of our tgtadm with the real
+// one. It tries every mode with every operation and option, and pairs of options, without a daemon
+// on either side.
 func TestEveryModeOperationAndOption(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgtadm")
@@ -41,10 +42,10 @@ func TestEveryModeOperationAndOption(t *testing.T) {
 					}
 					alias := len(mode) < 5 && mode != "lld"
 					if alias && (with != "" || o != "" && o != "--tid 1") || with != "" && strings.Contains(o, "--tid") || strings.Contains(with, "--lun") && strings.Contains(o, "--lun") {
-						continue // nothing is given twice
+						continue // do not repeat an option
 					}
 					if mode == "account" && op == "delete" && o != "--user u" && with != "--user u" {
-						continue // the real client lets it pass, and the daemon dies of it
+						continue // the real client accepts this, and it crashes the real daemon
 					}
 					lines++
 					args := strings.Fields("--mode " + mode + " --op " + op + " " + o + " " + with)
@@ -52,7 +53,7 @@ func TestEveryModeOperationAndOption(t *testing.T) {
 					var out, errs bytes.Buffer
 					bCode := tgt.Tgtadm(t.Context(), args, tgt.IO{Out: &out, Err: &errs, Socket: none})
 					b := out.String() + errs.String()
-					if aCode == 107 && bCode == 107 { // both asked a daemon; ours says why, too
+					if aCode == 107 && bCode == 107 { // both tried to reach a daemon; ours also prints the reason
 						b, _, _ = strings.Cut(b, "\n")
 						b += "\n"
 					}

@@ -1,5 +1,5 @@
-// Package tgt runs the tools of tgt against our daemon and, where they are
-// installed, beside the real ones, and compares every line.
+// Package tgt runs our versions of tgt's tools against our daemon. If the real tools are installed,
+// it also runs them and compares every line of output.
 package tgt
 
 import (
@@ -29,20 +29,20 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// side is one of the two stacks.
+// side is one of the two stacks under comparison: ours or the real tgt.
 type side struct {
-	dir  string // of the tools
-	dev  string // folder of the backing stores
+	dir  string // directory of the tools
+	dev  string // directory of the backing stores
 	env  []string
-	args []string // before those of a line
+	args []string // inserted before the arguments of each command line
 
 	portal string
-	second string // a portal that is free, $PORTAL in a line
+	second string // an unused portal; $PORTAL in a command line
 	open   *initiator.Session
 }
 
-// login opens a session, which logout ends; it waits until the tools show it or no
-// longer show it.
+// login opens a session and waits until the tools list it. logout closes the session and waits
+// until they no longer list it.
 func (s *side) login(t *testing.T, words []string) {
 	t.Helper()
 	iqn, cfg := words[0], initiator.Config{InitiatorName: "iqn.2026-01.org.x:me"}
@@ -56,7 +56,7 @@ func (s *side) login(t *testing.T, words []string) {
 		t.Fatalf("login at %s: %v", s.portal, err)
 	}
 	s.open = d
-	// A session of LUN 1 with something to count.
+	// Read from LUN 1, so that the session has statistics.
 	if dev, err := d.OpenLUN(ctx, 1); err != nil {
 		t.Fatalf("open LUN 1 at %s: %v", s.portal, err)
 	} else if err := dev.ReadAt(ctx, make([]byte, 4096), 0); err != nil {
@@ -71,7 +71,7 @@ func (s *side) logout(t *testing.T) {
 		return
 	}
 	if err := s.open.Close(); err != nil {
-		t.Log(err) // the target may have ended it
+		t.Log(err) // the target may have closed the session
 	}
 	s.open = nil
 	s.shown(t, false)
@@ -87,8 +87,8 @@ func (s *side) shown(t *testing.T, want bool) {
 	t.Fatalf("that a session is there is shown: never %v", want)
 }
 
-// run runs a line and gives what it wrote, standard error behind standard output,
-// and its exit code as the last line.
+// run runs a command line. It returns the lines of standard output, then those of standard error,
+// and finally a line with the exit code.
 func (s *side) run(t *testing.T, line string) []string {
 	t.Helper()
 	words := strings.Fields(strings.NewReplacer("$DEV", s.dev, "$PORTAL", s.second).Replace(line))
@@ -96,7 +96,7 @@ func (s *side) run(t *testing.T, line string) []string {
 	defer cancel()
 	args := append([]string{}, s.args...)
 	cmd := exec.CommandContext(ctx, filepath.Join(s.dir, words[0]), append(args, words[1:]...)...)
-	cmd.Args[0] = words[0] // it stands before messages
+	cmd.Args[0] = words[0] // argv[0] prefixes the tool's messages
 	cmd.Env = append(os.Environ(), s.env...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
@@ -121,8 +121,9 @@ func (s *side) run(t *testing.T, line string) []string {
 
 // rule is an allowed difference.
 type rule struct {
-	// '=' a pair of lines, '-' only the real tool has it, '+' only ours, '~' the
-	// whole output: real is then the command line, ours what we write for it.
+	// kind is '=' for a pair of differing lines, '-' for a line that only the real tool prints, and
+	// '+' for a line that only ours prints. With '~' the whole output differs: real then matches
+	// the command line, and ours matches our output.
 	kind       byte
 	real, ours *regexp.Regexp
 	text       string
@@ -150,7 +151,7 @@ func readRules(t *testing.T) []*rule {
 	return out
 }
 
-// compare walks both outputs; the first line without a rule is the failure.
+// compare walks both outputs and returns an error for the first difference that no rule allows.
 func compare(rules []*rule, real, ours []string) error {
 	i, j := 0, 0
 next:
@@ -201,7 +202,7 @@ func stores(t *testing.T) string {
 	return dir
 }
 
-// ours starts a node and links the names.
+// ours starts a node and installs the links for the compatibility commands.
 func ours(t *testing.T) (*side, *cluster.Cluster) {
 	t.Helper()
 	c := cluster.New(t, 1).Up()
@@ -212,7 +213,7 @@ func ours(t *testing.T) (*side, *cluster.Cluster) {
 	return &side{dir: dir, dev: stores(t), portal: c.Nodes[0].IP + ":3260", second: c.Nodes[0].IP + ":3261", env: []string{"BLOCKHOUSE_SOCKET=" + filepath.Join(c.Nodes[0].Run, "clusterd.sock")}}, c
 }
 
-// theirs starts a tgtd with a control socket and a portal of its own.
+// theirs starts a tgtd with its own control socket and portal.
 func theirs(t *testing.T) *side {
 	t.Helper()
 	testproc.Need(t, "tgtd", "tgtadm", "tgt-admin")
@@ -229,7 +230,8 @@ func theirs(t *testing.T) *side {
 		Args: []string{"tgtd", "-f", "-C", "7799", "--iscsi", fmt.Sprintf("portal=127.0.0.1:%d", port)}})
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
 		if out := s.run(t, "tgtadm --op show --mode portal"); len(out) == 2 && strings.HasPrefix(out[0], "Portal: ") {
-			// A busy portal makes tgtd serve every address instead: not on this host.
+			// If the portal is in use, tgtd listens on all addresses instead, which must not happen
+			// on this host.
 			if want := fmt.Sprintf("Portal: 127.0.0.1:%d,1", port); out[0] != want {
 				t.Fatalf("tgtd serves %s, want %s", out[0], want)
 			}
@@ -256,12 +258,12 @@ func script(t *testing.T, name string) []string {
 	return out
 }
 
-// Every line of the scripts gives the same as with the real tools, but for the
-// differences that are written down; and each of those occurs.
+// TestBesideTheRealTool checks that every line of the scripts produces the same output as with the
+// real tools, except for the documented differences. Each documented difference must occur.
 func TestBesideTheRealTool(t *testing.T) {
 	real := theirs(t)
 	our, _ := ours(t)
-	our.args = real.args // taken, and of no meaning here
+	our.args = real.args // accepted but ignored by our tools
 	rules := readRules(t)
 	for _, s := range []*side{real, our} {
 		if err := os.Mkdir(filepath.Join(s.dev, "conf"), 0o755); err != nil {
@@ -308,7 +310,8 @@ func TestBesideTheRealTool(t *testing.T) {
 	}
 }
 
-// apart finds a '~' rule for a line and checks that the two differ as it says.
+// apart reports whether a '~' rule matches a command line, and if so checks that the outputs differ
+// as the rule describes.
 func apart(t *testing.T, rules []*rule, line string, real, ours []string) bool {
 	for _, r := range rules {
 		if r.kind != '~' || !r.real.MatchString(line) {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// expect runs a line and compares what it writes; a want of "" is silence.
+// expect runs a command line and compares its output with want. An empty want means no output.
 func (s *side) expect(t *testing.T, line, want string) {
 	t.Helper()
 	got := strings.Join(s.run(t, line), "\n")
@@ -28,8 +28,8 @@ func (s *side) expect(t *testing.T, line, want string) {
 	}
 }
 
-// The tutorial's lines, in its words, and then what
-// they are for: a login with the account, and none without it.
+// TestTutorial runs the tutorial's commands verbatim, and then checks that a login succeeds with
+// the account and fails without it.
 func TestTutorial(t *testing.T) {
 	s, c := ours(t)
 	const iqn = "iqn.2013-05.com.magedu:tsan.disk1"
@@ -87,7 +87,8 @@ func TestTutorial(t *testing.T) {
 		t.Error(err)
 	}
 
-	// A session is seen and ended. Its initiator has another name, because the closed sessions may still be listed.
+	// List a session and close it. Its initiator has another name, because the closed sessions may
+	// still be listed.
 	d, err := initiator.Login(ctx, portal, iqn, initiator.Config{InitiatorName: "iqn.2026-01.org.x:last", CHAP: &iscsi.CHAPCredentials{User: "christina", Secret: []byte("123456")}})
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +113,7 @@ func TestTutorial(t *testing.T) {
 	s.expect(t, "tgtadm --lld iscsi --op delete --mode conn --tid 1 --sid "+sid+" --cid 0", "")
 	s.expect(t, "tgtadm --lld iscsi --op delete --mode conn --tid 1 --sid 65000 --cid 0", "tgtadm: can't find the session\nexit 22")
 	if err := d.Close(); err != nil {
-		t.Log(err) // it was ended under us
+		t.Log(err) // the target has closed the session
 	}
 	c.Wait("no session", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.Session]](ctx, c.Nodes[0].API(), api.PathSessions)
@@ -129,13 +130,14 @@ func TestTutorial(t *testing.T) {
 	if fi, err := os.Stat(filepath.Join(s.dev, "sda5")); err != nil || fi.Size() != 64<<20 {
 		t.Errorf("the user's file: %v", err)
 	}
-	// No secret is in a log or a dump.
+	// No secret may appear in a log or a dump.
 	if l := c.Nodes[0].Logs(); strings.Contains(l, "123456") || strings.Contains(l, "654321") {
 		t.Error("a secret is in the logs")
 	}
 }
 
-// targets.conf: what it makes, makes anew, takes away, and dumps.
+// TestTargetsConf checks how tgt-admin creates, recreates, deletes and dumps the targets in
+// targets.conf.
 func TestTargetsConf(t *testing.T) {
 	s, c := ours(t)
 	file := filepath.Join(t.TempDir(), "targets.conf")
@@ -173,13 +175,13 @@ func TestTargetsConf(t *testing.T) {
 	if strings.Contains(plan, "1234567") || strings.Contains(plan, "-I ALL") {
 		t.Errorf("the plan shows a secret, or lets everybody in beside a name:\n%s", plan)
 	}
-	s.expect(t, "tgtadm --op show --mode target", "") // it was a pretence
+	s.expect(t, "tgtadm --op show --mode target", "") // the dry run created nothing
 	s.expect(t, conf+"-e", "")
 	dump := "default-driver iscsi\n\n<target iqn.2013-05.com.magedu:tsan.disk1>\n\tbacking-store $DEV/sda5\n\tincominguser christina PLEASE_CORRECT_THE_PASSWORD\n" +
 		"\toutgoinguser clyde PLEASE_CORRECT_THE_PASSWORD\n\tinitiator-address 172.16.0.0/16\n</target>\n\n<target iqn.2013-05.com.magedu:tsan.disk2>\n" +
 		"\tbacking-store $DEV/sda7\n\t<backing-store $DEV/sda6>\n\t\tlun 5\n\t\treadonly 1\n\t</backing-store>\n\tMaxBurstLength 524288\n\tinitiator-name iqn.2000-01.x:a\n</target>\n"
 	s.expect(t, "tgt-admin --dump", dump)
-	s.expect(t, conf+"-e", "") // what is there stays
+	s.expect(t, conf+"-e", "") // existing targets are unchanged
 	s.expect(t, conf+"--update ALL", "")
 	s.expect(t, "tgt-admin --dump", dump)
 	s.expect(t, "tgt-admin --offline tid=7", "")
