@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
 
-// workday is a cluster whose MariaDB service is under a checking writer while it is administered.
+// workday is a cluster that is administered while a verifying client writes to its MariaDB service.
 type workday struct {
 	*machines
 	rows *rows.Rows
@@ -38,8 +38,9 @@ var chores = map[string]func(*workday){
 	pulledPlug:            (*workday).pullPlug,
 }
 
-// Three machines with systemd, the installed package and friendly multipath names run MariaDB. No
-// round loses an acknowledged row or needs an operator, and only a pulled plug leads to a fence.
+// TestServiceAdministration runs MariaDB on three machines with systemd, the installed package and
+// user-friendly multipath names. No round may lose an acknowledged row or need an operator, and
+// only a pulled plug may lead to a fence.
 //
 // The machines need every processor, so the Makefile selects this test by name and runs it alone.
 func TestServiceAdministration(t *testing.T) {

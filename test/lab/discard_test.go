@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestDiscard: what volumes give back is free again on each kind of disk, by the map of a disk that keeps one.
+// TestDiscard checks that the space that a volume unmaps is freed on each kind of disk, according
+// to the provisioning map of scsi_debug.
 func TestDiscard(t *testing.T) {
 	t.Parallel()
 	l := New(t)
@@ -17,13 +18,13 @@ func TestDiscard(t *testing.T) {
 	g := l.Boot(Config{Name: "host1", Modules: []string{"sd_mod"}})[0]
 	kinds := []struct {
 		options string
-		zeroes  bool // promised of what was given back
+		zeroes  bool // whether unmapped blocks are guaranteed to read as zeroes
 	}{
 		{"lbpu=1 lbprz=0", false},
 		{"lbpws=1 lbprz=1", true},
 		{"lbpws10=1 lbprz=1", true},
 		{"lbpws=1 lbprz=0", false},
-		{"lbpu=1 lbprz=1", false}, // by UNMAP, and zeroes are written
+		{"lbpu=1 lbprz=1", false}, // uses UNMAP, and zeroes are written explicitly
 	}
 	if os.Getenv(testproc.ProveEnv) == "" {
 		kinds = kinds[:2]

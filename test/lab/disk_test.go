@@ -15,10 +15,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// disksUp starts what a host of a distribution has beside open-iscsi when it attaches disks.
+// disksUp starts udevd and multipathd, which a host runs in addition to open-iscsi when it attaches
+// disks.
 func (g *Guest) disksUp() {
 	g.t.Helper()
-	// multipathd looks for disks in udev's database. udevd thinks that it has nothing to do in a chroot.
+	// multipathd finds disks through udev's database. Without SYSTEMD_IGNORE_CHROOT, udevd does
+	// nothing in a chroot.
 	g.MustRun(`export SYSTEMD_IGNORE_CHROOT=1
 rm -rf /etc/multipath.conf /etc/multipath /run/systemd/system
 /lib/systemd/systemd-udevd --daemon
@@ -29,13 +31,14 @@ for i in $(seq 1200); do grep -q storage/multipathd /proc/net/unix && exit 0; sl
 cat /run/multipathd.log; exit 1`)
 }
 
-// traces lists what a disk of a host consists of.
+// traces is a script that lists everything that an attached disk creates on a host.
 const traces = `set +e
 ls -d /sys/class/iscsi_session/* /dev/disk/by-id/*mpath* /sys/block/dm-* /srv/* /run/blockhouse-disks 2>/dev/null
 find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi /etc/multipath/conf.d /etc/blockhouse/disks 2>/dev/null -type f
 grep -v '^#' /etc/multipath/wwids 2>/dev/null; grep /srv /proc/mounts; echo done`
 
-// rid waits until a host has no more traces of disks than before. udev takes names away a little later.
+// rid waits until the host's output of traces equals before. It polls because udev removes device
+// names with a delay.
 func (h *host) rid(before string) {
 	h.t.Helper()
 	out := ""
@@ -47,7 +50,8 @@ func (h *host) rid(before string) {
 	h.t.Errorf("detach leaves behind:\n%s\nbefore there was\n%s", out, before)
 }
 
-// tokens boots hosts that are no nodes, and may attach disks: web1, web2, ….
+// tokens boots the hosts web1, web2, …. They are not cluster nodes, and have tokens that let them
+// attach disks.
 func (l *Lab) tokens(t *testing.T, c *cluster.Cluster, br *testnet.Bridge, n int) []*host {
 	t.Helper()
 	l.nodePrograms(t)
@@ -66,7 +70,7 @@ func (l *Lab) tokens(t *testing.T, c *cluster.Cluster, br *testnet.Bridge, n int
 	return hs
 }
 
-// twoPortals makes a cluster of one node that is reached over two portals, and the volume db.
+// twoPortals starts a single-node cluster with two portals and the volume db.
 func twoPortals(t *testing.T, l *Lab, br *testnet.Bridge) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, 1, cluster.Within(l.Net.Hub(), br.IP()), slow("10s")).Up()
@@ -90,7 +94,8 @@ func secondPortal(t *testing.T, c *cluster.Cluster, br *testnet.Bridge) {
 
 const attachDB = "clusteradm disk attach db --mount /srv/db --mkfs ext4"
 
-// A bare host gets a volume in one command, and no other one can mount it meanwhile.
+// TestDiskAttach checks that a freshly installed host attaches a volume with one command, and that
+// no other host can mount it meanwhile.
 func TestDiskAttach(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid")
@@ -143,7 +148,8 @@ func TestDiskAttach(t *testing.T) {
 	}
 }
 
-// A filesystem is made also where another mkfs was killed, and never over data.
+// TestDiskMkfs checks that a filesystem is created even after an earlier mkfs was killed, but never
+// over existing data.
 func TestDiskMkfs(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid")
@@ -153,7 +159,7 @@ func TestDiskMkfs(t *testing.T) {
 	one := l.tokens(t, c, br, 1)[0]
 	before := one.MustRun(traces)
 	half := 0
-	for n := range min(testproc.Count(t, 1), 8) { // a disk more each time
+	for n := range min(testproc.Count(t, 1), 8) { // each iteration adds a disk
 		if killMkfs(t, c, one, n) {
 			half++
 		}
@@ -165,7 +171,8 @@ func TestDiskMkfs(t *testing.T) {
 	one.rid(before)
 }
 
-// A node has its disk again after it lost its power, and leaves nothing behind when it gives it back.
+// TestDiskAfterReboot checks that a node reattaches its disk after a power loss, and leaves nothing
+// behind when it detaches the disk.
 func TestDiskAfterReboot(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid")
@@ -184,12 +191,12 @@ func TestDiskAfterReboot(t *testing.T) {
 	if out := one.MustRun("clusteradm disk attach --all; cat /srv/db/file"); !strings.Contains(out, "hello") {
 		t.Errorf("after a reboot: %s", out)
 	}
-	one.reboots(t, c) // and it is given back before it was attached again
+	one.reboots(t, c) // this time, detach without reattaching first
 	one.MustRun("clusteradm disk detach db")
 	one.rid(before)
 }
 
-// reboots takes a host's power away and starts it again, with its files in /etc.
+// reboots cuts a host's power and starts it again, preserving its files in /etc.
 func (h *host) reboots(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	const kept = "/etc/blockhouse /etc/multipath /etc/iscsi /srv"
@@ -201,8 +208,8 @@ func (h *host) reboots(t *testing.T, c *cluster.Cluster) {
 	h.online(c)
 }
 
-// killMkfs kills the command that makes a filesystem while it does, and wants the next one to make it. It tells
-// whether that one had something left to do.
+// killMkfs kills disk attach while it creates a filesystem, and checks that the next attempt
+// succeeds. It reports whether that attempt had to create the filesystem.
 func killMkfs(t *testing.T, c *cluster.Cluster, h *host, n int) (made bool) {
 	t.Helper()
 	volume := fmt.Sprintf("mk%d", n)
@@ -210,7 +217,7 @@ func killMkfs(t *testing.T, c *cluster.Cluster, h *host, n int) (made bool) {
 		Size: 256 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	// A pipe tells that mkfs begins: a program that looks for it comes too late.
+	// A pipe signals the start of mkfs, because polling for the process would be too slow.
 	out := h.MustRun(fmt.Sprintf(`a="clusteradm disk attach %[1]s --mount /srv/%[1]s --mkfs ext4"
 mkdir -p /tmp/first; rm -f /tmp/begins; mkfifo /tmp/begins; exec 9<>/tmp/begins
 printf '#!/bin/sh\necho >/tmp/begins\nexec /sbin/mkfs.ext4 "$@"\n' >/tmp/first/mkfs.ext4; chmod +x /tmp/first/mkfs.ext4
@@ -228,7 +235,8 @@ touch /srv/%[1]s/file; clusteradm disk detach %[1]s`, volume, 1+n*40))
 	return strings.Contains(out, "ext4 (new)")
 }
 
-// keepData wants a few bytes in the middle of a large disk to be found.
+// keepData checks that a few bytes of data in the middle of a large disk are detected and prevent
+// mkfs.
 func keepData(t *testing.T, c *cluster.Cluster, h *host) {
 	t.Helper()
 	if _, err := api.Post[api.Volume](t.Context(), c.Leader().API(), api.PathVolumes, api.VolumeCreate{Name: "large",
@@ -246,17 +254,18 @@ clusteradm disk detach large`)
 	}
 }
 
-// race has two hosts attach one volume at a time, and kills the command of one of them somewhere.
+// race makes two hosts attach one volume concurrently, and may kill one host's command at a random
+// time.
 func race(t *testing.T, n int, hs ...*host) {
 	t.Helper()
-	victim, after := rand.IntN(2*len(hs)), rand.Float64()*8 // half of the races have none
+	victim, after := rand.IntN(2*len(hs)), rand.Float64()*8 // half of the races have no victim
 	if n == 0 {
-		victim = len(hs) // nor has the first
+		victim = len(hs) // the first race has no victim either
 	}
 	var cmds []*Cmd
 	for i, h := range hs {
 		script := "clusteradm disk attach db --mount /srv/db & p=$!\n"
-		if i == victim { // what it had started may go on for a moment
+		if i == victim { // child processes of the command may keep running briefly
 			script += fmt.Sprintf("sleep %.2f; kill -9 $p; sleep 1\n", after)
 		}
 		cmds = append(cmds, h.Start("set +e\n"+script+"wait $p; grep -q ' /srv/db ' /proc/mounts && echo MOUNTED; true"))
@@ -276,7 +285,7 @@ func race(t *testing.T, n int, hs ...*host) {
 		t.Fatalf("race %d: mounted on %v (killed: %d after %.2f s):\n%s", n, on, victim, after,
 			strings.Join(said, "\n"))
 	}
-	back := map[*host]*Cmd{} // who was refused has nothing to give back
+	back := map[*host]*Cmd{} // a refused host has nothing to detach
 	for i, h := range hs {
 		if i == victim || strings.Contains(said[i], "MOUNTED") {
 			back[h] = h.Start("clusteradm disk detach db || true; grep /srv/db /proc/mounts || true")

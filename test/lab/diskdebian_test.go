@@ -16,12 +16,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// debianScript makes the disk of a whole Debian from the packages of the distribution that the test runs on.
+// debianScript builds the disk image of a complete Debian system from the packages of the
+// distribution that the test runs on.
 //
 //go:embed debian.sh
 var debianScript []byte
 
-// debianImage is a folder with that disk, its kernel and its initrd. It is made once, in minutes, and kept.
+// debianImage returns a directory with the Debian disk image, its kernel and its initrd. Building
+// them takes minutes, so the directory is cached.
 func debianImage(t *testing.T) string {
 	t.Helper()
 	testproc.Need(t, "mmdebstrap", "mke2fs", "qemu-system-x86_64", "qemu-img")
@@ -48,15 +50,17 @@ func debianImage(t *testing.T) string {
 	return dir
 }
 
-// debianBoot is how long an emulated machine may take from power on until systemd has started its services.
+// debianBoot is how long an emulated machine may take from power-on until systemd has started its
+// services.
 const debianBoot = 8 * time.Minute
 
-// emulatedCPU has what the programs of Debian need, and no wide vectors: they would use them for every string, and
-// QEMU emulates those element by element.
+// emulatedCPU has the features that Debian's binaries need, but no wide vector instructions. The
+// binaries would use those for every string operation, and QEMU emulates them element by element.
 const emulatedCPU = "qemu64,-svm,+ssse3,+sse4.1,+sse4.2,+popcnt,+rdrand,+fsgsbase"
 
-// debian powers on a whole Debian with systemd, a disk that outlives reboots, and a link to each bridge, on which it
-// has the address 11. It is a real machine but for its processor, which is emulated. up waits until it has booted.
+// debian powers on a complete Debian system with systemd, a disk that persists across reboots, and
+// a link to each bridge, on which its address ends in 11. It behaves like a real machine, except
+// that its processor is emulated. up waits until it has booted.
 func (l *Lab) debian(t *testing.T, name string, brs ...*testnet.Bridge) (g *Guest, up func()) {
 	t.Helper()
 	image := debianImage(t)
@@ -77,14 +81,15 @@ func (l *Lab) debian(t *testing.T, name string, brs ...*testnet.Bridge) (g *Gues
 	if g.mu.transcript, err = os.Create(filepath.Join(l.Artefacts, name+"-commands.log")); err != nil {
 		t.Fatal(err)
 	}
-	// Its clock goes on while it waits for a processor, and its services have time limits.
+	// Raise the priority, because the guest's clock keeps running while it waits for a processor,
+	// and its services have timeouts.
 	args := []string{"nice", "-n", "-10", "qemu-system-x86_64", "-accel", "tcg", "-cpu", emulatedCPU, "-m", "1024",
 		"-smp", "1",
 		"-nodefaults", "-display", "none", "-chardev", "socket,id=agent,fd=3", "-serial", "chardev:agent",
 		"-serial", "file:" + filepath.Join(l.Artefacts, name+"-console.log"),
 		"-kernel", image + "/vmlinuz", "-initrd", image + "/initrd",
 		"-append", "root=/dev/vda rw net.ifnames=0 console=ttyS1 quiet panic=1 " +
-			"mitigations=off clocksource=tsc tsc=reliable highres=off " + // clocks are what is slow to emulate
+			"mitigations=off clocksource=tsc tsc=reliable highres=off " + // clocks are slow to emulate
 			"cryptomgr.notests modprobe.blacklist=drm,cfg80211,floppy,psmouse,pcspkr,ata_piix,ata_generic,i2c_piix4",
 		"-drive", "file=" + disk + ",if=virtio,cache=unsafe",
 		"-virtfs", "local,path=" + l.Share + ",mount_tag=lab,security_model=none"}
@@ -110,12 +115,13 @@ func (l *Lab) debian(t *testing.T, name string, brs ...*testnet.Bridge) (g *Gues
 	}
 }
 
-// units are what systemd would do for disks.
+// units is a script that lists the systemd units for disks.
 const units = `ls /etc/systemd/system | grep -e blockhouse -e mount || true
 systemctl list-units --all --plain --no-legend 'blockhouse*' 'srv-*' || true`
 
-// TestDebianHost: a bare Debian gets its disk in one command, over three paths and two networks. It has it again after
-// a reboot and after a power cut, sees no error when the node that serves it is killed, and keeps nothing of it.
+// TestDebianHost checks that a freshly installed Debian attaches its disk with one command, over
+// three paths and two networks. The disk must return after a reboot and after a power cut, the host
+// must see no error when the serving node is killed, and a detach must leave nothing behind.
 func TestDebianHost(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	begin := time.Now()
@@ -151,7 +157,8 @@ func TestDebianHost(t *testing.T) {
 
 	up()
 	h := &host{Guest: web1, t: t}
-	h.MustRun("cp /lab/clusteradm /usr/sbin/; systemctl is-system-running --wait || true") // it may have no address yet
+	// the guest may not have an address yet
+	h.MustRun("cp /lab/clusteradm /usr/sbin/; systemctl is-system-running --wait || true")
 	before, unitsBefore := h.MustRun(traces), h.MustRun(units)
 	step("a bare host: " + strings.TrimSpace(h.MustRun("uname -r; systemctl is-system-running || true")))
 	out := h.MustRun("clusteradm disk attach db --token /lab/web1.token --mount /srv/db --mkfs ext4")
@@ -188,7 +195,7 @@ cat /tmp/said; systemctl --failed --plain --no-legend`)
 	dead.Kill()
 	step("killed " + dead.Name + ", which served it")
 	if out, err := fio.Wait(debianBoot); err != nil || !strings.Contains(out, "err= 0") ||
-		!strings.Contains(out, "read: IOPS") { // it reads what it wrote
+		!strings.Contains(out, "read: IOPS") { // fio reads back what it wrote
 		t.Errorf("fio: %v\n%s", err, out)
 	}
 	dead.Start()

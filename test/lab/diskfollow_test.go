@@ -113,7 +113,7 @@ printf 'multipaths {\n\tmultipath {\n\t\twwid %s\n\t\talias data\n\t}\n}\n' $(cu
 multipathd reconfigure`)
 	t.Log("attached")
 
-	// Nothing follows the volume yet, so its only path must stay.
+	// disk follow is not running yet, so the host's only path must not be removed.
 	const write = "dd if=/dev/zero of=/srv/db/file bs=4k count=1 conv=fsync 2>&1; "
 	awaitOutput(t, c, "session list", "web1")
 	mustAdminister(t, c, "volume replica replace db n1 n2")
@@ -141,7 +141,8 @@ echo "still slow: $(jobs -r | wc -l)"; touch /tmp/go; wait $slow; clusteradm dis
 dumpe2fs -h /dev/mapper/data | grep state: | tr -s ' ' | tr '\n' .`, "still slow: 1", "Filesystem state: clean.")
 	t.Log("detached, repaired and attached next to a slow disk")
 
-	// A failed logout does not keep the volume from the cluster, and disk follow repeats the logout.
+	// A failed logout does not keep the volume from being returned to the cluster, and disk follow
+	// retries the logout.
 	h.prints(`printf '#!/bin/sh\nexit 8\n' >/tmp/first/iscsiadm; chmod +x /tmp/first/iscsiadm
 PATH=/tmp/first:$PATH clusteradm disk detach db 2>&1; clusteradm disk check || true`,
 		"its iSCSI sessions remain", "no longer has the disk", "the logout has failed")

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// A host has a volume over the nodes with its three copies. The one that serves it dies under a
-// program that checks what it wrote. Then everything else that happens to a disk in its life.
+// TestDiskPaths attaches a volume through the three nodes that have its replicas, and kills the
+// primary while fio writes and verifies. It then goes through the rest of a disk's lifecycle.
 func TestDiskPaths(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "mkfs.xfs")
@@ -35,7 +35,8 @@ func TestDiskPaths(t *testing.T) {
 	l.nodePrograms(t)
 	h := l.guests(t, br, 1, 1, Config{Modules: multipathModules, Lifetime: 4 * DefaultLifetime})[0]
 	h.StartInitiator("iqn.1993-08.org.debian:01:web1")
-	// What an administrator has for other storage: a secret that targets must know, and errors at once.
+	// Simulate an administrator's settings for other storage, including a secret that targets must
+	// present for mutual CHAP.
 	h.MustRun(`cat >>/etc/iscsi/iscsid.conf <<'X'
 node.session.auth.username_in = other
 node.session.auth.password_in = another-secret
@@ -47,7 +48,7 @@ X`)
 	inSync(c, 3)
 	step("a volume with three copies, and a host with a token")
 
-	// The folder is behind a link, which the kernel does not name.
+	// The mount point's path contains a symbolic link, but the kernel reports the resolved path.
 	const attach = "clusteradm disk attach db --mount /srv/link/db --mkfs ext4"
 	out := h.MustRun("mkdir -p /tmp/data; ln -s /tmp/data /srv/link; " + attach + " --token /lab/web1.token")
 	if !strings.Contains(out, "3 of 3 paths, ext4 (new), mounted on /tmp/data/db") {
@@ -87,7 +88,8 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	dead.Start()
 	step("nothing is lost, and no error was seen")
 
-	// ext4 is mounted: nobody else may have it, whatever is asked for.
+	// While ext4 is mounted, the disk must not be shared or mounted elsewhere, regardless of the
+	// options.
 	if out, err := h.Run("clusteradm disk attach db --shared"); err == nil || !strings.Contains(out, "holds ext4") {
 		t.Errorf("a mounted ext4 becomes a shared disk: %v\n%s", err, out)
 	}
@@ -106,7 +108,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	}
 	step("grown")
 
-	// A program has the disk open.
+	// A process has a file on the disk open.
 	hold := h.Start("cd /tmp/data/db; exec 9>held; touch /tmp/holds; while [ ! -e /tmp/go ]; do sleep 0.2; done")
 	h.MustRun("until [ -e /tmp/holds ]; do sleep 0.1; done")
 	if out, err := h.Run("clusteradm disk detach db"); err == nil || !strings.Contains(out, "fuser -vm /tmp/data/db") {
@@ -150,7 +152,7 @@ $a --mkfs xfs; cp /bin/bash /srv/logs/; $d; $a --mkfs xfs; cmp /bin/bash /srv/lo
 	if out, err := h.Run("clusteradm disk detach db"); err == nil || !strings.Contains(out, "no path to the disk is up") {
 		t.Errorf("detached without a path: %v\n%s", err, out)
 	}
-	if out, err := h.Run("clusteradm disk detach db --force"); err == nil { // nobody can be told
+	if out, err := h.Run("clusteradm disk detach db --force"); err == nil { // no node can be notified
 		t.Errorf("detached without a cluster: %s", out)
 	}
 	if out := h.MustRun("set +e; grep /srv/db /proc/mounts; ls /sys/block | grep dm-; true"); out != "" {

@@ -17,10 +17,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/lockprog"
 )
 
-// difference is one between the kernel's lock manager and ours that stays.
+// difference is a known and accepted difference between the kernel's lock manager and ours.
 type difference struct {
-	why string // and where the kernel's source (Linux 6.1) has the reason
-	// as makes of our outcome what the kernel's is for that reason.
+	why string // includes the relevant place in the Linux 6.1 source
+	// as converts our outcome into the one that the kernel produces because of this difference.
 	as func(s lockprog.Step, remote bool, ours *lockprog.Outcome)
 }
 
@@ -60,8 +60,8 @@ var differences = []difference{
 	},
 }
 
-// The same programs bring the same grants, refusals, value blocks and callbacks from the kernel's lock manager and from
-// ours.
+// TestLocksAsKernel checks that the same lock programs produce the same grants, refusals, value
+// blocks and callbacks with the kernel's lock manager and with ours.
 func TestLocksAsKernel(t *testing.T) {
 	t.Parallel()
 	programs := testproc.Count(t, 3)
@@ -90,7 +90,8 @@ func TestLocksAsKernel(t *testing.T) {
 	})
 }
 
-// compare has the kernels run a program up to the first difference that nobody can explain.
+// compare runs a program on the kernels up to the first unexplained difference, and returns the
+// number of matching steps.
 func (k *kernelLocks) compare(program *lockprog.Program, met []int) int {
 	k.t.Helper()
 	run := k.begin()
@@ -103,9 +104,9 @@ func (k *kernelLocks) compare(program *lockprog.Program, met []int) int {
 		}
 		ours := program.Ours[i]
 		if !ours.Equal(kernel) && s.Flags&core.ConvDeadlk != 0 {
-			// A conversion that would deadlock has given its mode up, and waits. With that new locks may go on,
-			// too. The kernel sees to them when something else happens on the resource (fs/dlm/lock.c, do_convert:
-			// grant_pending_convert).
+			// A conversion that would deadlock has given up its mode and is waiting, which can also
+			// unblock new locks. The kernel grants those only at the next event on the resource
+			// (fs/dlm/lock.c, do_convert: grant_pending_convert).
 			late, err := run.nudge(p.Resource(s), lockprog.Node(s.Process))
 			if err != nil {
 				k.t.Fatalf("program %d, after step %d: %v\n%s", program.Seed, i, err, k.log())
@@ -125,7 +126,7 @@ func (k *kernelLocks) compare(program *lockprog.Program, met []int) int {
 	return len(program.Steps)
 }
 
-// explained tells whether the outcomes are the same but for known differences.
+// explained reports whether the outcomes are equal except for known differences.
 func explained(s lockprog.Step, remote bool, ours, kernel lockprog.Outcome, met []int) bool {
 	for set := 1; set < 1<<len(differences); set++ {
 		as := ours.Clone()
@@ -144,9 +145,10 @@ func explained(s lockprog.Step, remote bool, ours, kernel lockprog.Outcome, met 
 	return false
 }
 
-// valueLock is a lock that is held in NL at least.
+// valueLock is a lock that is always held in at least NL mode.
 type valueLock interface {
-	// to converts it. What it writes is in the value block then; else it gives what was read.
+	// to converts the lock to mode. If write is not nil, it is stored in the value block. Otherwise
+	// to returns the value that was read.
 	to(mode core.Mode, write []byte) ([]byte, error)
 }
 
@@ -159,7 +161,7 @@ func (l *kernelLock) to(mode core.Mode, write []byte) ([]byte, error) {
 	return e.Value, err
 }
 
-// programLock is one of a program that uses our lock manager.
+// programLock is a valueLock of a client of our lock manager.
 type programLock struct {
 	*dlm.Lock
 	t *testing.T
@@ -199,8 +201,8 @@ func (l programLock) to(mode core.Mode, write []byte) ([]byte, error) {
 	return value, nil
 }
 
-// inTurns has two processes count in the value block, each when it is its turn, as alternate-lvb does. Neither ever
-// sees the count go back, or skip.
+// inTurns makes two processes take turns incrementing a counter in the value block, as
+// alternate-lvb does. Neither may see the counter decrease or skip a value.
 func inTurns(t *testing.T, times int, locks [2]valueLock) {
 	var all sync.WaitGroup
 	for me, l := range locks {
@@ -219,7 +221,7 @@ func count(t *testing.T, l valueLock, me, times int) error {
 		if err != nil {
 			return err
 		}
-		n, _ := strconv.Atoi(strings.TrimRight(string(value), "\x00")) // nobody has written: 0
+		n, _ := strconv.Atoi(strings.TrimRight(string(value), "\x00")) // 0 before the first write
 		if n != last && n != last+1 {
 			return fmt.Errorf("the count is %d after %d", n, last)
 		}

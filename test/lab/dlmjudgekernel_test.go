@@ -22,13 +22,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/lockprog"
 )
 
-// kernelLocks is a lockspace that the kernels of two guests share. Its members stay the same: no daemon is needed.
+// kernelLocks is a lockspace that the kernels of two guests share. Its membership never changes, so
+// it needs no daemon.
 type kernelLocks struct {
 	t      *testing.T
 	guests []*Guest
-	runs   int // of programs
+	runs   int // number of lock programs run so far
 	ln     net.Listener
-	echoes [2]*kernelLock // of each node, on a resource that the other one masters
+	echoes [2]*kernelLock // one per node, on a resource that the other node masters
 }
 
 const kernelSpace = "judge"
@@ -64,7 +65,7 @@ func newKernelLocks(t *testing.T, lifetime time.Duration) *kernelLocks {
 	return k
 }
 
-// join makes the lockspace, as dlm_controld would have it.
+// join creates the lockspace as dlm_controld would.
 func (k *kernelLocks) join() {
 	k.t.Helper()
 	var all sync.WaitGroup
@@ -79,7 +80,7 @@ for n in 1 2; do
 done
 echo 1 >comms/%[2]d/local`, kernelSpace, i+1))
 		control := k.open(i+1, "dlm-control")
-		all.Go(func() { // it returns when everybody has joined
+		all.Go(func() { // the write returns when all nodes have joined
 			b := header(4)
 			b = append(append(b, make([]byte, 8)...), kernelSpace...)
 			n, err := control.write(append(b, make([]byte, 104)...))
@@ -99,14 +100,14 @@ echo %d >id; echo 1 >control; echo 0 >event_done`, kernelSpace, id))
 	}
 }
 
-// device is one that a process in a guest has open: see cmd/labdev.
+// device is a device that a process in a guest has open. See cmd/labdev.
 type device struct {
 	net.Conn
 	cmd  *Cmd
-	asks []byte // that were not sent yet
+	asks []byte // requests that have not been sent yet
 }
 
-// patience is how long the kernel may take for an answer.
+// patience is how long the kernel may take to respond.
 const patience = time.Minute
 
 func (k *kernelLocks) open(node int, name string) *device {
@@ -123,7 +124,7 @@ func (k *kernelLocks) open(node int, name string) *device {
 	return d
 }
 
-// ask is a request for cmd/labdev, which is sent with the next ones.
+// ask queues a request for cmd/labdev. Queued requests are sent together.
 func (d *device) ask(what byte, size int, data []byte) {
 	d.asks = append(binary.BigEndian.AppendUint32(append(d.asks, what), uint32(size)), data...)
 }
@@ -134,7 +135,8 @@ func (d *device) send() error {
 	return err
 }
 
-// answer is the result of a request, and what was read.
+// answer sends the queued requests, and returns the result of the next request and any data that it
+// read.
 func (d *device) answer(reads bool) (int, []byte, error) {
 	if err := errors.Join(d.send(), d.SetReadDeadline(time.Now().Add(patience))); err != nil {
 		return 0, nil, err
@@ -158,7 +160,7 @@ func (d *device) write(b []byte) (int, error) {
 	return n, err
 }
 
-// close closes the device: for the kernel the process is gone then.
+// close closes the device, which the kernel's lock manager treats as the exit of the process.
 func (d *device) close() error {
 	defer d.Conn.Close()
 	d.ask('c', 0, nil)
@@ -166,7 +168,8 @@ func (d *device) close() error {
 	return err
 }
 
-// header begins a struct dlm_write_request (include/uapi/linux/dlm_device.h) of this machine.
+// header returns the start of a struct dlm_write_request (include/uapi/linux/dlm_device.h) in this
+// machine's native layout.
 func header(command byte) []byte {
 	var b []byte
 	for _, v := range []uint32{6, 0, 0} {
@@ -175,14 +178,15 @@ func header(command byte) []byte {
 	return append(b, command, 1, 0, 0)
 }
 
-// What the kernel sends back to tell callbacks apart: to a program they are functions.
+// The kernel returns these values to distinguish the callbacks. A normal client passes function
+// pointers instead.
 const (
 	completed = 1
 	blocking  = 2
 )
 
-// lockRequest is a struct dlm_write_request with dlm_lock_params. tell is the function that hears of who waits:
-// blocking, or 0 for none.
+// lockRequest encodes a struct dlm_write_request with dlm_lock_params. tell is the blocking
+// callback: the constant blocking, or 0 for none.
 func lockRequest(command byte, id uint32, s *lockprog.Step, tell uint64) []byte {
 	b := append(header(command), byte(s.Mode), byte(len(s.Name)), 0, 0)
 	b = binary.NativeEndian.AppendUint32(b, uint32(s.Flags))
@@ -197,10 +201,10 @@ func lockRequest(command byte, id uint32, s *lockprog.Step, tell uint64) []byte 
 	return append(append(b, value...), s.Name...)
 }
 
-// resultLen is the most that a struct dlm_lock_result takes, with its value block.
+// resultLen is the maximum size of a struct dlm_lock_result, including its value block.
 const resultLen = 72 + lockprog.ValueLen
 
-// event reads a struct dlm_lock_result.
+// event decodes a struct dlm_lock_result.
 func event(b []byte) (lockprog.Event, error) {
 	if len(b) < 72 {
 		return lockprog.Event{}, fmt.Errorf("the kernel sends %d bytes", len(b))
@@ -232,7 +236,7 @@ func event(b []byte) (lockprog.Event, error) {
 	return e, nil
 }
 
-// kernelLock is a lock of a process that has no other.
+// kernelLock is the only lock of its process.
 type kernelLock struct {
 	*device
 	id   uint32
@@ -260,7 +264,8 @@ func (k *kernelLocks) lock(node int, name string, mode core.Mode, f core.Flags) 
 	return l
 }
 
-// granted waits for what a process asked for, and then for the event.
+// granted receives the results of the queued poll and read, and returns the event. It returns an
+// error unless the lock was granted.
 func (l *kernelLock) granted() (lockprog.Event, error) {
 	_, _, err := l.answer(false)
 	_, b, bad := l.answer(true)
@@ -274,7 +279,7 @@ func (l *kernelLock) granted() (lockprog.Event, error) {
 	return e, err
 }
 
-// begin asks for another mode, and converted waits for it.
+// begin requests a conversion to another mode, and converted waits for it.
 func (l *kernelLock) begin(mode core.Mode, f core.Flags, value []byte) {
 	l.step.Mode, l.step.Flags, l.step.Value = mode, f|core.ConvertOp, value
 	b := lockRequest(1, l.id, &l.step, 0)
@@ -294,8 +299,9 @@ func (l *kernelLock) converted() (lockprog.Event, error) {
 	return l.granted()
 }
 
-// listen has a lock on each node whose conversions the other node answers. Messages between two nodes keep their order,
-// so an answer comes after all that was to be said before.
+// listen takes an echo lock on each node, whose conversions the other node handles. Messages
+// between two nodes are ordered, so the response to a conversion arrives after all earlier
+// messages.
 func (k *kernelLocks) listen() {
 	k.t.Helper()
 	k.lock(1, "echo of 1", core.NL, 0)
@@ -303,8 +309,9 @@ func (k *kernelLocks) listen() {
 	k.echoes = [2]*kernelLock{k.lock(1, "echo of 2", core.NL, 0), k.lock(2, "echo of 1", core.NL, 0)}
 }
 
-// settle waits until what a node has begun is done. The first echo is behind the question who is the master of a new
-// resource, the second one behind what follows from the answer.
+// settle waits until the operations that a node has started are complete. The first echo follows
+// the lookup of a new resource's master, and the second follows the messages that result from that
+// lookup.
 func (k *kernelLocks) settle(node int) error {
 	modes := []core.Mode{core.CR, core.PR, core.NL}
 	for _, m := range modes {
@@ -318,7 +325,7 @@ func (k *kernelLocks) settle(node int) error {
 	return nil
 }
 
-// kernelProgram is a program that the kernels run.
+// kernelProgram is a lock program that runs on the kernels.
 type kernelProgram struct {
 	*kernelLocks
 	processes [lockprog.Processes]*device
@@ -335,7 +342,7 @@ func (k *kernelLocks) begin() *kernelProgram {
 	return p
 }
 
-// end ends the processes, and what they have left.
+// end stops the processes and purges their orphaned locks.
 func (p *kernelProgram) end() {
 	p.t.Helper()
 	for _, d := range p.processes {
@@ -351,7 +358,8 @@ func (p *kernelProgram) end() {
 	}
 }
 
-// purge is a struct dlm_write_request that ends what all processes of the node have left.
+// purge returns a struct dlm_write_request that removes the orphaned locks of all processes on the
+// node.
 func purge() []byte { return append(header(6), make([]byte, 104)...) }
 
 // Do implements lockprog.Manager.
@@ -403,10 +411,12 @@ func (p *kernelProgram) Do(s lockprog.Step) ([]lockprog.Event, error) {
 	return events, errors.Join(err, refused)
 }
 
-// name is that of a resource. The kernel remembers those of other programs.
+// name returns a resource name that is unique to this program, because the kernel keeps the
+// resources of earlier programs.
 func (p *kernelProgram) name(s string) string { return fmt.Sprintf("%d:%s", p.runs, s) }
 
-// nudge has a lock come and go on a resource, and gives what the processes are told then.
+// nudge takes and releases a lock on a resource, and returns the events that the processes receive
+// as a result.
 func (p *kernelProgram) nudge(resource string, node int) ([]lockprog.Event, error) {
 	l := &kernelLock{device: p.echoes[node-1].device}
 	s := lockprog.Step{Name: p.name(resource), Mode: core.NL, Flags: core.Expedite}
@@ -440,7 +450,7 @@ func (p *kernelProgram) nudge(resource string, node int) ([]lockprog.Event, erro
 	return p.told()
 }
 
-// told are the events that wait for the processes.
+// told returns the pending events of all processes.
 func (p *kernelProgram) told() (all []lockprog.Event, err error) {
 	var more []*device
 	for _, d := range p.processes {
@@ -475,7 +485,7 @@ func (p *kernelProgram) told() (all []lockprog.Event, err error) {
 	return all, nil
 }
 
-// log is what the kernels' lock managers have complained about.
+// log returns the console messages of the kernels' lock managers.
 func (k *kernelLocks) log() string {
 	var out []string
 	for _, g := range k.guests {

@@ -13,8 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// Two kernels have one disk of ours. Debian's fence_scsi, unmodified and run as clusterd runs agents, fences one from the
-// other; then the built-in agent scsi does its part on the same disk with the same keys.
+// TestFenceByReservation lets two kernels share one of our disks. Debian's unmodified fence_scsi,
+// run the way clusterd runs agents, fences one kernel from the other. The built-in agent scsi then
+// operates on the same disk with the same keys.
 func TestFenceByReservation(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
@@ -28,7 +29,7 @@ func TestFenceByReservation(t *testing.T) {
 	s.adm("tgtadm --lld iscsi --op new --mode target --tid 1 -T "+iqn,
 		"tgtadm --lld iscsi --op new --mode logicalunit --tid 1 --lun 1 -b "+s.file("shared", 16<<20),
 		"tgtadm --lld iscsi --op bind --mode target --tid 1 -I ALL")
-	// Where fence_scsi asks corosync for the cluster's name.
+	// This stub replaces the corosync tool from which fence_scsi gets the cluster name.
 	if err := os.WriteFile(filepath.Join(l.Share, "bin", "cmapctl"), []byte("#!/bin/sh\necho 'totem.cluster_name (str) = lab'\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -61,14 +62,14 @@ func TestFenceByReservation(t *testing.T) {
 	}
 	n1, n2 := gs[0], gs[1]
 	n1.MustRun(fence(n1, "fence_scsi", "on", "n1"))
-	may(n2, false) // unfencing is no formality
+	may(n2, false) // n2 cannot write before it is unfenced
 	n2.MustRun(fence(n2, "fence_scsi", "on", "n2"))
 	may(n1, true)
 	may(n2, true)
 	lines(t, n1, "sg_persist -i -k "+disk[n1], 0, fmt.Sprintf("%#x", reservation.Key("lab", "n1")), fmt.Sprintf("%#x", reservation.Key("lab", "n2")))
 	step("fence_scsi has unfenced both")
 
-	// n2 writes all the time, as a node does that does not know that it is out.
+	// n2 writes continuously, like a node that has not detected its eviction.
 	busy := n2.Start("while " + write(n2, 8) + "; do :; done")
 	n1.MustRun(fence(n1, "fence_scsi", "off", "n2"))
 	if out, err := busy.Wait(30 * time.Second); err != nil || !strings.Contains(out, "Invalid exchange") {

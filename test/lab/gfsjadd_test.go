@@ -14,12 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// benchJadd names the file for the times of TestJaddBesideGFS2Utils; make bench-gfs sets it and has them measured more than
-// once.
+// benchJadd is the environment variable that names the output file for the timings of
+// TestJaddBesideGFS2Utils. make bench-gfs sets it, which also makes the test repeat the
+// measurement.
 const benchJadd = "BLOCKHOUSE_BENCH_JADD"
 
-// TestJaddBesideGFS2Utils adds eight journals to the same filesystem: Debian's gfs2_jadd to the mounted one, because it can do no
-// other, ours to the device. The kernel mounts both afterwards with the last journal there. It judges no time.
+// TestJaddBesideGFS2Utils adds eight journals to each of two identical filesystems. Debian's
+// gfs2_jadd works on the mounted filesystem, because it supports nothing else, and ours works on
+// the device. Afterward the kernel must mount both, and the last journal must exist. The test does
+// not check the timings.
 func TestJaddBesideGFS2Utils(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "gfs2_jadd", "fsck.gfs2")

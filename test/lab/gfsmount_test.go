@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mounted are filesystems of ours for the kernel: size and options of mkfs-gfs.
+// mounted lists the sizes and mkfs-gfs options of the filesystems that the kernel mounts.
 var mounted = []struct {
 	size int64
 	args string
@@ -39,14 +39,14 @@ var mounted = []struct {
 	{10 << 40, "-j 2 -J 64"},
 }
 
-// TestKernelMountsOurs: the kernel mounts what mkfs-gfs makes, writes to it, and
-// leaves something in which neither fsck finds anything.
+// TestKernelMountsOurs checks that the kernel can mount and write to the filesystems that mkfs-gfs
+// creates, and that neither fsck finds a problem afterward.
 func TestKernelMountsOurs(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
 	l := New(t)
 	mkfs := l.Build("./cmd/mkfs-gfs")
-	// Loop devices in the guest, over files of the host: the guest sees them live.
+	// The guest uses loop devices over host files, whose changes it sees immediately.
 	var script strings.Builder
 	script.WriteString("set -e\nmodprobe loop max_loop=0 2>/dev/null || true\nmkdir -p /mnt/g\n")
 	path := func(i int) string { return filepath.Join(l.Share, fmt.Sprintf("img%d", i)) }
@@ -87,7 +87,7 @@ echo mounted %d
 			t.Error(err)
 		}
 		if m.size > 1<<40 {
-			continue // a gigabyte of memory for nothing new
+			continue // fsck.gfs2 would need a gigabyte of memory and show nothing new
 		}
 		if out, err := exec.Command(mustFind(t, "fsck.gfs2"), "-n", path(i)).CombinedOutput(); err != nil {
 			t.Errorf("%s: fsck.gfs2 %v\n%s", m.args, err, out)
@@ -95,9 +95,8 @@ echo mounted %d
 	}
 }
 
-// TestReplayAsTheKernel: a guest dies with work in its journal. What we replay and
-// what another kernel replays at its mount are the same blocks, but for those that
-// a mount writes anyway.
+// TestReplayAsTheKernel kills a guest whose journal is dirty. Our replay and another kernel's
+// replay at mount must produce the same blocks, except for those that a mount writes anyway.
 func TestReplayAsTheKernel(t *testing.T) {
 	t.Parallel()
 	l := New(t)
@@ -114,10 +113,11 @@ func TestReplayAsTheKernel(t *testing.T) {
 	}
 	cfg := Config{Name: "writer", Timeout: 3 * time.Minute, Modules: []string{"gfs2"}, Disks: []string{img}}
 	g := l.Boot(cfg)[0]
-	// Old files deleted and new ones made: the log has metadata and revokes. The disk is
-	// nearly full, so blocks that were directories in the log become data, which is not
-	// in the log: who ignores a revoke destroys it. However slow this machine is, the kernel
-	// must not write things to their places meanwhile, and so empty the log.
+	// Delete old files and create new ones, so that the journal contains metadata and revokes. The
+	// disk is nearly full, so blocks that were journaled as directories are reused for data, which
+	// is not journaled. A replay that ignores a revoke destroys that data. However slow this
+	// machine is, the kernel must not write the metadata back in place meanwhile, because that
+	// would empty the journal.
 	g.MustRun(`echo 0 >/proc/sys/vm/dirty_writeback_centisecs
 mkdir -p /mnt/g; mount -t gfs2 -o noatime,commit=600 /dev/ubda /mnt/g; cd /mnt/g
 mkdir old; for i in $(seq 100); do head -c $((i*100)) /dev/zero >old/file-with-a-name-$i; done
@@ -153,7 +153,7 @@ echo last >new1/f; sync new1/f`)
 
 	cfg.Name, cfg.Disks = "reader", []string{theirs}
 	g = l.Boot(cfg)[0]
-	// noatime, and nothing is looked at: only the mount itself writes.
+	// With noatime and no file access, only the mount itself writes.
 	g.MustRun("mkdir -p /mnt/g; mount -t gfs2 -o noatime /dev/ubda /mnt/g; umount /mnt/g")
 	if err := g.Poweroff(); err != nil {
 		t.Fatal(err)
@@ -163,8 +163,8 @@ echo last >new1/f; sync new1/f`)
 		t.Fatal(err)
 	}
 	defer k.Close()
-	// The journal differs: each marks it clean in its own words, and the kernel logs
-	// what the mount and the unmount do.
+	// Skip the journal. Each implementation marks it clean differently, and the kernel also
+	// journals the mount and the unmount.
 	skip := map[uint64]string{}
 	j, err := journal.Open(f, 0)
 	if err != nil {

@@ -19,9 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestKernelMountsRepaired: the kernel mounts what fsck-gfs has repaired, walks it,
-// makes and removes files, and leaves something in which nothing is found: after
-// random damage, and after the loss of each inode that the rest hangs on.
+// TestKernelMountsRepaired lets fsck-gfs repair random damage and the loss of each essential inode.
+// The kernel must then be able to mount and walk the filesystem and to create and remove files, and
+// a final check must find no problem.
 func TestKernelMountsRepaired(t *testing.T) {
 	l := New(t)
 	base := gfstest.Load(t, gfstest.Clean4096)

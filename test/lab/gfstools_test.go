@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// The tools of GFS2 on a filesystem that the kernel has mounted, by the commands
-// of old tutorials: mount -t gfs, gfs_tool, gfs2_grow, gfs2_jadd.
+// TestGFSToolsOnAMount runs the GFS2 tools on a filesystem that the kernel has mounted, using the
+// commands of old tutorials: mount -t gfs, gfs_tool, gfs2_grow and gfs2_jadd.
 func TestGFSToolsOnAMount(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -40,7 +40,7 @@ for n in gfs_tool gfs2_grow gfs2_jadd gfs_mkfs; do ln -s /lab/bin/clusteradm /us
 mkdir "/mnt/a b"
 PATH=/usr/local/bin:$PATH
 gfs_mkfs -O -q -p lock_dlm -t c:f -j 1 -J 8 /dev/ubda 40960`)
-	// A cluster's filesystem, and this host is in no cluster.
+	// The filesystem belongs to a cluster, but this host is not in one.
 	step("lock_dlm", `! mount -t gfs /dev/ubda "/mnt/a b" 2>&1`, "belongs to cluster c, and this host's clusterd does not answer", "next: systemctl start clusterd")
 	step("mount", `mount -t gfs -o lockproto=lock_nolock,acl,num_glockd=4 /dev/ubda "/mnt/a b" 2>&1
 grep gfs2 /proc/self/mounts; umount "/mnt/a b"`, `/mnt/a\040b gfs2 rw,`, ",acl", "option num_glockd is left out")
@@ -65,7 +65,8 @@ gfs2_jadd -j 2 -J 8 "$M"
 gfs_tool df "$M"; gfs_tool journals "$M"; ls /tmp`,
 		"The file system will grow by", "gfs2_grow complete.", "Old journals: 1\nNew journals: 3\n", "Insufficient space on the device to add 2 1024MB journals",
 		"  Journals = 3\n", "journal2 - 8MB\n3 journal(s) found.\n", "!gfs2meta")
-	// Killed at any point it leaves a whole filesystem, and the next one goes on.
+	// gfs2_jadd leaves a consistent filesystem whenever it is killed, and the next run can
+	// continue.
 	step("killed", `PATH=/usr/local/bin:$PATH; M="/mnt/a b"
 for i in 1 3 5 7; do gfs2_jadd -J 8 "$M" >/dev/null & sleep 0.$i; kill -9 $! || true; wait $! || true; done
 gfs2_jadd -J 8 "$M"`, "New journals: ")

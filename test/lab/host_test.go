@@ -15,16 +15,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// host is a guest that is a node of a cluster: a real kernel that uses its LUNs.
+// host is a guest that is a cluster node and uses the cluster's LUNs with a real kernel.
 type host struct {
 	*Guest
 	t      *testing.T
 	ip     string
-	disk   string // its path of the volume
+	disk   string // the volume's device path in the guest
 	daemon *Cmd
 }
 
-// nodePrograms gives the guests the programs of a node.
+// nodePrograms installs the binaries of a node for the guests.
 func (l *Lab) nodePrograms(t *testing.T) {
 	t.Helper()
 	for _, p := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
@@ -34,9 +34,9 @@ func (l *Lab) nodePrograms(t *testing.T) {
 	}
 }
 
-// hosts boots the guests host<from> to host<to> and makes them members of the cluster, without a
-// vote and without storage. Their folders are the host's, so they live longer than a kernel.
-// Limits of time are those of like, and so are the modules beside gfs2.
+// hosts boots the guests host<from> to host<to> and joins them to the cluster as non-voters without
+// storage. Their data directories are on the test machine, so they survive a reboot. The time
+// limits, and the modules other than gfs2, are taken from like.
 func (l *Lab) hosts(t *testing.T, c *cluster.Cluster, br *testnet.Bridge, from, to int, like Config) []*host {
 	t.Helper()
 	l.nodePrograms(t)
@@ -103,7 +103,7 @@ func (l *Lab) guests(t *testing.T, br *testnet.Bridge, from, to int, like Config
 
 func initiatorOf(name string) string { return "iqn.2026-11.lab.blockhouse:" + name }
 
-// start runs the initiator, under a name that the cluster can shut out, and clusterd.
+// start starts the initiator, with a name that the cluster can fence, and clusterd.
 func (h *host) start() {
 	h.t.Helper()
 	h.StartInitiator(initiatorOf(h.cfg.Name))
@@ -128,7 +128,7 @@ func (h *host) online(c *cluster.Cluster) {
 	})
 }
 
-// lockspaces are those of the cluster, as its leader says.
+// lockspaces returns the cluster's lockspaces as the leader reports them.
 func lockspaces(t *testing.T, c *cluster.Cluster) []api.Lockspace {
 	t.Helper()
 	for _, n := range c.Nodes {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// tgtd is Debian's target on a machine of its own, with the portals that it has by itself.
+// tgtd is Debian's target, running in its own network namespace with its default portals.
 type tgtd struct {
 	t   *testing.T
 	at  *testnet.Node
@@ -37,8 +37,8 @@ func (x *tgtd) try(args string) (string, error) {
 		strings.Fields(args)...)...)
 }
 
-// adm runs lines of tgtadm. That each is answered in time is a test: Debian's tgtd hangs when a name
-// server tells it of changes over two connections.
+// adm runs tgtadm command lines. Their timeout is part of the test, because Debian's tgtd hangs if
+// an iSNS server sends it change notifications over two connections.
 func (x *tgtd) adm(lines ...string) (out string) {
 	x.t.Helper()
 	for _, s := range lines {
@@ -51,8 +51,8 @@ func (x *tgtd) adm(lines ...string) (out string) {
 	return out
 }
 
-// TestISNS: tgtd registers at our name server and asks it whom to admit; open-iscsi finds the targets
-// of both there, and isnsdd keeps a host registered.
+// TestISNS makes tgtd register with our iSNS server and use it for access control. open-iscsi must
+// discover the targets of both there, and isnsdd keeps a host registered.
 func TestISNS(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgtd", "tgtadm", "iscsid", "iscsiadm", "isnsadm", "isnsdd")
@@ -93,7 +93,7 @@ func TestISNS(t *testing.T) {
 	})
 	g.Login(ours, br.IP(), 1)
 
-	// tgtd admits nobody of whom the name server has not told it.
+	// tgtd admits only initiators that the iSNS server has reported to it.
 	login := "iscsiadm -m node -T " + tape + " -p 10.99.0.5 -l"
 	if out, err := g.Run(login); err == nil {
 		t.Errorf("tgtd admits a host that has not registered:\n%s", out)
@@ -114,7 +114,7 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 	g.Disks(tape, "10.99.0.5", 1)
 	g.Logout(tape, "10.99.0.5")
 
-	// What others have registered stays.
+	// A client cannot remove another client's registration.
 	out, err := g.Run("isnsadm -c /run/isnsdd.conf --deregister eid=10.99.0.5")
 	if err == nil || !strings.Contains(out, "unauthorized") {
 		t.Errorf("a host takes the array out: %v\n%s", err, out)
@@ -125,7 +125,8 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 
 	g.Logout(ours, br.IP())
 
-	// In a domain with one of its targets the host sees that alone, and tgtd admits it there alone.
+	// If the host shares a discovery domain with one of tgtd's targets, it discovers only that
+	// target, and tgtd admits it only there.
 	s.adm("clusteradm isns domain add night "+tape+" "+host, "clusteradm isns domain add day "+disk)
 	if got := found(); !slices.Equal(got, all[2:]) {
 		t.Errorf("in a domain with a tape open-iscsi finds\n%s", strings.Join(got, "\n"))
@@ -141,7 +142,8 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 	g.Login(tape, "10.99.0.5", 1)
 	g.Logout(tape, "10.99.0.5")
 
-	// The host is asked whether it is there. Once it does not answer, it is out.
+	// The server sends the host entity status inquiries (ESI), and deregisters the host once it
+	// stops responding.
 	l.Within(60*time.Second, "isnsdd is asked", func() bool {
 		b, err := os.ReadFile(filepath.Join(l.Share, "isnsdd.log"))
 		return err == nil && strings.Contains(string(b), "func=ESI")
@@ -159,7 +161,7 @@ isnsdd -4 -f -d all -c /run/isnsdd.conf >/lab/isnsdd.log 2>&1 &`, host, br.IP())
 		return err != nil
 	})
 	array.adm("--op delete --mode target --tid 2", "--op show --mode target")
-	// tgtd tells the name server after it has answered tgtadm.
+	// tgtd notifies the iSNS server after it has responded to tgtadm.
 	s.c.Wait("the target that tgtd has deleted is out, and no other", 30*time.Second, func() (bool, string) {
 		got := s.adm("clusteradm isns clients")
 		return !strings.Contains(got, disk) && strings.Contains(got, tape), got

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// lock has each host take times POSIX locks, and a judge who hears of each of them see that
-// no two exclude each other.
+// lock makes each host take the given number of POSIX locks. A checker receives a report of each
+// lock and verifies that no two conflict.
 func (f *sharedFS) lock(times int) {
 	f.t.Helper()
 	ln, err := f.l.Net.Hub().Listen("tcp4", f.br.IP()+":9999")
@@ -50,10 +50,10 @@ func (f *sharedFS) lock(times int) {
 	f.step("%d POSIX locks, %.0f a second", j.had, float64(j.had)/took.Seconds())
 }
 
-// judge knows who has which POSIX lock, as those say who have them (cmd/lablocks).
+// judge tracks the POSIX locks that their holders report (cmd/lablocks), and records conflicts.
 type judge struct {
 	sync.Mutex
-	held  map[net.Conn]span // one each
+	held  map[net.Conn]span // at most one lock per connection
 	had   int
 	wrong []string
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// processesOf lists live processes whose command line or environment names s.
+// processesOf lists the running processes whose command line contains s.
 func processesOf(t *testing.T, s string) []string {
 	t.Helper()
 	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
@@ -39,7 +39,8 @@ func processesOf(t *testing.T, s string) []string {
 	return found
 }
 
-// The harness itself, as root and by the ordinary user's way.
+// TestHarness tests the harness itself, both as root and with the user namespace that an
+// unprivileged user needs.
 func TestHarness(t *testing.T) {
 	t.Parallel()
 	t.Run("own", func(t *testing.T) { t.Parallel(); harness(t) })
@@ -72,14 +73,15 @@ func harness(t *testing.T, opts ...testnet.Option) {
 	if out := g.MustRun("seq 20000; echo end >&2"); strings.Count(out, "\n") != 20001 || !strings.HasSuffix(out, "\n20000\nend\n") {
 		t.Errorf("long output: %d lines, %d bytes", strings.Count(out, "\n"), len(out))
 	}
-	// The device nodes have no udev to link them; the plock node is registered with the module.
+	// There is no udev to create the links to these device nodes. The plock device is registered
+	// when the module loads.
 	g.MustRun("for d in dlm-control dlm-monitor dlm_plock; do test -c /dev/misc/$d; done; test -b /dev/ubda")
-	// A folder of both sides.
+	// The guest and the host share a directory.
 	g.MustRun("echo from guest > /lab/note; touch /root/mine; test -w /etc")
 	if b, err := os.ReadFile(filepath.Join(l.Share, "note")); err != nil || string(b) != "from guest\n" {
 		t.Errorf("shared file: %q %v", b, err)
 	}
-	// The network, and commands side by side.
+	// Check the network and concurrent commands.
 	ln, err := l.Net.Hub().Listen("tcp4", br.IP()+":0")
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +116,7 @@ func harness(t *testing.T, opts ...testnet.Option) {
 	if _, err := at.Wait(DefaultTimeout); !errors.As(err, &exit) || exit.Code != 137 {
 		t.Errorf("a command signalled right after its start: %v", err)
 	}
-	// A process left behind does not hold the command.
+	// A background process does not keep the command from finishing.
 	g.MustRun("sleep 600 & echo started")
 
 	uptime := func() float64 {
@@ -207,7 +209,7 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 		t.Errorf("run after the watchdog: %v, want its reason", err)
 	}
 
-	// A stopped kernel is let go first, else it tells nothing.
+	// The watchdog resumes a stopped kernel first, because it could not produce a dump otherwise.
 	if err := gs[1].Freeze(); err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +219,7 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 	if d := dump(gs[1]); !strings.Contains(d, "(labagent) state") {
 		t.Errorf("dump of the frozen guest: %.2000s", d)
 	}
-	// Without its agent the kernel tells by itself.
+	// If the agent does not respond, the dump comes from the kernel directly.
 	gs[2].Start(`kill -STOP $PPID
 while grep -q '^State:.[^T]' /proc/$PPID/task/*/status; do sleep 0.05; done
 echo agent stopped >/dev/console; sleep 600`)
@@ -273,7 +275,7 @@ func TestPoweroffAndReboot(t *testing.T) {
 	if _, err := g.Run("true"); !errors.Is(err, ErrGone) {
 		t.Errorf("run in the guest before: %v", err)
 	}
-	third := again.Reboot().MustRun(who) // from a running kernel: a crash
+	third := again.Reboot().MustRun(who) // rebooting a running kernel simulates a crash
 	if third[:36] == second[:36] || third[36:] != second[36:] {
 		t.Errorf("before %q, after %q: want another boot id and the same link", second, third)
 	}

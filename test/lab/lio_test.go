@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// lioSetup makes what targetcli would: a file and a loop device behind an open target, and the same behind one
-// that wants CHAP in both directions.
+// lioSetup configures LIO as targetcli would. It exports a file and a loop device through an open
+// target, and through a second target that requires mutual CHAP.
 const lioSetup = `modprobe -a loop target_core_mod target_core_file target_core_iblock iscsi_target_mod
 mountpoint -q /sys/kernel/config || mount -t configfs none /sys/kernel/config
 mkdir -p /var/target/pr /var/target/alua
@@ -63,15 +63,16 @@ const (
 	lioSize   = 4 << 20
 )
 
-// lio is a guest whose kernel is a target, and our initiator in front of it.
+// lio is a guest that runs the kernel's iSCSI target, together with the configuration of our
+// initiator.
 type lio struct {
 	*Guest
 	t   *testing.T
 	l   *Lab
-	cfg initiator.Config // with the secrets of both directions
+	cfg initiator.Config // includes the secrets for mutual CHAP
 }
 
-// TestLIO: our initiator at the Linux kernel's own target, set up as targetcli does it.
+// TestLIO tests our initiator against the Linux kernel's target, configured as targetcli would.
 func TestLIO(t *testing.T) {
 	t.Parallel()
 	l := New(t)
@@ -87,7 +88,7 @@ func TestLIO(t *testing.T) {
 	x.paths()
 }
 
-// logins: each kind of account at each kind of target.
+// logins tries each kind of account against each kind of target.
 func (x *lio) logins() {
 	one, wrong := *x.cfg.CHAP, *x.cfg.CHAP
 	one.PeerUser, one.PeerSecret = "", nil
@@ -142,7 +143,8 @@ func (x *lio) open(n scsi.LUN) (*initiator.Session, *initiator.Device) {
 	return s, d.(*initiator.Device)
 }
 
-// disk writes and reads a logical unit over logins, resets and a new size. /tmp/store in the guest is the judge.
+// disk writes and reads a logical unit across new logins, resets and a resize. Finally it compares
+// the data with the backing file in the guest's /tmp.
 func (x *lio) disk(n scsi.LUN, store, grow string) {
 	ctx := x.t.Context()
 	must := func(what string, err error) {
@@ -177,7 +179,7 @@ func (x *lio) disk(n scsi.LUN, store, grow string) {
 	must("zeroes", d.WriteZeroes(ctx, 2<<20, 512<<10, 0))
 	clear(model[2<<20 : 2<<20+512<<10])
 	must("unmap", d.Unmap(ctx, 1<<20, 512<<10))
-	write(d, 1<<20, 512<<10, 0) // nothing is promised of what was given back
+	write(d, 1<<20, 512<<10, 0) // the contents of unmapped blocks are undefined
 	now := random(1, 512)
 	must("compare and write", d.CompareAndWrite(ctx, 0, model[:512], now))
 	if err := d.CompareAndWrite(ctx, 0, model[:512], now); !errors.Is(err, initiator.ErrMiscompare) {
@@ -213,7 +215,8 @@ func (x *lio) disk(n scsi.LUN, store, grow string) {
 	x.MustRun("cmp /lab/model /tmp/" + store)
 }
 
-// paths: two portals are one disk, of which one is lost while it is written, and which grows.
+// paths uses one disk through two portals. The disk grows between writes, and must remain readable
+// after one portal is removed.
 func (x *lio) paths() {
 	ctx, cancel := context.WithTimeout(x.t.Context(), time.Minute)
 	defer cancel()

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// lvmHosts are hosts of a cluster that share two disks, with Debian's lvm2 and the kernel's device-mapper. No lvmlockd
-// runs.
+// lvmHosts is a set of cluster hosts that share two disks, using Debian's lvm2 and the kernel's
+// device-mapper. lvmlockd is not running.
 type lvmHosts struct {
 	t     *testing.T
 	c     *cluster.Cluster
@@ -27,7 +27,7 @@ type lvmHosts struct {
 	begin time.Time
 }
 
-// newLVMHosts boots n hosts, which see the disks.
+// newLVMHosts boots n hosts and attaches the disks to them.
 func newLVMHosts(t *testing.T, n int, size int64, like Config, opts ...cluster.Option) *lvmHosts {
 	t.Helper()
 	testproc.Need(t, "lvm", "iscsid", "iscsiadm")
@@ -66,7 +66,7 @@ func (v *lvmHosts) step(format string, a ...any) {
 	v.t.Logf("%6.1f s  %s", time.Since(v.begin).Seconds(), fmt.Sprintf(format, a...))
 }
 
-// refused fails the test unless the script fails, and says so.
+// refused fails the test unless the script fails and its output contains says.
 func (v *lvmHosts) refused(h *host, says, script string) {
 	v.t.Helper()
 	if out, err := h.Run(script); err == nil || !strings.Contains(out, says) {
@@ -74,12 +74,13 @@ func (v *lvmHosts) refused(h *host, says, script string) {
 	}
 }
 
-// fenced tells whether a host was cut off from the disks.
+// fenced reports whether a host has been fenced from the disks.
 func (v *lvmHosts) fenced(h *host) bool {
 	return (&sharedFS{t: v.t, c: v.c}).fenced(h.cfg.Name) > 0
 }
 
-// same fails the test if the disks differ in their metadata, on any living host.
+// same fails the test if the two disks have different metadata, as seen from any of the given
+// hosts.
 func (v *lvmHosts) same(hosts ...*host) {
 	v.t.Helper()
 	for _, h := range hosts {
@@ -92,7 +93,8 @@ cmp $(basename -a ` + h.disk + ")")
 	}
 }
 
-// Three kernels share a volume group: who has a volume active keeps it, until he is fenced; and no change is lost.
+// TestLVMSharedGroup lets three kernels share a volume group. A host keeps an active volume until
+// the host is fenced, and no metadata change is lost.
 func TestLVMSharedGroup(t *testing.T) {
 	t.Parallel()
 	life := 4*DefaultLifetime + time.Duration(testproc.Count(t, 0))*10*time.Second
@@ -130,7 +132,7 @@ test ! -e /dev/mapper/vg0-failed`)
 	v.changes(testproc.Count(t, 12))
 	v.same(v.hosts...)
 
-	// The holder loses its power.
+	// The lock holder loses power.
 	if err := one.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +158,7 @@ test ! -e /dev/mapper/vg0-failed`)
 		t.Errorf("the volume has %q", out)
 	}
 
-	// It comes back, and finds the group started.
+	// The host returns and can use the group again.
 	one.Guest = one.Reboot()
 	one.start()
 	one.online(v.c)
@@ -171,8 +173,8 @@ test ! -e /dev/mapper/vg0-failed`)
 	v.step("the group is removed")
 }
 
-// changes has all hosts make and remove volumes at once, n in all: each removes every other one again. The third does
-// without lvm2.
+// changes makes all hosts create volumes concurrently, n in total. Each host removes every second
+// one of its volumes again. The third host uses clusteradm instead of lvm2.
 func (v *lvmHosts) changes(n int) {
 	v.t.Helper()
 	each := max(n/len(v.hosts), 2)

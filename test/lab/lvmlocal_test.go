@@ -6,8 +6,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// A LUN on a volume of a local group survives lvm2's activation at boot. It stops while a program uses the volume
-// through device-mapper, and returns afterwards.
+// TestLocalLogicalVolumeAsLUN checks that a LUN on a logical volume of a local group survives
+// lvm2's activation at boot. The LUN stops while a process uses the volume through device-mapper,
+// and resumes afterward.
 func TestLocalLogicalVolumeAsLUN(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "lvm", "losetup")

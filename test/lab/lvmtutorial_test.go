@@ -9,8 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// The lines of the tutorial from lvmconf to gfs_tool df, as they stand in docs/manual/coming-from-tgt-and-cman.md: they
-// end in a filesystem on a shared volume, which a second host then has, too.
+// TestLVMTutorial runs the commands of docs/manual/coming-from-tgt-and-cman.md verbatim, from
+// lvmconf to gfs_tool df. They create a filesystem on a shared volume, which a second host then
+// mounts too.
 func TestLVMTutorial(t *testing.T) {
 	const page = "docs/manual/coming-from-tgt-and-cman.md"
 	blocks, err := docrun.Read("../../" + page)
@@ -36,7 +37,7 @@ func TestLVMTutorial(t *testing.T) {
 			} else if err != nil {
 				t.Fatalf("$ %s\n%s%v", c.Text, out, err)
 			}
-			if b.Kind == docrun.Host { // the page does not say what the host's own programs write
+			if b.Kind == docrun.Host { // the page does not show the output of the host's own tools
 				c.Want = []string{"…"}
 			}
 			if err := c.Check(out, code); err != nil {

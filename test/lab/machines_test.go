@@ -18,7 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// machineWait limits each wait for whole machines. It ends what hangs, and judges no speed.
+// machineWait limits each wait for a complete machine. It only detects hangs and does not check
+// performance.
 const machineWait = 10 * time.Minute
 
 // installPackage installs or upgrades the package that buildPackage has made.
@@ -172,7 +173,7 @@ func (m *machines) powerOn(g *Guest) {
 	m.all[slices.Index(m.all, g)] = g.Reboot()
 }
 
-// named returns a machine and another one.
+// named returns the machine with the given name, and another machine.
 func (m *machines) named(name string) (g, other *Guest) {
 	i := slices.IndexFunc(m.all, func(g *Guest) bool { return g.Name() == name })
 	return m.all[i], m.all[(i+1)%len(m.all)]

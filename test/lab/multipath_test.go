@@ -14,7 +14,8 @@ import (
 
 var multipathModules = []string{"dm_multipath", "dm_service_time"}
 
-// apart puts the cluster's nodes n1, n2, ... on a segment, each with a network of its own.
+// apart attaches the cluster's nodes n1, n2, ... to a network segment, each in its own network
+// namespace.
 func (l *Lab) apart(br *testnet.Bridge, nodes int) cluster.Option {
 	l.t.Helper()
 	var ports []*testnet.Port
@@ -24,8 +25,8 @@ func (l *Lab) apart(br *testnet.Bridge, nodes int) cluster.Option {
 	return cluster.Apart(ports...)
 }
 
-// multipath logs a guest, whose initiator runs, in at every node with a copy of the volume, and
-// returns the disk that dm-multipath makes of the paths.
+// multipath logs the guest in to every node that has a replica of the volume, and returns the
+// dm-multipath device for those paths. The guest's initiator must be running.
 func (g *Guest) multipath(c *cluster.Cluster, v api.Volume, lun api.LUN) string {
 	g.t.Helper()
 	conf := func(what string) string {
@@ -46,7 +47,7 @@ cat >/tmp/ours <<'X'
 ` + conf("iscsid") + `X
 awk -F' = ' 'NR == FNR { ours[$1]; next } !($1 in ours)' /tmp/ours /etc/iscsi/iscsid.conf >/tmp/theirs
 cat /tmp/theirs /tmp/ours >/etc/iscsi/iscsid.conf`)
-	found := strings.Join(g.Discover(c.Node(v.ISR[0]).IP), "\n") // any one tells of all
+	found := strings.Join(g.Discover(c.Node(v.ISR[0]).IP), "\n") // any node reports all portals
 	for _, n := range v.ISR {
 		at := c.Node(n).IP
 		if !strings.Contains(found, at+":3260,") {
@@ -55,7 +56,8 @@ cat /tmp/theirs /tmp/ours >/etc/iscsi/iscsid.conf`)
 		g.Login(lun.Target, at, 1)
 	}
 	dev := "/dev/mapper/" + lun.WWID
-	// multipathd looks for disks in udev's database. udevd thinks that it has nothing to do in a chroot.
+	// multipathd finds disks through udev's database. Without SYSTEMD_IGNORE_CHROOT, udevd does
+	// nothing in a chroot.
 	g.MustRun(`export SYSTEMD_IGNORE_CHROOT=1
 /lib/systemd/systemd-udevd --daemon
 udevadm trigger --subsystem-match=block --sysname-match='sd*' --action=add
@@ -69,7 +71,7 @@ cat /run/multipathd.log; exit 1`)
 	return dev
 }
 
-// inSync waits until the only volume has all its copies.
+// inSync waits until the cluster's only volume has the given number of in-sync replicas.
 func inSync(c *cluster.Cluster, copies int) (v api.Volume) {
 	c.Wait("all copies are in sync", 90*time.Second, func() (bool, string) {
 		err := fmt.Errorf("no volume")

@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// newerKernel is where `make deps` unpacks a Linux that is newer than user-mode-linux.
+// newerKernel is the directory in which `make deps` unpacks a kernel that is newer than
+// user-mode-linux.
 const newerKernel = "/usr/local/lib/blockhouse-lab/linux"
 
 //go:embed newer.sh
@@ -28,8 +29,9 @@ advertise = "10.9.9.1"
 storage = false
 `
 
-// One host with a newer kernel, in an emulated machine: signals to who waits for a POSIX lock,
-// restarts of clusterd under a mount and beside one, and a filesystem that withdraws.
+// TestNewerKernel runs one host with a newer kernel in an emulated machine. It tests signals to a
+// process that waits for a POSIX lock, restarts of clusterd while a filesystem is mounted and
+// concurrently with a mount, and a filesystem that withdraws.
 func TestNewerKernel(t *testing.T) {
 	testproc.Tier(t, testproc.System)
 	images, err := filepath.Glob(filepath.Join(newerKernel, "boot/vmlinuz-*"))
@@ -46,8 +48,9 @@ func TestNewerKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	// With -icount, the guest's clocks count instructions, so the load of the host cannot affect them. Otherwise a
-	// kernel that is descheduled while it calibrates its TSC gets a clock that runs many times too fast.
+	// With -icount, the guest's clocks count instructions, so the load of the host cannot affect
+	// them. Otherwise a kernel that is descheduled while it calibrates its TSC gets a clock that
+	// runs many times too fast.
 	p := testproc.Start(t, testproc.Spec{Name: "qemu", Args: []string{
 		"qemu-system-x86_64", "-accel", "tcg", "-icount", "shift=1,sleep=off", "-rtc", "clock=vm",
 		"-cpu", emulatedCPU, "-m", "2048", "-smp", "1", "-display", "none", "-no-reboot",
@@ -96,7 +99,7 @@ func awaitGuest(p *testproc.Proc, console string) error {
 	}
 }
 
-// newerRoot makes the guest's whole world, an archive that the kernel unpacks.
+// newerRoot builds the initramfs that is the guest's entire filesystem, and returns its path.
 func newerRoot(t *testing.T, restarts int) string {
 	t.Helper()
 	var a archive
@@ -132,7 +135,7 @@ func newerRoot(t *testing.T, restarts int) string {
 		out, err := exec.Command("find", newerKernel, "-name", m+".ko*").Output()
 		path := strings.TrimSpace(string(out))
 		if err != nil || path == "" {
-			continue // it is built in
+			continue // the module is built into the kernel
 		}
 		b, err := os.ReadFile(path)
 		if strings.HasSuffix(path, ".xz") {
@@ -152,7 +155,8 @@ func newerRoot(t *testing.T, restarts int) string {
 	return path
 }
 
-// archive is a cpio of the new form (Documentation/driver-api/early-userspace/buffer-format.rst).
+// archive is a cpio archive in the newc format
+// (Documentation/driver-api/early-userspace/buffer-format.rst).
 type archive struct {
 	bytes.Buffer
 	inodes int

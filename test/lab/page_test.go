@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
 
-// The blocks of docs/manual/coming-from-tgt-and-cman.md that are marked lab, as they stand there.
+// TestTutorialPage runs the blocks of docs/manual/coming-from-tgt-and-cman.md that are marked lab,
+// verbatim.
 func TestTutorialPage(t *testing.T) {
 	testproc.Need(t, "iscsid", "iscsiadm", "iscsi-iname")
 	blocks, err := docrun.Read("../../docs/manual/coming-from-tgt-and-cman.md")
@@ -56,7 +57,7 @@ func TestTutorialPage(t *testing.T) {
 	if ran == 0 {
 		t.Error("the page has no block for the lab")
 	}
-	// The page asks the name service without a kernel; open-iscsi's own does so here.
+	// The page queries iSNS without a kernel initiator. Here open-iscsi runs the same query.
 	if out := s.adm("clusteradm isns enable"); !strings.Contains(out, "every storage node answers iSNS") {
 		t.Errorf("isns enable says: %s", out)
 	}

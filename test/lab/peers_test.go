@@ -14,14 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/internal/totem"
 )
 
-// What others need for Scenario7Losses and Scenario7Locks: the same guests, the same disk and the
-// same gfs2, under Debian's corosync and dlm_controld with their default times, and without a
-// fence. `make prove N=n` n hosts lost and a hundred times as many locks.
+// TestScenario7Peers measures the standard stack as a baseline for Scenario7Losses and
+// Scenario7Locks. It uses the same guests, disk and gfs2 under Debian's corosync and dlm_controld,
+// with their default timeouts and without fencing. With `make prove N=n` it loses n hosts and takes
+// a hundred times as many locks.
 func TestScenario7Peers(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "corosync", "dlm_controld")
 	f := newSharedFS(t, "10.99.0.1/24")
-	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP())).Up() // has the disk
+	f.c = cluster.New(t, 1, cluster.Within(f.l.Net.Hub(), f.br.IP())).Up() // serves the disk
 	f.how = "mount -t gfs2"
 	f.boot = func(n int, like Config) []*host {
 		f.l.nodePrograms(t)
@@ -52,7 +53,7 @@ func TestScenario7Peers(t *testing.T) {
 	t.Logf("PROOF corosync and dlm_controld, %d hosts lost; p50: %v; at most: %v", losses, p50, most)
 }
 
-// corosync writes the configuration of a cluster of these hosts.
+// corosync writes the corosync configuration for a cluster of these hosts.
 func (f *sharedFS) corosync(hs []*host) {
 	f.t.Helper()
 	var nodes []totem.Node
@@ -75,7 +76,7 @@ mkdir -p /var/lib/corosync /etc/dlm
 echo enable_fencing=0 >/etc/dlm/dlm.conf`)
 		h.Start("exec corosync -f -c /lab/corosync.conf")
 	}
-	for _, h := range hs { // there is no quorum before most of them run
+	for _, h := range hs { // there is no quorum until a majority is running
 		h.MustRun("until corosync-quorumtool -s | grep 'Quorate: *Yes'; do sleep 0.5; done")
 		h.Start("exec dlm_controld -D")
 		h.MustRun("until dlm_tool status; do sleep 0.5; done")

@@ -40,9 +40,10 @@ func underSystemd(script string) string {
 		eventually + script + "\nSCRIPT\n)\" 2>&1"
 }
 
-// A node runs a service and has a GFS2 disk attached, under systemd with the packaged units and Debian's units of
-// open-iscsi. The service survives repairs, a resize and a restart of clusterd, and a poweroff is a planned stop.
-// systemd runs as in a container; udevd and multipathd, which a real shutdown stops last, run outside of it.
+// TestServicePoweroff uses a node that runs a service and has a GFS2 disk attached, under systemd
+// with the packaged units and Debian's open-iscsi units. The service must survive repairs, a resize
+// and a restart of clusterd, and a poweroff must be a planned stop. systemd runs as in a container.
+// udevd and multipathd, which a real shutdown stops last, run outside of it.
 func TestServicePoweroff(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
@@ -90,7 +91,8 @@ test ! -e /etc/blockhouse/disks/db.json`), "db: well, 1 of 1 path up (service db
 rm /lab/order; systemctl show -p TasksMax clusterd`), "stopped: clusterd.", "TasksMax=infinity")
 	h.online(c)
 
-	// The service stops before systemd unmounts its filesystem, because remote-fs.target lies between the two.
+	// The service stops before systemd unmounts its filesystem, because remote-fs.target is ordered
+	// between the two.
 	h.prints(underSystemd("systemctl is-active remote-fs.target clusterd-services; systemctl show -p After remote-fs.target"), "srv-db.mount")
 
 	h.MustRun(underSystemd("systemctl poweroff --no-block") + " || true\n" + eventually +
@@ -112,8 +114,9 @@ rm /lab/order; systemctl show -p TasksMax clusterd`), "stopped: clusterd.", "Tas
 	}
 }
 
-// checkGFS2Units attaches a GFS2 volume and leaves it mounted. It checks the options and the admission of mounts
-// by disk attach and by the mount unit, also after an upgrade from a mount and a unit that release 0.2.0 made.
+// checkGFS2Units attaches a GFS2 volume and leaves it mounted. It checks the options and the
+// admission of mounts by disk attach and by the mount unit, even after an upgrade from a mount and
+// a unit that release 0.2.0 created.
 func checkGFS2Units(h *host, c *cluster.Cluster) {
 	h.t.Helper()
 	st, err := c.Leader().Status()

@@ -31,7 +31,8 @@ func startTarget(t *testing.T, l *Lab, br *testnet.Bridge, kind, name, image str
 		p.MustWaitFor(t, "^serving ", 20*time.Second)
 	case "tgtd":
 		testproc.Need(t, "tgtd", "tgtadm")
-		ipc := "TGT_IPC_SOCKET=" + filepath.Join(l.umls, "tgtd") // else both want /var/run/tgtd, which root owns
+		// otherwise tgtd and tgtadm use /var/run/tgtd, which root owns
+		ipc := "TGT_IPC_SOCKET=" + filepath.Join(l.umls, "tgtd")
 		l.Start(testproc.Spec{Name: "tgtd", Env: []string{ipc}, Grace: time.Millisecond, Args: []string{
 			"tgtd", "-f", "--iscsi", "portal=" + br.IP() + ":3260",
 		}})
@@ -56,7 +57,8 @@ func startTarget(t *testing.T, l *Lab, br *testnet.Bridge, kind, name, image str
 // complaint matches console lines of the block, SCSI, iSCSI and gfs2 layers that no healthy run has.
 var complaint = regexp.MustCompile(`(?m)^.*(I/O error|critical .* error|Sense Key|conn error|fatal:|withdraw).*$`)
 
-// A real kernel formats, mounts, writes and reads back a LUN of our target through open-iscsi.
+// TestScenario1KernelInitiator lets a real kernel format, mount, write and read back a LUN of our
+// target through open-iscsi.
 func TestScenario1KernelInitiator(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
@@ -98,9 +100,10 @@ func TestScenario1KernelInitiator(t *testing.T) {
 	step("formatted by " + mkfs)
 	t.Log(out)
 	if strings.Contains(out, "error") {
-		t.Errorf("%s met an error", mkfs) // a failed discard does not end it
+		t.Errorf("%s met an error", mkfs) // a failed discard does not make mkfs fail
 	}
-	// The data is random and never on a disk before: only what went through the target can have its sum.
+	// The data is random and has never been on a disk, so the checksum can match only if the data
+	// went through the target.
 	sum := g.MustRun(fmt.Sprintf(`mkdir -p /mnt/g; mount -t gfs2 -o lockproto=lock_nolock %s /mnt/g
 head -c 64M /dev/urandom >/tmp/data
 sha256sum </tmp/data
@@ -117,7 +120,7 @@ umount /mnt/g`, dev))
 	if out := g.MustRun("ls /sys/class/iscsi_session; test ! -e " + dev); out != "" {
 		t.Errorf("sessions after logout: %s", out)
 	}
-	// What the target stored is judged once more, without the target.
+	// Check the stored image again, bypassing the target.
 	if out, err := exec.Command(mustFind(t, "fsck.gfs2"), "-n", image).CombinedOutput(); err != nil {
 		t.Errorf("fsck.gfs2 of the image: %v\n%s", err, out)
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// matches compares text with what was expected of it, line by line. "…" in a line of want stands for anything.
+// matches reports whether text matches want, line by line. "…" in want matches any text within a
+// line.
 func matches(text, want string) bool {
 	re := strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(want)), "…", "[^\n]*")
 	return regexp.MustCompile("^" + re + "$").MatchString(strings.TrimSpace(text))
@@ -41,8 +42,9 @@ func expect(t *testing.T, g *Guest, line string, code int, want string) {
 	}
 }
 
-// The client's part of the tutorial, line by line, in a real kernel with open-iscsi; then what the tutorial leaves out: every
-// pair of digests. The lines are the tutorial's own, addresses and names included.
+// TestScenario2Tutorial runs the client part of the tutorial line by line in a real kernel with
+// open-iscsi. The commands are verbatim, including addresses and names. It then tests every
+// combination of digests, which the tutorial does not cover.
 func TestScenario2Tutorial(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
@@ -64,7 +66,8 @@ func TestScenario2Tutorial(t *testing.T) {
 	g := l.Boot(Config{Name: "initiator1", Links: []Link{{br, "192.168.0.21/24"}}})[0]
 	step("guest is up")
 
-	// Red Hat's place of the records is the tutorial's, Debian has them in /etc/iscsi.
+	// The tutorial uses Red Hat's location for the records, whereas Debian keeps them in
+	// /etc/iscsi.
 	g.MustRun("rm -rf /etc/iscsi/nodes /etc/iscsi/send_targets /etc/iscsi/initiatorname.iscsi; ln -s /etc/iscsi /var/lib/iscsi")
 	expect(t, g, "iscsi-iname -p iqn.2013-05.com.magedu", 0, "iqn.2013-05.com.magedu:…")
 	expect(t, g, "echo \"InitiatorName=`iscsi-iname -p iqn.2013-05.com.magedu`\" > /etc/iscsi/initiatorname.iscsi", 0, "")
@@ -78,7 +81,7 @@ func TestScenario2Tutorial(t *testing.T) {
 		records  = "rm -rf /var/lib/iscsi/nodes/" + iqn + "; rm -rf -rf /var/lib/iscsi/send_targets/192.168.0.11,3260"
 		portal   = "target: " + iqn + ", portal: 192.168.0.11,3260]"
 		loggedIn = "Logging in to [iface: default, " + portal + "\nLogin to [iface: default, " + portal + " successful."
-		// stderr comes first, because stdout is no terminal.
+		// stderr comes first, because stdout is not a terminal.
 		refused = "iscsiadm: Could not login to [iface: default, " + portal + `.
 iscsiadm: initiator reported error (…)
 iscsiadm: Could not log into all portals
@@ -100,7 +103,7 @@ Logging in to [iface: default, ` + portal
 	expect(t, g, node+"-l", 15, "iscsiadm: default: 1 session requested, but 1 already present.\niscsiadm: Could not log into all portals")
 	step("logged in")
 
-	// A file system that waits for the network: mount -a at boot leaves it out, netfs mounts it.
+	// A _netdev filesystem is skipped by mount -a at boot and mounted later by netfs.
 	g.MustRun("mkfs.ext4 -q " + dev + "; mkdir /mnt/data; echo '" + dev + " /mnt/data ext4 defaults,_netdev 0 0' > /etc/fstab")
 	expect(t, g, "mount -a -O no_netdev", 0, "")
 	expect(t, g, "mountpoint /mnt/data", 32, "/mnt/data is not a mountpoint")
@@ -120,11 +123,12 @@ Logging in to [iface: default, ` + portal
 	expect(t, g, node+"-l", 21, "iscsiadm: No records found")
 	step("_netdev, logout, no records left")
 
-	// CHAP one-way. The records are made anew, because they take iscsid.conf's values when they are made.
+	// Test one-way CHAP. The records are recreated, because they copy the values of iscsid.conf
+	// when they are created.
 	if out := s.adm(
 		"tgtadm --lld iscsi --op new --mode account --user christina --password 123456",
 		"tgtadm --lld iscsi --op bind --mode account --tid 1 --user christina",
-	); !strings.Contains(out, "12") { // shorter than RFC 7143 wants: taken, with a warning
+	); !strings.Contains(out, "12") { // shorter than RFC 7143 requires, so it is accepted with a warning
 		t.Errorf("tgtadm says: %q", out)
 	}
 	again := func(conf ...string) {
@@ -152,8 +156,9 @@ Logging in to [iface: default, ` + portal
 	expect(t, g, node+"-u", 0, loggedOut)
 	step("CHAP")
 
-	// The initiator refuses the target then, which is another error (19) than the target's refusal (24).
-	// Both ways: the target proves who it is too, and without an account for that it cannot.
+	// With mutual CHAP the target authenticates itself too, which it cannot do without an outgoing
+	// account. If the initiator rejects the target, the exit code is 19, whereas a rejection by the
+	// target gives 24.
 	again(method, user, right, "username_in = clyde", "password_in = clyde-of-twelve")
 	expect(t, g, node+"-l", 24, refused)
 	s.adm("tgtadm --lld iscsi --op new --mode account --user clyde --password clyde-of-twelve",
@@ -176,7 +181,7 @@ Logging in to [iface: default, ` + portal
 
 	digests(t, l, br.Capture(filepath.Join(l.Artefacts, "digests.pcapng")), g, node, iqn, store)
 	step("digests")
-	// 1020: the target closed the connection, which it does behind a refused login.
+	// Error 1020 means that the target closed the connection, which it does after a refused login.
 	if c := complaint.FindString(strings.ReplaceAll(g.Console(), "detected conn error (1020)", "")); c != "" {
 		t.Errorf("the kernel complains: %s", c)
 	}
@@ -185,11 +190,12 @@ Logging in to [iface: default, ` + portal
 	}
 }
 
-// digests logs in with each pair of digests. The kernel's word, iscsiadm's and the wire's must be the same, and the data of
-// each session is compared with what lies in the target's store.
+// digests logs in with each combination of header and data digests. The kernel, iscsiadm and the
+// packet capture must agree on the digests, and each session's data is compared with the target's
+// backing store.
 func digests(t *testing.T, l *Lab, capture *testproc.Proc, g *Guest, node, iqn, store string) {
 	const size = 2 << 20
-	var want []string // of each session
+	var want []string // expected digests of each session
 	written, stored := make([]byte, size), make([]byte, size)
 	for i, header := range []string{"None", "CRC32C"} {
 		for k, data := range []string{"None", "CRC32C"} {
@@ -239,8 +245,9 @@ dd if=%[1]s of=/lab/back bs=1M skip=%[2]d count=%[3]d iflag=direct status=none
 	wire(t, pcap, want)
 }
 
-// wire lets tshark decode a capture in which each connection is of one session, and compares the digests that the PDUs of
-// each have, after the login, with want ("HEADER DATA"). No PDU may be malformed.
+// wire decodes a capture with tshark, in which each connection belongs to one session. It compares
+// the digests of each connection's PDUs after the login with want ("HEADER DATA"). No PDU may be
+// malformed.
 func wire(t *testing.T, pcap string, want []string) {
 	out, err := exec.Command(mustFind(t, "tshark"), "-r", pcap, "-Y", "iscsi || (tcp && _ws.malformed)", "-T", "fields", "-E", "separator=|",
 		"-e", "tcp.stream", "-e", "iscsi.opcode", "-e", "iscsi.datasegmentlength", "-e", "iscsi.headerdigest32", "-e", "iscsi.datadigest32", "-e", "_ws.malformed", "-e", "_ws.col.Info").Output()
@@ -272,7 +279,8 @@ func wire(t *testing.T, pcap string, want []string) {
 		}
 		c.header += len(list(f[3]))
 		c.data += len(list(f[4]))
-		// Linux first asks for the 4 bytes of a VPD page's header; tshark's dissector of pages reads on beyond them.
+		// Linux first requests only the 4-byte header of a VPD page, and tshark's dissector reads
+		// past its end.
 		if f[5] != "" && !(strings.HasPrefix(f[5], "[Malformed Packet: SCSI]") && f[2] == "4" && strings.Contains(f[6], "(Inquiry Response Data)")) {
 			t.Errorf("malformed: %s", line)
 		}

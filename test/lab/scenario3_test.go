@@ -21,8 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// lines are tests of sg3-utils' output: each line of want must be one of the output's, where "…" stands for anything and the
-// space around a line does not count.
+// lines runs a command, typically from sg3-utils, and checks its exit code and output. Each line of
+// want must match a line of the output, where "…" matches any text and surrounding whitespace is
+// ignored.
 func lines(t *testing.T, g *Guest, command string, code int, want ...string) string {
 	t.Helper()
 	out, err := g.Run(command)
@@ -56,8 +57,9 @@ const (
 	sgConflict       = 24
 )
 
-// sg3-utils and the kernel's own commands against our LUNs: what they print must be what the cluster says of the volume, and
-// what they do to the medium is read back by another way. Two sessions of two initiators, so that one sees what the other did.
+// TestScenario3Sg3utils runs sg3-utils and the kernel's own commands against our LUNs. Their output
+// must match what the cluster reports for the volume, and their writes are read back through
+// another path. The test uses two initiators, so that each can observe the other's changes.
 func TestScenario3Sg3utils(t *testing.T) {
 	t.Parallel()
 	begin := time.Now()
@@ -125,7 +127,8 @@ done; exit 1`)
 	}
 }
 
-// identity: INQUIRY, VPD and capacity of one LUN are the volume's; who it is says the other session too.
+// identity checks that the INQUIRY data, VPD pages and capacity of a LUN match the volume, and that
+// the other session reports the same identity.
 func identity(t *testing.T, g *Guest, dev, other, iqn string, v api.Volume, lun api.LUN) {
 	t.Helper()
 	serial := strings.ReplaceAll(v.UUID, "-", "")
@@ -151,18 +154,18 @@ func identity(t *testing.T, g *Guest, dev, other, iqn string, v api.Volume, lun 
 		fmt.Sprintf("Maximum transfer length: %d blocks", 32<<20/bs), fmt.Sprintf("Optimal transfer length: %d blocks", 1<<20/bs),
 		fmt.Sprintf("Maximum unmap LBA count: %d", min(1<<30/bs, 1<<20)), "Maximum unmap block descriptor count: 256",
 		fmt.Sprintf("Optimal unmap granularity: %d block…", 4096/bs), "Unmap granularity alignment: 0", fmt.Sprintf("Maximum write same length: 0x%x blocks", 128<<20/bs))
-	// What the kernel made of it all.
+	// Check the values that the kernel derived from them.
 	lines(t, g, "cd /sys/block/"+filepath.Base(dev)+"; cat size queue/logical_block_size queue/physical_block_size queue/optimal_io_size device/vendor", 0,
 		fmt.Sprint(v.Size/512), fmt.Sprint(bs), "4096", "1048576", "BLKHOUSE")
 	lines(t, g, "lsblk -D -b -n -o NAME,DISC-ALN,DISC-GRAN,DISC-MAX "+dev, 0, fmt.Sprintf("%s … 0 … 4096 %d", filepath.Base(dev), min(1<<30, bs<<20)))
 }
 
-// capabilities: the pages and reports that are the same for every volume.
+// capabilities checks the pages and reports that are the same for every volume.
 func capabilities(t *testing.T, g *Guest, dev string) {
 	t.Helper()
 	lines(t, g, "sg_vpd -p 0 "+dev, 0, "Supported VPD pages [sv]", "Unit serial number [sn]", "Device identification [di]", "Extended inquiry data [ei]",
 		"Block limits (SBC) [bl]", "Block device characteristics (SBC) [bdc]", "Logical block provisioning (SBC) [lbpv]")
-	// Every page that the list has is there, and no other.
+	// Every listed page must exist, and an unlisted page must not.
 	g.MustRun("for p in $(sg_vpd -p 0 -r " + dev + " | od -An -v -tx1 -j4); do sg_vpd -r -p 0x$p " + dev + " > /lab/vpd-$p; done")
 	pages, err := filepath.Glob(filepath.Join(g.lab.Share, "vpd-*"))
 	if err != nil || len(pages) < 8 {
@@ -203,11 +206,11 @@ func capabilities(t *testing.T, g *Guest, dev string) {
 	}
 }
 
-// provisioning: what is written and unmapped, read back by the other session and from the store, and compared with a copy that
-// the test keeps.
+// provisioning writes and unmaps blocks, reads them back through the other session and from the
+// backing store, and compares them with a copy that the test keeps.
 func provisioning(t *testing.T, g *Guest, dev, other, store string) {
 	t.Helper()
-	const base = 2048 // of the MiB that is played with, in blocks
+	const base = 2048 // start of the MiB under test, in blocks
 	img := make([]byte, 1<<20)
 	rand.Read(img)
 	file := func(name string, b []byte) string {
@@ -264,7 +267,8 @@ func provisioning(t *testing.T, g *Guest, dev, other, store string) {
 	lines(t, g, "sg_write_same --16 --anchor --in="+fZero+" --lba=2048 --num=8 --xferlen=512 "+dev, sgIllegalRequest)
 	same("the refused commands")
 
-	// COMPARE AND WRITE: once right, and then not any more. Byte 700 is the first that differs.
+	// COMPARE AND WRITE succeeds once and miscompares when repeated. In the wrong data, byte 700 is
+	// the first that differs.
 	is, next := bytes.Clone(img[(3048-base)*512:][:1024]), bytes.Repeat([]byte("new data of 16 b"), 64)
 	wrong := bytes.Clone(is)
 	wrong[700]++
@@ -275,7 +279,8 @@ func provisioning(t *testing.T, g *Guest, dev, other, store string) {
 	lines(t, g, caw+guestDir+"/caw "+other, sgMiscompare)
 	same("the second COMPARE AND WRITE")
 
-	// The store, without the target: the same bytes, and holes where it was unmapped.
+	// Read the backing store directly. It must have the same bytes, and holes where blocks were
+	// unmapped.
 	expect(t, g, "sg_sync "+dev, 0, "")
 	f, err := os.Open(store)
 	if err != nil {
@@ -296,7 +301,7 @@ func provisioning(t *testing.T, g *Guest, dev, other, store string) {
 	}
 }
 
-// differs is the place of the first difference, -1 if there is none.
+// differs returns the index of the first difference, or -1 if there is none.
 func differs(a, b []byte) int {
 	for i := range max(len(a), len(b)) {
 		if i >= len(a) || i >= len(b) || a[i] != b[i] {
@@ -306,7 +311,8 @@ func differs(a, b []byte) int {
 	return -1
 }
 
-// modes: a changed mode page is the logical unit's, and the other initiator is told.
+// modes checks that a changed mode page applies to the whole logical unit, and that the other
+// initiator is notified.
 func modes(t *testing.T, g *Guest, dev, other string) {
 	t.Helper()
 	lines(t, g, "sg_modes -p 8 "+other, 0, "00     88 12 04 00 00 00 00 00  00 00 00 00 00 00 00 00")
@@ -325,7 +331,8 @@ func modes(t *testing.T, g *Guest, dev, other string) {
 	lines(t, g, "sg_modes -p 0x2d "+dev, sgIllegalRequest)
 }
 
-// reservations: the life of persistent reservations of two initiators, by sg_persist.
+// reservations uses sg_persist to test the lifecycle of persistent reservations with two
+// initiators.
 func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	t.Helper()
 	out := func(dev, args string, code int, want ...string) {
@@ -350,7 +357,8 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	}
 	attention := func(dev, what string) {
 		t.Helper()
-		lines(t, g, "sg_turs -v "+dev, sgUnitAttention, "…"+what+"…") // and only once, or what follows would fail
+		// a second unit attention would fail the next command
+		lines(t, g, "sg_turs -v "+dev, sgUnitAttention, "…"+what+"…")
 	}
 	write := func(dev string, ok bool) {
 		t.Helper()
@@ -360,7 +368,7 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 			return
 		}
 		lines(t, g, kernel, 1)
-		// Commands that some targets forget: tgtd lets the first three through.
+		// Some targets do not check reservations for these commands. tgtd allows the first three.
 		for _, command := range []string{
 			"sg_write_same --16 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ", "sg_write_same --10 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ",
 			"sg_unmap --force --lba=9008 --num=8 ", "sg_compare_and_write --lba=9000 --in=/lab/two ",
@@ -383,14 +391,14 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	in(b, "-r", "PR generation=0x0, there is NO reservation held")
 	out(a, "--reserve --param-rk=0xa1 --prout-type=1", sgConflict) // not registered
 	out(a, "--register --param-sark=0xa1", 0)
-	out(a, "--register --param-sark=0xa2", sgConflict) // it has another key
+	out(a, "--register --param-sark=0xa2", sgConflict) // already registered with another key
 	out(b, "--register-ignore --param-sark=0xb2", 0)
 	in(b, "-k", "PR generation=0x2, 2 registered reservation keys follow:", "0xa1", "0xb2")
 
-	// What COMPARE AND WRITE compares is there: write(a, true) puts it.
+	// COMPARE AND WRITE will compare against the block that write(a, true) writes.
 	g.MustRun("cat /lab/one /lab/one > /lab/two")
 
-	// Write exclusive: the other reads and does not write.
+	// Under Write Exclusive, the other initiator can read but not write.
 	out(a, "--reserve --param-rk=0xa1 --prout-type=1", 0)
 	out(b, "--reserve --param-rk=0xb2 --prout-type=1", sgConflict)
 	in(b, "-r", "PR generation=0x2, Reservation follows:", "Key=0xa1", "scope: LU_SCOPE,  type: Write Exclusive")
@@ -400,7 +408,7 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	in(b, "-s", "Key=0xa1", "Key=0xb2", "All target ports bit clear", "<< Reservation holder >>", "scope: LU_SCOPE,  type: Write Exclusive", "not reservation holder", "iSCSI world wide unique port id: "+first+",i,0x…",
 		"iSCSI world wide unique port id: "+second+",i,0x…")
 
-	// Preempt: the victim loses its registration, and hears of it.
+	// A preempted initiator loses its registration and is notified.
 	out(b, "--preempt --param-rk=0xb2 --param-sark=0xa1 --prout-type=3", 0)
 	attention(a, "egistrations preempted")
 	in(b, "-r", "Key=0xb2", "scope: LU_SCOPE,  type: Exclusive Access")
@@ -413,7 +421,8 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	in(a, "-r", "PR generation=0x3, there is NO reservation held")
 	write(a, true)
 
-	// Registrants only: released, so everybody else is told; then cleared.
+	// Releasing a registrants-only reservation notifies all other registrants. Finally, clear
+	// everything.
 	out(a, "--register --param-sark=0xa1", 0)
 	out(b, "--reserve --param-rk=0xb2 --prout-type=5", 0)
 	write(a, true)

@@ -17,11 +17,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/journal"
 )
 
-const crashSlots = 8192 // of a journal: 32 MiB
+const crashSlots = 8192 // slots per journal (32 MiB)
 
-// A kernel writes through open-iscsi while the target's processes are killed every 5 s and started again: by turns all of the
-// node (control and both workers) and the storage worker alone. Nothing that was acknowledged may be lost, no error may reach
-// a program, and the file system is clean. In `make prove N=n` there are n kills.
+// TestScenario4KillsUnderIO lets a kernel write through open-iscsi while the target's processes are
+// killed and restarted every 5 s. The kills alternate between the whole node (the control process
+// and both workers) and the storage worker alone. No acknowledged write may be lost, no error may
+// reach an application, and the filesystem must be clean. `make prove N=n` runs n kills.
 func TestScenario4KillsUnderIO(t *testing.T) {
 	t.Parallel()
 	kills := testproc.Count(t, 2)
@@ -38,7 +39,8 @@ func TestScenario4KillsUnderIO(t *testing.T) {
 	s.adm("tgtadm --lld iscsi --op new --mode target --tid 1 -T "+iqn,
 		"tgtadm --lld iscsi --op new --mode logicalunit --tid 1 --lun 1 -b "+disk,
 		"tgtadm --lld iscsi --op bind --mode target --tid 1 -I ALL")
-	// The raw disk has a write cache that is gone with the worker: what is acknowledged must have been flushed.
+	// The raw disk has a write cache that is lost with the worker, so an acknowledged write
+	// survives only if it was flushed.
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	if _, err := api.Post[api.LUN](ctx, s.API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "raw", Store: "powercut:file:" + raw, LUN: 2, BlockSize: 512}); err != nil {
@@ -48,17 +50,19 @@ func TestScenario4KillsUnderIO(t *testing.T) {
 	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute + DefaultLifetime})[0]
 	g.StartInitiator("iqn.2026-11.lab.blockhouse:host1")
 	g.Discover(br.IP())
-	// With digests, so that the kernel judges every byte that comes back too.
+	// Enable digests, so that the kernel also verifies every byte that it receives.
 	for _, d := range []string{"HeaderDigest", "DataDigest"} {
 		g.MustRun("iscsiadm -m node -o update -n node.conn[0].iscsi." + d + " -v CRC32C")
 	}
 	devs := g.Login(iqn, br.IP(), 2)
 	g.MustRun("mkfs.ext4 -q " + devs[0] + "; mkdir /mnt/e; mount " + devs[0] + " /mnt/e")
-	// A reservation that nobody but this initiator port may write under: it survives with the session's name.
+	// Take a reservation that lets only this initiator port write. It stays valid because the
+	// session keeps its name.
 	g.MustRun("sg_persist --out --no-inquiry --register --param-sark=0xc1 " + devs[1] + "; sg_persist --out --no-inquiry --reserve --param-rk=0xc1 --prout-type=1 " + devs[1])
 	step("ext4 is mounted")
 
-	// Direct with many outstanding and a flush now and then; buffered and synchronous; and the two journals.
+	// The load consists of direct I/O with a deep queue and occasional flushes, synchronous
+	// buffered I/O, and the two journals.
 	job := `[global]
 directory=/mnt/e
 size=8m
@@ -105,7 +109,7 @@ sync=1
 		}
 		return fi.Size() / 8
 	}
-	// flows waits until each journal got answers to writes that it made after the call.
+	// flows waits until each journal has acknowledged writes that were issued after the call.
 	flows := func() {
 		t.Helper()
 		raw, file := noted("raw"), noted("file")
@@ -116,7 +120,8 @@ sync=1
 	}
 	flows()
 	step("I/O flows")
-	// open-iscsi's own default, which no file of ours changes: until then the kernel holds what was not answered.
+	// The kernel holds unanswered commands until this timeout. It is open-iscsi's default, which
+	// our files do not change.
 	tmo := strings.TrimSpace(g.MustRun("cat /sys/class/iscsi_session/*/recovery_tmo"))
 	var longest time.Duration
 	for i := range kills {
@@ -156,7 +161,7 @@ sync=1
 	if !regexp.MustCompile(`(?s)direct: .*err= 0.*buffered: .*err= 0`).MatchString(jobs["fio"].Output()) {
 		t.Errorf("fio says:\n%s", jobs["fio"].Output())
 	}
-	// The session lived through it all, and is the first.
+	// The original session must have survived all kills.
 	expect(t, g, "iscsiadm -m session", 0, "tcp: [1] 10.99.0.1:3260,1 "+iqn+" (non-flash)")
 	lines(t, g, "sg_persist -c "+devs[1], 0, "Persist Through Power Loss Capable(PTPL_C): 1")
 	lines(t, g, "sg_persist --in --no-inquiry -r "+devs[1], 0, "Key=0xc1", "scope: LU_SCOPE,  type: Write Exclusive")
@@ -167,7 +172,7 @@ sync=1
 	}
 	out := g.MustRun(fmt.Sprintf("labjournal -check -to /mnt/e/journal -slots %d -run 2 -notes /lab/file; umount /mnt/e", crashSlots))
 	g.Logout(iqn, br.IP())
-	// The other one is checked in the store, without the target.
+	// Check the raw journal in the backing store, bypassing the target.
 	f, err := os.Open(raw)
 	if err != nil {
 		t.Fatal(err)
@@ -194,5 +199,6 @@ sync=1
 		kills, strings.TrimSpace(string(rounds)), longest.Seconds(), tmo, r.Acked, r.Ahead, strings.TrimSpace(out))
 }
 
-// broken matches what the console says when an error has reached a file system or a program. Lost connections do not.
+// broken matches the console messages of an error that has reached a filesystem or an application.
+// It does not match lost connections.
 var broken = regexp.MustCompile(`(?m)^.*(I/O error|critical .* error|EXT4-fs (error|warning)|Aborting journal|rejecting I/O|offline|recovery timed out).*$`)

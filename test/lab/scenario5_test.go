@@ -17,10 +17,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// A kernel reaches a volume by dm-multipath over the portals of all the nodes that have a
-// copy. The node that serves it is killed again and again under a file system: no error
-// reaches a program, and a persistent reservation is there all the time. In `make prove
-// N=n` there are n kills.
+// TestScenario5Multipath lets a kernel use a volume with dm-multipath through the portals of all
+// nodes that have a replica. The primary's storage worker is killed repeatedly under a mounted
+// filesystem. No error may reach an application, and a persistent reservation must survive. `make
+// prove N=n` runs n kills.
 func TestScenario5Multipath(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	kills := testproc.Count(t, 2)
@@ -49,7 +49,7 @@ func TestScenario5Multipath(t *testing.T) {
 	dev := g.multipath(c, whole(), lun)
 	out := g.MustRun("multipath -ll")
 	t.Log(out)
-	// The ports of the other two nodes are there and in standby, which the checker calls ghost.
+	// The ports of the other two nodes are in standby, which the path checker reports as ghost.
 	if ready, ghost := strings.Count(out, "active ready running"), strings.Count(out, "active ghost running"); ready != 1 || ghost != copies-1 {
 		t.Errorf("%d paths are ready and %d in standby, want 1 and %d", ready, ghost, copies-1)
 	}
@@ -121,6 +121,6 @@ func TestScenario5Multipath(t *testing.T) {
 	}
 }
 
-// mapBroken matches what reaches a file system. Errors of single paths are dm-multipath's
-// to deal with.
+// mapBroken matches errors that reach a filesystem. Errors on single paths are handled by
+// dm-multipath.
 var mapBroken = regexp.MustCompile(`(?m)^.*(Buffer I/O error on dev dm-|EXT4-fs (error|warning)|Aborting journal|I/O error, dev dm-).*$`)

@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// Three kernels mount one gfs2 and write. The clusterd of one is replaced; another loses its
-// power, the others replay its journal and go on; it comes back; everybody unmounts.
+// TestScenario7KernelGFS2 lets three kernels mount one gfs2 and write to it. One host's clusterd is
+// replaced. Another host loses power, and the others replay its journal and continue. Finally that
+// host returns and all hosts unmount.
 func TestScenario7KernelGFS2(t *testing.T) {
 	t.Parallel()
 	f := newSharedFS(t, "10.99.0.1/24")
@@ -36,8 +37,8 @@ func TestScenario7KernelGFS2(t *testing.T) {
 	}
 }
 
-// One of three kernels after the other loses its power: `make prove N=n` n of them. Leases are
-// those of the normal profile.
+// TestScenario7Losses cuts the power of three kernels in turn, n times with `make prove N=n`. The
+// leases are those of the normal profile.
 func TestScenario7Losses(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	f := newSharedFS(t, "10.99.0.1/24")
@@ -51,7 +52,8 @@ func TestScenario7Losses(t *testing.T) {
 	}
 }
 
-// Three kernels take POSIX locks on a few bytes: `make prove N=n` n of them.
+// TestScenario7Locks lets three kernels take POSIX locks on a few bytes, n locks with `make prove
+// N=n`.
 func TestScenario7Locks(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	f := newSharedFS(t, "10.99.0.1/24")
@@ -61,7 +63,8 @@ func TestScenario7Locks(t *testing.T) {
 	f.lock(testproc.Count(t, 300) / len(f.hosts))
 }
 
-// Three kernels on a volume with two copies, behind dm-multipath, with everything else that can go wrong.
+// TestScenario7Breaks injects the remaining faults, with three kernels that use a volume with two
+// replicas through dm-multipath.
 func TestScenario7Breaks(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm")
@@ -84,13 +87,14 @@ func TestScenario7Breaks(t *testing.T) {
 		t.Fatal(err)
 	}
 	time.Sleep(10 * time.Second)
-	if n := acked(f.writers[2]); n > before+1 { // one may have been on its way
+	if n := acked(f.writers[2]); n > before+1 { // one acknowledgment may have been in flight
 		t.Errorf("a fenced host was told of %d records more", n-before)
 	}
 	f.goOn()
 	f.back(2)
 
-	// Two hosts do not hear each other when the third is lost: neither kernel can end its recovery.
+	// Two hosts cannot reach each other when the third is lost, so neither kernel can finish its
+	// recovery.
 	one, other := f.hosts[0].Port(0), f.hosts[2].Port(0)
 	there, back := f.l.Net.Drop(one, other), f.l.Net.Drop(other, one)
 	f.dead[1] = true
@@ -123,7 +127,7 @@ func TestScenario7Breaks(t *testing.T) {
 	f.unchanged(sp, "a rolling restart")
 	f.step("every daemon is another")
 
-	// There are three journals.
+	// A fourth host cannot mount, because there are only three journals.
 	fourth := f.l.hosts(t, f.c, f.br, 4, 4, like)[0]
 	if out, err := fourth.Run("mkdir -p /mnt/g; clusteradm compat mount.gfs2 " + f.attach(fourth) + " /mnt/g"); err == nil || !strings.Contains(out, "gfs2_jadd") {
 		t.Errorf("a fourth host mounts: %v\n%s", err, out)
@@ -135,8 +139,9 @@ func TestScenario7Breaks(t *testing.T) {
 	}
 }
 
-// slow sets a cluster up for guests: leases as given, and the rare heartbeats of a wide area,
-// for those of the normal profile cost a guest a third of its processor.
+// slow configures a cluster for guests. It sets the given lease time and uses the infrequent
+// heartbeats of the wan profile, because those of the normal profile cost a guest a third of its
+// CPU time.
 func slow(lease string) cluster.Option {
 	return func(c *cluster.Cluster) {
 		cluster.Profile("wan")(c)

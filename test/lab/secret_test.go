@@ -10,9 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// What open-iscsi does when its node has a new secret (docs/manual/hosts.md): a
-// session that breaks is tried again with the old one, for ever and in vain, whatever
-// the records say by then; logging out and in takes up the new one.
+// TestNodeSecret checks how open-iscsi behaves when its node gets a new secret
+// (docs/manual/hosts.md). A broken session is retried indefinitely with the old secret, regardless
+// of the current records. Logging out and in again picks up the new secret.
 func TestNodeSecret(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "iscsid", "iscsiadm")
@@ -23,7 +23,8 @@ func TestNodeSecret(t *testing.T) {
 		"clusteradm node chap on "+s.Name)
 	iqn := strings.TrimSpace(s.adm("clusteradm target list -o name"))
 	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}})[0]
-	// The records lie in the shared folder, where the host's clusteradm reaches them.
+	// The records are stored in the shared directory, where clusteradm on the test machine can
+	// write them.
 	dir := filepath.Join(l.Share, "iscsi")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -39,7 +40,7 @@ func TestNodeSecret(t *testing.T) {
 	write()
 	g.Login(iqn, br.IP(), 1)
 
-	// A new secret, as each admission makes one; the session is put out with it.
+	// Generate a new secret, as each admission does. This also closes the session.
 	s.adm("clusteradm node chap off "+s.Name, "clusteradm node chap on "+s.Name)
 	write()
 	rejected := func() int {

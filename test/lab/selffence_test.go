@@ -20,8 +20,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// A machine with a real kernel, a watchdog and disks that it shares with the others. It lives on when clusterd is stopped and
-// when the leader loses its power; it resets itself when its cable is cut and when sbd tells it to, and rejoins by itself.
+// TestSelfFence uses a machine with a real kernel, a watchdog and disks that it shares with the
+// other nodes. The machine must keep running when clusterd is stopped and when the leader loses
+// power. It must reset itself when its network is cut and when it receives an sbd message, and must
+// then rejoin automatically.
 func TestSelfFence(t *testing.T) {
 	t.Parallel()
 	l := New(t)
@@ -52,8 +54,9 @@ func TestSelfFence(t *testing.T) {
 	}
 
 	c := cluster.New(t, 2, cluster.Within(l.Net.Hub(), br.IP(), "10.99.0.2"), cluster.Config(fmt.Sprintf("[qdisk]\ndevice = %q", quorum)))
-	// The guest boots while the cluster starts. It gets the priority that clusterd gives itself on the other nodes. Otherwise a
-	// busy host makes n3 miss its lease of two seconds, and n3 resets itself without any fault.
+	// The guest boots while the cluster starts. It gets the priority that clusterd gives itself on
+	// the other nodes. Otherwise a busy host makes n3 miss its lease of two seconds, and n3 resets
+	// itself without any fault.
 	g, err := l.start(Config{Name: "n3", Nice: -15, Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +80,8 @@ func TestSelfFence(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The node's folder is the host's, so that a reset keeps it, as a disk would.
+	// The node's data directory is on the test machine, so that it survives a reset as a disk
+	// would.
 	if err := os.Mkdir(filepath.Join(l.Share, "n3"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -171,18 +175,18 @@ device = "/dev/ubdb"
 		return err
 	})
 
-	// The leader loses its power: the survivors are quorate, and live.
+	// The leader loses power. The survivors keep the quorum and must not reset.
 	lead := c.Leader()
 	other := n1
 	if lead == n1 {
 		other = n2
 	}
 	lead.Kill()
-	time.Sleep(5500 * time.Millisecond) // lease and timeout
+	time.Sleep(5500 * time.Millisecond) // the lease plus the watchdog timeout
 	online(other)
 	lead.Start()
 
-	// A planned stop.
+	// A planned stop must not reset the machine.
 	if err := daemon.Signal(15); err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +203,7 @@ device = "/dev/ubdb"
 	daemon = start()
 	online(other)
 
-	// The cable.
+	// Cut the guest's network.
 	cut := l.Net.Drop(g.Port(0), nil)
 	began := time.Now()
 	if err := g.AwaitReset(DefaultTimeout); err != nil {
@@ -216,7 +220,7 @@ device = "/dev/ubdb"
 	start()
 	online(other)
 
-	// The pill.
+	// Send the sbd poison pill.
 	boot = g.MustRun(who)
 	if err := box.Send("n3", "n1", sbd.Reset); err != nil {
 		t.Fatal(err)

@@ -15,22 +15,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// served is a cluster of one node, whole and with real processes, that serves on a segment of the lab.
+// served is a complete single-node cluster of real processes that serves on a network segment of
+// the lab.
 type served struct {
 	*cluster.Node
 	t   *testing.T
 	c   *cluster.Cluster
-	dir string // of the stores
+	dir string // directory of the backing stores
 }
 
-// serve starts it at the hub's address on br. It is patient: a guest that a busy machine lets wait for seconds keeps its
-// session, and no unit attention of a lost one comes where none is expected.
+// serve starts the cluster at the hub's address on br. It uses long timeouts, so that a guest that
+// a busy machine delays for seconds keeps its session and gets no unexpected unit attention.
 func serve(t *testing.T, l *Lab, br *testnet.Bridge) *served {
 	t.Helper()
 	return serveAs(t, l, br, cluster.Profile("wan"), cluster.Config("[iscsi]\nnop_timeout = \"30s\""))
 }
 
-// serveAs is serve with the options of the cluster given; without any it is as it is shipped.
+// serveAs is like serve but uses the given cluster options. Without options, the cluster has the
+// default configuration.
 func serveAs(t *testing.T, l *Lab, br *testnet.Bridge, opts ...cluster.Option) *served {
 	t.Helper()
 	dir := filepath.Join(l.Artefacts, "stores")
@@ -42,7 +44,7 @@ func serveAs(t *testing.T, l *Lab, br *testnet.Bridge, opts ...cluster.Option) *
 	return &served{Node: c.Nodes[0], t: t, c: c, dir: dir}
 }
 
-// file makes an empty file of the size and returns its path.
+// file creates an empty file of the given size and returns its path.
 func (s *served) file(name string, size int64) string {
 	s.t.Helper()
 	p := filepath.Join(s.dir, name)
@@ -57,7 +59,8 @@ func (s *served) file(name string, size int64) string {
 	return p
 }
 
-// adm runs lines of administration on the node, each a program of `clusteradm compat` or clusteradm itself with its arguments.
+// adm runs administrative command lines on the node and returns their output. Each line starts with
+// clusteradm or with a command of `clusteradm compat`.
 func (s *served) adm(lines ...string) string {
 	s.t.Helper()
 	var out strings.Builder
@@ -79,7 +82,8 @@ func (s *served) adm(lines ...string) string {
 	return out.String()
 }
 
-// within waits until the sessions of which the cluster knows are as ok says: workers report them once a second.
+// within waits until ok accepts the cluster's list of sessions. Workers report their sessions once
+// per second.
 func (s *served) within(what string, ok func([]api.Session) bool) {
 	s.t.Helper()
 	s.c.Wait(what, 20*time.Second, func() (bool, string) {

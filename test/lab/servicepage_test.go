@@ -16,17 +16,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/rows"
 )
 
-// where tells on which machines a line of a page is typed: "# on each", "# on n2 and n3, which …". Without a word
-// it is the one that runs the service, and before there is one the first.
+// where matches the comment that names the machines on which a command of a page runs, such as "#
+// on each" or "# on n2 and n3, which …". Without such a comment, the command runs on the machine
+// that runs the service, or on the first machine if there is no service yet.
 var where = regexp.MustCompile(`\s*# on (.*)$`)
 
-// bare are machines with Debian and nothing of ours.
+// bare is a set of machines with Debian but without Blockhouse.
 type bare struct {
 	all  []*Guest
-	runs *Guest // the service; nil: none yet
+	runs *Guest // the machine that runs the service; nil if there is none yet
 }
 
-// newBare boots n1 to n3. Each has a disk of its own, and the daemons that systemd would start.
+// newBare boots n1 to n3. Each has its own disk and runs the daemons that systemd would start.
 func newBare(t *testing.T, l *Lab) *bare {
 	t.Helper()
 	br := l.Bridge("192.0.2.254/24")
@@ -48,7 +49,7 @@ for i in 1 2 3; do echo "192.0.2.$i n$i" >>/etc/hosts; done
 	return b
 }
 
-// on are the machines of a line.
+// on returns the machines on which a command line runs.
 func (b *bare) on(line string) (out []*Guest) {
 	m := where.FindStringSubmatch(line)
 	if m == nil {
@@ -65,7 +66,8 @@ func (b *bare) on(line string) (out []*Guest) {
 	return out
 }
 
-// types does what a line of a page says. What only a person, a terminal or systemd could do is done in another way.
+// types runs a command line of a page. It substitutes the steps that would need an operator, a
+// terminal or systemd.
 func (b *bare) types(g *Guest, line docrun.Command) error {
 	text := where.ReplaceAllString(line.Text, "")
 	typed := strings.NewReplacer("apt-get install", "apt-get install -y", "join n1", "join n1 --token-file /lab/token",
@@ -79,7 +81,7 @@ func (b *bare) types(g *Guest, line docrun.Command) error {
 	case err != nil:
 		return fmt.Errorf("%s# %s\n%s%w", g.Name(), text, out, err)
 	}
-	if code != 0 || len(line.Want) > 0 { // else what it says is of no interest there
+	if code != 0 || len(line.Want) > 0 { // otherwise the page does not specify the output
 		if err := line.Check(out, code); err != nil {
 			return fmt.Errorf("on %s: %w", g.Name(), err)
 		}
@@ -88,7 +90,7 @@ func (b *bare) types(g *Guest, line docrun.Command) error {
 	next := ""
 	switch {
 	case strings.HasPrefix(text, "apt-get install"):
-		// Leases are long, for a guest has little of a processor.
+		// The leases are long, because a guest gets little CPU time.
 		g.Start(`printf 'profile = "wan"\n[lease]\nttl = "10s"\n' >>/etc/blockhouse/clusterd.toml
 mkdir -p /run/blockhouse; umask 077; exec clusterd --config /etc/blockhouse/clusterd.toml`)
 		next = "for i in {1..600}; do test -S /run/blockhouse/clusterd.sock && exit; sleep 0.1; done; exit 1"
@@ -105,7 +107,7 @@ mkdir -p /run/blockhouse; umask 077; exec clusterd --config /etc/blockhouse/clus
 	return nil
 }
 
-// find asks a machine which one runs the service.
+// find queries g for the machine that runs the service, and stores it in b.runs.
 func (b *bare) find(g *Guest) error {
 	s, err := query[api.Service](g, "service show db")
 	if err != nil {
@@ -120,8 +122,9 @@ func (b *bare) find(g *Guest) error {
 	return fmt.Errorf("no machine runs it: %+v", s)
 }
 
-// TestMariaDBPage: docs/manual/mariadb.md as it stands, on three machines with kernels of their own. Then somebody
-// pulls the plug of the one that runs the database, and an application goes on.
+// TestMariaDBPage runs docs/manual/mariadb.md as written, on three machines with their own kernels.
+// It then cuts the power of the machine that runs the database, and checks that an application can
+// continue.
 func TestMariaDBPage(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	testproc.Need(t, "iscsid", "iscsiadm", "multipath", "multipathd", "udevadm", "mkfs.ext4", "blkid",

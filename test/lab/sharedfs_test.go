@@ -17,26 +17,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// sharedFS is one gfs2, lockspace fs1, that hosts mount under our cluster, without corosync
-// and dlm_controld. All of them append to one file.
+// sharedFS is a gfs2 filesystem with the lockspace fs1, which hosts mount under our cluster,
+// without corosync and dlm_controld. All hosts append to one file.
 type sharedFS struct {
 	t       *testing.T
 	l       *Lab
 	c       *cluster.Cluster
 	br      *testnet.Bridge
 	boot    func(n int, like Config) []*host
-	join    func(h *host)        // starts what governs a host's locks, after a boot
-	settled func()               // waits until the lockspace runs on the living hosts
-	how     string               // the command that mounts
+	join    func(h *host)        // starts a host's cluster daemons after a boot
+	settled func()               // waits until the lockspace runs on the surviving hosts
+	how     string               // the mount command
 	attach  func(h *host) string // logs a host in and returns its disk
 	hosts   []*host
 	writers []*Cmd // by host
-	before  []int  // records that each host had when its writer began
+	before  []int  // number of records that each host had when its writer started
 	dead    map[int]bool
 	begin   time.Time
 }
 
-// newSharedFS makes the lab and says where the cluster's nodes are; launch does the rest.
+// newSharedFS creates the lab and its bridge, on which the hub has the address hub. launch does the
+// rest of the setup.
 func newSharedFS(t *testing.T, hub string) *sharedFS {
 	testproc.Need(t, "dlm_tool", "fsck.gfs2")
 	f := &sharedFS{t: t, l: New(t), begin: time.Now(), dead: map[int]bool{}}
@@ -54,8 +55,8 @@ func (f *sharedFS) step(format string, a ...any) {
 	f.t.Logf("%6.1f s  %s", time.Since(f.begin).Seconds(), fmt.Sprintf(format, a...))
 }
 
-// launch makes the volume and the filesystem with a journal for each of n hosts, which boot,
-// mount it and write.
+// launch boots n hosts and creates the volume and a filesystem with one journal per host. Each host
+// mounts it and starts writing.
 func (f *sharedFS) launch(n int, like Config, lun api.LUNCreate) {
 	f.t.Helper()
 	f.hosts = f.boot(n, like)
@@ -101,7 +102,7 @@ func (f *sharedFS) write(i int) {
 	f.writers[i] = f.hosts[i].Start(fmt.Sprintf("exec labwriter /mnt/g/shared %s %d", f.hosts[i].cfg.Name, f.before[i]+1))
 }
 
-// goOn waits until every living host has written two records more.
+// goOn waits until every surviving host has written two more records.
 func (f *sharedFS) goOn() {
 	f.t.Helper()
 	for i, w := range f.writers {
@@ -122,7 +123,7 @@ func (f *sharedFS) goOn() {
 
 func tail(s string) string { return s[max(0, len(s)-2000):] }
 
-// running waits until the lockspace runs on the living hosts.
+// running waits until the lockspace runs on the surviving hosts.
 func (f *sharedFS) running() api.Lockspace {
 	f.t.Helper()
 	var on []string
@@ -134,7 +135,7 @@ func (f *sharedFS) running() api.Lockspace {
 	return running(f.t, f.c, "fs1", on...)
 }
 
-// unchanged fails the test if the lockspace was halted since.
+// unchanged fails the test if the lockspace has been stopped for a change after the state since.
 func (f *sharedFS) unchanged(since api.Lockspace, what string) {
 	f.t.Helper()
 	if now := f.running(); now.Change != since.Change {
@@ -142,8 +143,7 @@ func (f *sharedFS) unchanged(since api.Lockspace, what string) {
 	}
 }
 
-// replace puts another clusterd in the place of a host's, and kills the process that drives
-// its locks.
+// replace restarts a host's clusterd and kills its locks worker.
 func (f *sharedFS) replace(h *host) {
 	f.t.Helper()
 	if err := h.daemon.Signal(syscall.SIGHUP); err != nil {
@@ -157,16 +157,16 @@ func (f *sharedFS) replace(h *host) {
 	h.online(f.c)
 }
 
-// stood is for how long the others of a lost host did not write: until the first of them did
-// again, and until all did. gfs2 sends every host to replay the journal; who finds it taken
-// looks again a second later (gdlm_recovery_result in fs/gfs2/lock_dlm.c).
+// stood is how long the surviving hosts could not write after a host was lost: until the first of
+// them wrote again, and until all of them did. gfs2 makes every host try to replay the journal, and
+// a host that finds it locked retries a second later (gdlm_recovery_result in fs/gfs2/lock_dlm.c).
 type stood struct{ first, all time.Duration }
 
 func (s stood) String() string {
 	return fmt.Sprintf("the first of the others wrote after %.1f s, all after %.1f s", s.first.Seconds(), s.all.Seconds())
 }
 
-// without does to host i what takes it from the others, and waits until these write again.
+// without takes down host i by calling how, and waits until the other hosts write again.
 func (f *sharedFS) without(i int, how func() error) stood {
 	f.t.Helper()
 	f.dead[i] = true
@@ -179,7 +179,7 @@ func (f *sharedFS) without(i int, how func() error) stood {
 	if err := how(); err != nil {
 		f.t.Fatal(err)
 	}
-	f.settled() // who does not need the dead host yet writes on for a moment
+	f.settled() // hosts that do not need the dead host's locks yet keep writing briefly
 	f.goOn()
 	s := stood{first: time.Hour}
 	for _, p := range pauses {
@@ -190,8 +190,8 @@ func (f *sharedFS) without(i int, how func() error) stood {
 	return s
 }
 
-// losses takes the power of one host after the other, n times, by lose or without, and has it
-// come back. It returns for how long the others stood still, in the median and at most.
+// losses cuts the power of the hosts in turn, n times, and brings each one back. lose is f.lose or
+// f.without. It returns the median and the maximum time for which the other hosts stalled.
 func (f *sharedFS) losses(n int, lose func(i int, how func() error) stood) (p50, most stood) {
 	f.t.Helper()
 	var first, all []time.Duration
@@ -206,7 +206,7 @@ func (f *sharedFS) losses(n int, lose func(i int, how func() error) stood) (p50,
 	return stood{first[n/2], all[n/2]}, stood{first[n-1], all[n-1]}
 }
 
-// lose is without, and sees that locks waited for the fence.
+// lose is like without, but also checks that no lock was granted before the fence.
 func (f *sharedFS) lose(i int, how func() error) stood {
 	f.t.Helper()
 	s := f.without(i, how)
@@ -219,7 +219,7 @@ func (f *sharedFS) lose(i int, how func() error) stood {
 	return s
 }
 
-// fenced is the log index of the newest fence of a node.
+// fenced returns the Raft log index of a node's latest fence.
 func (f *sharedFS) fenced(node string) (index uint64) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
@@ -236,7 +236,8 @@ func (f *sharedFS) fenced(node string) (index uint64) {
 	return index
 }
 
-// back boots a host that was lost. Everything that it had called durable is there.
+// back boots a lost host, checks that every record that it had reported as durable exists, and
+// returns its number of records.
 func (f *sharedFS) back(i int) int {
 	f.t.Helper()
 	h, last := f.hosts[i], max(f.before[i], acked(f.writers[i]))
@@ -250,8 +251,9 @@ func (f *sharedFS) back(i int) int {
 	return f.before[i]
 }
 
-// durable checks that the shared file has every record once, in order, and of h the
-// first ones, as many as it was told of or the one on its way too. It returns how many h has.
+// durable checks that the shared file has every record once and in order. Host h must have its
+// least acknowledged records, and at most one more that was in flight. durable returns the number
+// of h's records.
 func (f *sharedFS) durable(h *host, least int) int {
 	f.t.Helper()
 	next := map[string]int{}
@@ -268,7 +270,7 @@ func (f *sharedFS) durable(h *host, least int) int {
 	return next[h.cfg.Name]
 }
 
-// silence ends the writers.
+// silence kills the writers.
 func (f *sharedFS) silence() {
 	f.t.Helper()
 	for _, w := range f.writers {
@@ -279,10 +281,10 @@ func (f *sharedFS) silence() {
 	}
 }
 
-// end unmounts everywhere. Then neither our fsck nor fsck.gfs2 may find anything. Only the
-// counters of the whole filesystem may be wrong, and are repaired first: the kernel's
-// recovery adds what a dead node had counted without the lock of the statfs file
-// (update_statfs_inode in fs/gfs2/recovery.c), so another node's addition may be lost.
+// end unmounts the filesystem on all hosts. Neither our fsck nor fsck.gfs2 may then find a problem.
+// Only the filesystem-wide counters may be wrong, and they are repaired first. The kernel's
+// recovery adds a dead node's counts without locking the statfs file (update_statfs_inode in
+// fs/gfs2/recovery.c), so another node's update may be lost.
 func (f *sharedFS) end() {
 	f.t.Helper()
 	f.silence()
@@ -311,8 +313,8 @@ func (f *sharedFS) end() {
 	f.step("both checkers are content")
 }
 
-// stall begins to watch a writer. The function that it returns ends that and gives the longest
-// time without a new record.
+// stall starts watching a writer. The returned function stops watching and returns the longest time
+// without a new record.
 func stall(w *Cmd) func() time.Duration {
 	stop, out := make(chan struct{}), make(chan time.Duration)
 	go func() {
@@ -334,7 +336,7 @@ func stall(w *Cmd) func() time.Duration {
 	return func() time.Duration { close(stop); return <-out }
 }
 
-// acked is the number of the last record that a writer called durable.
+// acked returns the number of the last record that a writer has reported as durable.
 func acked(c *Cmd) int {
 	s := c.Output()
 	s = s[:strings.LastIndexByte(s, '\n')+1]

@@ -11,7 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 )
 
-// TestSlowLink: a host that reads 32 MiB at a time over 10 MB/s keeps its session.
+// TestSlowLink checks that a host keeps its session while it reads 32 MiB at a time over a 10 MB/s
+// link.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	l := New(t)

@@ -8,8 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// A systemd unit that a service runs through our agent ends with the service, also when everything that
-// clusterd held of that was killed, and whatever the unit says of signals and restarts.
+// TestSystemdUnit checks that a systemd unit that a service runs through our agent stops together
+// with the service. This must hold even if the service's processes are killed, and regardless of
+// the unit's signal and restart settings.
 func TestSystemdUnit(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	t.Parallel()
@@ -49,7 +50,8 @@ is 7 act monitor
 `)
 }
 
-// unitHost starts systemd in a guest, as in a container, with one unit that takes no hint.
+// unitHost starts systemd in a guest, as in a container, with one unit that ignores SIGTERM and
+// always restarts.
 const unitHost = `
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 for d in /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants /usr/lib/systemd/system-generators /etc/systemd/system/sysinit.target.wants /etc/systemd/system/sockets.target.wants; do
