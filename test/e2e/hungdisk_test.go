@@ -49,7 +49,7 @@ func TestHungDisk(t *testing.T) {
 	defer stop()
 	go func() {
 		write := scsi.Write(0, 8, true)
-		// the deletion aborts this write
+		// The deletion of the LUN aborts this write.
 		_, _ = p.s.Exec(writing, 1, write.Bytes(), scsi.DirOut, make([]byte, 4096), nil)
 	}()
 	reported(true)

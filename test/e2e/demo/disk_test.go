@@ -79,7 +79,7 @@ func TestServedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	led := ledger.New(c, 256)
-	// erase the earlier filesystem
+	// Erase the earlier filesystem.
 	if err := c.WriteZeroes(t.Context(), 0, int64(led.Blocks())*ledger.Unit, 0); err != nil {
 		t.Fatal(err)
 	}
