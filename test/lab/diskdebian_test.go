@@ -157,7 +157,7 @@ func TestDebianHost(t *testing.T) {
 
 	up()
 	h := &host{Guest: web1, t: t}
-	// the guest may not have an address yet
+	// Wait for the boot to finish, because the guest may not have an address yet.
 	h.MustRun("cp /lab/clusteradm /usr/sbin/; systemctl is-system-running --wait || true")
 	before, unitsBefore := h.MustRun(traces), h.MustRun(units)
 	step("a bare host: " + strings.TrimSpace(h.MustRun("uname -r; systemctl is-system-running || true")))

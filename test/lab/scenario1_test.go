@@ -31,7 +31,7 @@ func startTarget(t *testing.T, l *Lab, br *testnet.Bridge, kind, name, image str
 		p.MustWaitFor(t, "^serving ", 20*time.Second)
 	case "tgtd":
 		testproc.Need(t, "tgtd", "tgtadm")
-		// otherwise tgtd and tgtadm use /var/run/tgtd, which root owns
+		// By default, tgtd and tgtadm use /var/run/tgtd, which root owns.
 		ipc := "TGT_IPC_SOCKET=" + filepath.Join(l.umls, "tgtd")
 		l.Start(testproc.Spec{Name: "tgtd", Env: []string{ipc}, Grace: time.Millisecond, Args: []string{
 			"tgtd", "-f", "--iscsi", "portal=" + br.IP() + ":3260",

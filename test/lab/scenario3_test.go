@@ -357,7 +357,7 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	}
 	attention := func(dev, what string) {
 		t.Helper()
-		// a second unit attention would fail the next command
+		// The unit attention must occur only once, or the next command would fail.
 		lines(t, g, "sg_turs -v "+dev, sgUnitAttention, "…"+what+"…")
 	}
 	write := func(dev string, ok bool) {
