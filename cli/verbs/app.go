@@ -228,7 +228,6 @@ quorum. It talks to the clusterd of this host.
 Start with "clusteradm demo up" (three nodes on this machine, no root) or
 "clusteradm init NAME" (a new cluster on this host).`,
 		SilenceErrors: true, SilenceUsage: true,
-		// Sorted output is easier to scan than the order of AddCommand.
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
 	root.SetIn(a.In)

@@ -88,7 +88,7 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		if other != "" {
 			return a.printScript(ctx, other, args[0], &w)
 		}
-		cluster, err := a.cluster(ctx, token)
+		cluster, err := a.cluster(token)
 		if err != nil {
 			return err
 		}
@@ -299,7 +299,7 @@ func (a *app) diskDetachCmd() *cobra.Command {
 				}
 				return a.printDone(d, "")
 			}
-			cl, err := a.hostClient(ctx, token, false)
+			cl, err := a.hostClient(token)
 			if err != nil {
 				return err
 			}
@@ -356,7 +356,7 @@ func (a *app) checkDisk(ctx context.Context, cl *api.Client, volume string) (x c
 func (a *app) diskCheckCmd() *cobra.Command {
 	c := a.verb("check [VOLUME]", "say what is wrong with the disks of this host",
 		func(ctx context.Context, args []string) error {
-			cl, err := a.hostClient(ctx, "", true)
+			cl, err := a.hostClient("")
 			if err != nil {
 				return err
 			}

@@ -43,9 +43,9 @@ func (a *app) followDisks(ctx context.Context) {
 	}
 	host := &hostdisk.Host{Socket: a.socket, Log: printf}
 	hostdisk.Watch(ctx, followInterval, host.Volumes, func(ctx context.Context, volume string) error {
-		// Each call gets a new client, because a host with a token must pick a node that is up.
+		// Each call reads the token again, because another command may have replaced it.
 		mu.Lock()
-		cl, err := a.hostClient(ctx, "", false)
+		cl, err := a.hostClient("")
 		a.cl = nil
 		mu.Unlock()
 		if err != nil {

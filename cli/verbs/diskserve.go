@@ -26,10 +26,10 @@ import (
 
 // ServedDisk is the document that disk serve prints once applications can use the disk.
 type ServedDisk struct {
-	Disk      string `json:"disk" yaml:"disk"`                     // volume, or IQN/LUN
-	Size      int64  `json:"size" yaml:"size"`                     // bytes
-	BlockSize int    `json:"block_size" yaml:"block_size"`         // bytes
-	ReadOnly  bool   `json:"read_only" yaml:"read_only"`           //
+	Disk      string `json:"disk" yaml:"disk"`             // volume, or IQN/LUN
+	Size      int64  `json:"size" yaml:"size"`             // bytes
+	BlockSize int    `json:"block_size" yaml:"block_size"` // bytes
+	ReadOnly  bool   `json:"read_only" yaml:"read_only"`
 	NBD       string `json:"nbd,omitempty" yaml:"nbd,omitempty"`   // URI
 	File      string `json:"file,omitempty" yaml:"file,omitempty"` // path
 }
@@ -80,7 +80,7 @@ func (a *app) diskServeCmd() *cobra.Command {
 			return a.serveDisk(ctx, c.Context(), &o, nil)
 		}
 
-		cl, err := a.hostClient(ctx, token, false)
+		cl, err := a.hostClient(token)
 		if err != nil {
 			return err
 		}

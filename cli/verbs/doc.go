@@ -7,5 +7,5 @@
 //   - With -o json, a command prints the types of package api unchanged.
 //   - Exit codes come from api.Code.Exit.
 //   - No command prompts without a terminal.
-//   - Every command has a deadline.
+//   - Every request to the daemon has a deadline.
 package verbs

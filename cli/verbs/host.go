@@ -228,9 +228,9 @@ func (a *app) hostSetCmd() *cobra.Command {
 
 // cluster returns the cluster that this host requests its disks from. A token in file is kept for
 // later commands once it has worked.
-func (a *app) cluster(ctx context.Context, file string) (hostdisk.Cluster, error) {
+func (a *app) cluster(file string) (hostdisk.Cluster, error) {
 	if file == "" || file == hostTokenFile {
-		c, err := a.hostClient(ctx, file, false)
+		c, err := a.hostClient(file)
 		if err != nil {
 			return nil, err
 		}
@@ -262,7 +262,7 @@ func (k keepsToken) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant
 
 // hostClient returns a client for the token in file. Without a file, it returns one for the local
 // clusterd or, if none runs here, for the token that the host has kept.
-func (a *app) hostClient(_ context.Context, file string, _ bool) (*api.Client, error) {
+func (a *app) hostClient(file string) (*api.Client, error) {
 	if file == "" && a.certs == "" {
 		if _, err := os.Lstat(a.socket); errors.Is(err, fs.ErrNotExist) {
 			file = hostTokenFile
