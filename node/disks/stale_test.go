@@ -97,3 +97,23 @@ func TestHostTurnsStaleDuringItsRequest(t *testing.T) {
 		t.Errorf("got %v, want the refusal of a stale grant", err)
 	}
 }
+
+// The initiators of an ordinary LUN can write while a host has lost its disk, so that host is stale,
+// whether the LUN was created before or after the loss.
+func TestHostIsStaleAfterAnOrdinaryLUN(t *testing.T) {
+	t.Parallel()
+	const iqn = "iqn.2026-01.org.example:other"
+	for _, shared := range []bool{false, true} {
+		l := newLab(t)
+		g := l.attach(web1, api.DiskAttach{Volume: "db", Shared: shared})
+		l.must(storage.TargetCreate{Request: "other", IQN: iqn})
+		export := storage.LunCreate{Request: "lun", Target: iqn, Number: 1, Volume: g.UUID}
+		if shared {
+			l.must(export)
+		}
+		l.detach(root, "db/web1")
+		l.must(export)
+		l.must(storage.LunDelete{Target: iqn, Number: 1})
+		l.refused(web1, api.DiskAttach{Volume: "db", Shared: shared, InUse: true, Grant: g.Grant}, api.CodeRefused, api.ReasonStaleGrant)
+	}
+}

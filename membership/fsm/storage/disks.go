@@ -178,11 +178,29 @@ func (m *Machine) ofDisk(d *Disk, account string) bool {
 // access before it leaves the record, so it does not count as the last host.
 func (m *Machine) diskTake(d *Disk, host string) {
 	if h := d.Host(host); h != nil && d.Shared {
-		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isOut(h)) {
+		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isOut(h)) && !m.exportedElsewhere(d) {
 			d.Last, d.Grant = host, d.GrantOf(h)
 		}
 	}
 	m.dropDiskHost(d, host)
+}
+
+// exportedElsewhere reports whether the volume of an attached disk is also a LUN of another target.
+// Its initiators can write without the knowledge of a host that has lost the disk.
+func (m *Machine) exportedElsewhere(d *Disk) bool {
+	t := m.s.Targets[d.Target]
+	return t != nil && m.s.Volumes[t.Disk] != nil && m.foreignLUN(m.s.Volumes[t.Disk]) != nil
+}
+
+// forgetLastHost keeps a host that has lost the disk v from continuing with its cached data, because
+// v is about to become a LUN of another target (SAFETY §4.8).
+func (m *Machine) forgetLastHost(index uint64, v *Volume) {
+	in, ok := m.members.(formats)
+	if !ok || in.Format() < FormatWithTenants || v.Disk == nil || v.Disk.Last == "" || v.Disk.Host(v.Disk.Last) != nil {
+		return
+	}
+	v.Disk, v.Changed = v.Disk.clone(), index
+	v.Disk.Last = ""
 }
 
 // dropDiskHost removes a host from d, and with the last host everything that was created for the

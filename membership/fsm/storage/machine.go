@@ -181,7 +181,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	case *TargetDelete:
 		return m.targetDelete(c)
 	case *LunCreate:
-		return m.lunCreate(c)
+		return m.lunCreate(index, c)
 	case *LunDelete:
 		return m.lunDelete(c)
 	case *LunCreateVolume:
@@ -577,7 +577,7 @@ func (m *Machine) bind(t *Target, l LUN) LUN {
 	return l
 }
 
-func (m *Machine) lunCreate(c *LunCreate) (any, error) {
+func (m *Machine) lunCreate(index uint64, c *LunCreate) (any, error) {
 	const op = "create lun"
 	t, err := m.target(op, c.Target)
 	if err != nil {
@@ -600,6 +600,7 @@ func (m *Machine) lunCreate(c *LunCreate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	m.forgetLastHost(index, v)
 	return m.bind(t, LUN{Number: n, Volume: c.Volume, ReadOnly: c.ReadOnly, Request: c.Request}), nil
 }
 
