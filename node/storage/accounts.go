@@ -11,10 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// auth opens the secrets of the accounts that are bound to where. What a target
-// cannot have is left out and logged: a pair with one secret in both directions
-// (RFC 7143 9.2.1), an outgoing account without an incoming one. An error means
-// that an incoming secret is not to be had.
+// auth decrypts the secrets of the accounts bound to where. It logs and omits an outgoing account
+// that a target cannot use: one that shares its secret with an incoming account (RFC 7143 9.2.1),
+// or one without any incoming account. An error means that an incoming secret is unavailable.
 func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Auth, error) {
 	var out target.Auth
 	open := func(name string) (target.Account, error) {
@@ -56,9 +55,9 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 	return out, nil
 }
 
-// own gives the secrets with which the cluster's nodes log in themselves, by initiator
-// name. Of a node whose secret cannot be opened nobody knows it: a name that should need
-// a secret is never taken without.
+// own returns the secrets with which the cluster's nodes log in, by initiator name. If a node's
+// secret cannot be decrypted, own substitutes a random one, so that a name that requires a secret
+// is never accepted without one.
 func (w *worker) own(want *desired) map[string]target.Account {
 	out := map[string]target.Account{}
 	for name, r := range want.members.Members {
@@ -76,8 +75,7 @@ func (w *worker) own(want *desired) map[string]target.Account {
 	return out
 }
 
-// nobody is the authentication of who cannot be authenticated: a secret that was
-// made now and is told to no one.
+// nobody rejects every login. Its secret is generated at startup and never disclosed.
 var nobody = target.Auth{Accounts: []target.Account{{Name: "nobody", Secret: random()}}}
 
 func random() target.Secret {
@@ -88,7 +86,7 @@ func random() target.Secret {
 	return b
 }
 
-// complain logs once for a state.
+// complain logs an authentication problem once per cluster state and location.
 func (w *worker) complain(want *desired, where string, err error) {
 	key := fmt.Sprintf("%d %s", want.stamp.Index, where)
 	if w.complained == nil {

@@ -14,19 +14,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// ages are how old the in-sync copies of the volumes are that this node serves, on their way
-// into the cluster's log. A copy that starts as the only one learns from there that its disk
-// was put back to an older state.
+// ages buffers the data generations of the in-sync replicas of the volumes that this node serves,
+// until they are written to the Raft log. A replica that starts alone uses the recorded generation
+// to detect that its disk was rolled back.
 type ages struct {
 	mu   sync.Mutex
 	news map[string]fsmstorage.CopiesAges // by volume
-	kick chan struct{}                    // has one element when there are some
+	kick chan struct{}                    // holds a token while news is not empty
 }
 
-// agesEvery bounds what all volumes together cost the log.
+// agesEvery limits the rate of Raft log entries for the data generations of all volumes together.
 const agesEvery = time.Second
 
-// take notes the ages of a volume's copies. It does not wait.
+// take buffers the data generations of a volume's replicas. It does not block.
 func (a *ages) take(volume string, said core.Ages) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -42,7 +42,7 @@ func (a *ages) take(volume string, said core.Ages) {
 	}
 }
 
-// next is what came since the last call, in order.
+// next returns the updates since the last call, sorted by volume UUID.
 func (a *ages) next() []fsmstorage.CopiesAges {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -54,8 +54,8 @@ func (a *ages) next() []fsmstorage.CopiesAges {
 	return out
 }
 
-// recordAges has control put them into the log, many volumes at a time. What is refused is
-// not repeated: the copies tell it again.
+// recordAges sends the data generations to the control process in batches, for the Raft log. It
+// does not retry a rejected batch, because the replicas report their generations again.
 func (w *worker) recordAges(ctx context.Context) {
 	for {
 		select {

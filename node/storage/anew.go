@@ -18,11 +18,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// A node whose log was set aside may have served volumes in a history that is over. Epochs,
-// dirty maps and promises of that one mean nothing in the cluster's: a block that was
-// written only there is in no map of today's primary.
+// A node whose Raft log was discarded may have served volumes in the discarded history. The epochs,
+// dirty maps and fencing promises of that history are meaningless in the cluster's history, because
+// a block written only there is in no dirty map of the current primary.
 
-// beginAnew forgets the promises of a history that is over. It comes before they are read.
+// beginAnew deletes the fencing promises of a discarded history. It must run before the promises
+// are loaded.
 func (w *worker) beginAnew() error {
 	if _, err := os.Stat(link.AnewFile(w.cfg.DataDir)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -37,8 +38,9 @@ func (w *worker) beginAnew() error {
 	return nil
 }
 
-// forgetCopies has every copy that is not in sync in the cluster's state compared as a whole.
-// It comes before the first copy is opened. An error keeps all of them closed.
+// forgetCopies forces a full comparison of every replica that is not in sync according to the
+// cluster state. It runs before the first replica is opened. After an error, all replicas stay
+// closed.
 func (w *worker) forgetCopies(d *desired) error {
 	if !w.anew || d.inc == 0 {
 		return nil
@@ -65,7 +67,7 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
 	switch {
 	case v.Unproven():
-		return nil // what the copies know says which one is the truth
+		return nil // the replicas' metadata decides which one is authoritative
 	case compared && (v.Config.InSync(node) && known.InSync(node) || v.Config.CompletedIn(&known, node)):
 		return nil // the metadata shows that this replica is complete, and it may be the only one
 	case v.Config.InSync(node) && compared:
@@ -91,13 +93,14 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	return nil
 }
 
-// suspectPath is a file beside a copy that lived in a history that is over, of a volume that was
-// deleted when this was found. It may be taken back.
+// suspectPath returns the path of the file that marks a replica from a discarded history. The mark
+// is needed if the volume was already deleted when this was detected, because the volume may be
+// undeleted.
 func (w *worker) suspectPath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+link.DiscardedSuffix)
 }
 
-// suspectOthers marks the copies of volumes that the state does not have.
+// suspectOthers marks the replicas of volumes that are not in the cluster state.
 func (w *worker) suspectOthers(d *desired) error {
 	files, err := os.ReadDir(w.cfg.VolumeDir())
 	if err != nil {
@@ -115,7 +118,7 @@ func (w *worker) suspectOthers(d *desired) error {
 	return nil
 }
 
-// clearCopy does for a copy that is marked what forgetCopies would have done.
+// clearCopy applies forgetCopy to a marked replica and removes the mark.
 func (w *worker) clearCopy(v *fsmstorage.Volume, node string) error {
 	mark := w.suspectPath(v.Config.UUID)
 	// The choice of the newest replica of an unproven volume needs the mark.
@@ -140,14 +143,15 @@ func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
 	}
 }
 
-// givenUp is the lineage of copies whose history is over: the next primary compares all of
-// them, as it does with every copy of another lineage (SAFETY §1.25).
+// givenUp is the lineage of replicas from a discarded history. The next primary compares them in
+// full, as it does every replica of another lineage (SAFETY §1.25).
 const givenUp = "given-up"
 
-// disown deals with a copy that is in sync in the cluster's state, and has gone on in the
-// history that is over. So may the others have, each in its own way: the primary's counts.
-// Nothing is forgotten that would keep this one from serving if it is the last. It is needed after an
-// arbitration and after a forced quorum of release 0.2.0 or older, which begin no new lineage.
+// disown handles a replica that is in sync according to the cluster state but kept running in the
+// discarded history. The other replicas may also have diverged, each differently, so the primary's
+// data wins. disown keeps the metadata that this replica needs to serve if it is the last one. It
+// is needed after an arbitration and after a forced quorum of release 0.2.0 or older, which begin
+// no new lineage.
 func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	c := &v.Config
 	path := w.replicaPath(c.UUID)
@@ -155,8 +159,8 @@ func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	if err != nil || known.UUID == "" || c.Primary == node {
 		return nil //nolint:nilerr // opening it says what is wrong
 	}
-	// Both histories number their epochs from where they parted: only the very same one says
-	// that this copy did not go on.
+	// Both histories number their epochs from the point where they diverged, so only an identical
+	// configuration shows that this replica did not advance.
 	if known.Epoch == c.Epoch && known.Primary == c.Primary && known.Incarnation == c.Incarnation && slices.Equal(known.ISR, c.ISR) {
 		return nil
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// applyPatience is how long the worker's loop waits for the commands that a configuration ends.
+// applyPatience is how long the worker's loop waits for commands that a new configuration aborts.
 const applyPatience = 2 * time.Second
 
-// apply gives the target a configuration. Commands that hang in a disk are waited for beside the
-// loop, so that later configurations, roles and fences of the other volumes are not held up.
+// apply reconfigures the target. It waits in the background for commands that hang in a disk, so
+// that they do not delay later configurations, role changes and fences of other volumes.
 func (w *worker) apply(c target.Config) error {
 	drained, err := w.srv.Reconfigure(c)
 	if err != nil {

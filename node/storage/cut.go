@@ -23,17 +23,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Fencing at the target (SAFETY §3): the members' records say who is evicted. Their
-// initiators are shut out, and for each open fence this target says which of its
-// volumes the victim has nothing in flight on any more. It says so behind a
-// promise on disk, and once: the log keeps it.
+// This file implements target-level fencing (SAFETY §3), which the code calls a cut. The member
+// records show which nodes are evicted, and the target revokes their initiators' access. For each
+// open fence, the target acknowledges the volumes on which the victim has no more I/O in flight. It
+// first writes a promise to disk, and it acknowledges only once because the Raft log keeps the
+// acknowledgment.
 
-// cutRetry is how long one attempt at draining a victim's I/O lasts before what is
-// stuck is said in the log and tried again.
+// cutRetry is the timeout of one attempt to drain a victim's I/O. After it, the worker logs what is
+// stuck and retries.
 const cutRetry = 5 * time.Second
 
-// cutNames are the initiators that may not use anything, with the epoch of their
-// node's eviction.
+// cutNames returns the initiators that are denied all access, each with the epoch of its node's
+// eviction.
 func cutNames(s *members.State) map[string]uint64 {
 	out := map[string]uint64{}
 	if fault.Off(fault.TargetsCut) {
@@ -50,7 +51,8 @@ func cutNames(s *members.State) map[string]uint64 {
 	for _, r := range s.Members {
 		delete(out, iscsi.NormalizeName(r.InitiatorName))
 	}
-	// Last: where two nodes have one name in two spellings, the fence of either holds.
+	// This step comes last so that, if two nodes spell the same initiator name differently, the
+	// fence of either node applies.
 	for _, r := range s.Members {
 		if r.Status == members.Evicted || r.Status == members.Fenced {
 			cut(r.InitiatorName, r.EvictEpoch)
@@ -59,23 +61,24 @@ func cutNames(s *members.State) map[string]uint64 {
 	return out
 }
 
-// Victim is a node whose eviction a target acts on.
+// Victim is an evicted node that a target must fence.
 type Victim struct {
 	Node string
-	// Initiators are the names under which it may have written: a node can get another.
+	// Initiators lists the names under which the node may have written. A node's name can change.
 	Initiators []string
 	Epoch      uint64 // of the eviction
-	// Closed: its fence is closed. Others may be recovering on what it used, so nobody uses
-	// a volume before the victim is cut off there.
+	// Closed reports that the node's fence is closed. Other nodes may then be running recovery on
+	// its volumes, so a volume must not be used until the victim is fenced on it.
 	Closed bool
 }
 
-// Victims are those whom the targets of self cut off. undone are the ones whose cut they
-// have begun and not finished. What a node had in flight is in its target's disk whatever
-// becomes of the node: also when an operator has removed it, and when a machine of that
-// name has joined since. Pure.
+// Victims returns the nodes that the targets of self must fence. undone lists the victims whose
+// fencing has started but not finished. These remain victims even if an operator has removed the
+// node or a new node with that name has joined, because their I/O may still be in flight in the
+// target's disk. Victims is a pure function.
 func Victims(s *members.State, self string, undone []Victim) (out []Victim) {
-	// Our own host's turn comes when we are a member again: until then nobody asks us.
+	// This node fences its own initiator only once it is a member again. Until then, its
+	// acknowledgment is not needed.
 	if r := s.Members[self]; r != nil && !r.Active() {
 		undone = slices.DeleteFunc(slices.Clone(undone), func(u Victim) bool { return u.Node == self })
 	}
@@ -111,30 +114,30 @@ func Victims(s *members.State, self string, undone []Victim) (out []Victim) {
 
 func initiators(name string) []string {
 	if name == "" {
-		return nil // it never had one: nothing of it can be here
+		return nil // the node never had an initiator, so it has no I/O here
 	}
 	return []string{name}
 }
 
-// cutOf is the cut of one victim at one epoch, as far as this process got. All but
-// victim is guarded by worker.mu.
+// cutOf tracks this process's progress in fencing one victim at one epoch. All fields except victim
+// are guarded by worker.mu.
 type cutOf struct {
 	victim  Victim
-	drained bool     // nothing of it is in flight, and that is promised
-	hangs   []string // not drained: the volumes on which something is; nil: perhaps on all
-	acked   []string // volumes that control knows of, sorted
+	drained bool     // no I/O is in flight, and the promise is on disk
+	hangs   []string // until drained: volumes with I/O in flight; nil: possibly all
+	acked   []string // volumes acknowledged to control, sorted
 	busy    bool
 
-	waits *target.UndrainedError // for whom cutOne waits, which alone has it
+	waits *target.UndrainedError // the I/O that cutOne waits for; used only by cutOne
 }
 
-// acks tells whether control knows of a volume.
+// acks reports whether the volume has been acknowledged to the control process.
 func (c *cutOf) acks(volume string) bool {
 	_, ok := slices.BinarySearch(c.acked, volume)
 	return ok
 }
 
-// undone are the cuts that this process has begun and not finished.
+// undone returns the victims that this process has started to fence but not yet drained.
 func (w *worker) undone() (out []Victim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,12 +149,13 @@ func (w *worker) undone() (out []Victim) {
 	return out
 }
 
-// cut brings the fences forward. It runs in the worker's loop, with the volumes in
-// the roles that want gives them, and does not wait: a stuck disk holds up the acks
-// of its own node and nothing else. It is level-triggered: an eviction counts until
-// it was acted on, also when the node is a member again by the time this target
-// hears of it. As long as something of an evicted node may be in flight on a volume and
-// the fence is closed, nobody uses the volume, because others may be recovering on it.
+// cut advances target-level fencing. It runs in the worker's loop, after the volumes have taken the
+// roles in want. It does not block, so a stuck disk delays only this node's acknowledgments.
+//
+// cut is level-triggered: an eviction is pending until it has been processed, even if the node has
+// rejoined by the time this target learns of it. While the fence is closed and an evicted node may
+// still have I/O in flight on a volume, the volume is suspended, because other nodes may be running
+// recovery on it.
 func (w *worker) cut(ctx context.Context, want *desired) {
 	w.promisesOf(want.cluster)
 	var serving []string
@@ -187,7 +191,7 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 			w.mu.Lock()
 			c.busy = false
 			if !drained {
-				w.mu.reapply = true // who is a member again may log in
+				w.mu.reapply = true // a node that has rejoined may log in again
 			}
 			w.mu.Unlock()
 			if err != nil && ctx.Err() == nil {
@@ -207,7 +211,7 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 	}
 }
 
-// cutOne cuts a victim off and has that recorded.
+// cutOne fences one victim and sends the acknowledgment to the control process.
 func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
 	v := c.victim
 	w.mu.Lock()
@@ -255,8 +259,8 @@ func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
 	return nil
 }
 
-// hangs notes which volumes a cut has not drained: a disk that does not answer holds up its
-// own volumes only. The victim is shut out for good before anybody uses the others.
+// hangs records which volumes could not be drained, so that an unresponsive disk suspends only its
+// own volumes. It makes the victim's login ban durable before the other volumes resume.
 func (w *worker) hangs(c *cutOf, err error) error {
 	var u *target.UndrainedError
 	if !errors.As(err, &u) || len(u.Volumes) == 0 {
@@ -272,10 +276,10 @@ func (w *worker) hangs(c *cutOf, err error) error {
 	return nil
 }
 
-// promises is the file of the cuts that this node's targets promised: victim to
-// epoch. A target that starts again takes no login before it knows a state that is
-// not older than any of them. The key clusterKey+UUID names the cluster that the epochs
-// are of; files of earlier releases lack it.
+// promisesPath returns the path of the file that records the fences promised by this node's
+// targets, as a map from victim to epoch. A restarted target accepts no login until it has a
+// cluster state at least as new as every promise. The key clusterKey+UUID identifies the cluster to
+// which the epochs belong. Files from earlier releases do not have that key.
 func promisesPath(dir string) string { return filepath.Join(dir, "cuts.json") }
 
 func loadPromises(dir string) (map[string]uint64, error) {
@@ -293,7 +297,7 @@ func loadPromises(dir string) (map[string]uint64, error) {
 	return out, nil
 }
 
-// promise makes a cut durable.
+// promise durably records that the victim is fenced at the given epoch.
 func (w *worker) promise(victim string, epoch uint64) error {
 	w.promiseMu.Lock()
 	defer w.promiseMu.Unlock()
@@ -317,16 +321,16 @@ func (w *worker) promise(victim string, epoch uint64) error {
 	return nil
 }
 
-// shutOut begins an entry that promises no more than that a victim does not log in: this
-// target waits for a state of that epoch. The victim's name follows.
+// shutOut is the key prefix, followed by the victim's name, of an entry that promises only that the
+// victim cannot log in. The entry makes this target wait for a state of that epoch.
 const shutOut = "shut:"
 
-// clusterKey begins an entry that is no promise: what follows is the UUID of the cluster.
-// No node is called so, because names have no colon.
+// clusterKey is the key prefix of the entry that holds the cluster's UUID instead of a promise. It
+// cannot collide with a node name, because names contain no colon.
 const clusterKey = "cluster:"
 
-// promisesOf drops what was promised in another cluster, of which this machine was a
-// member once: its epochs say nothing here, and may be higher than ours will be for years.
+// promisesOf drops promises made in another cluster to which this node once belonged. Those epochs
+// are meaningless here and may stay higher than this cluster's for years.
 func (w *worker) promisesOf(cluster string) {
 	w.promiseMu.Lock()
 	defer w.promiseMu.Unlock()
@@ -345,14 +349,14 @@ func (w *worker) promisesOf(cluster string) {
 	w.promised = next
 }
 
-// promisedTo is the epoch up to which a victim's cut is on disk.
+// promisedTo returns the highest epoch for which the victim's fence is recorded on disk.
 func (w *worker) promisedTo(victim string) uint64 {
 	w.promiseMu.Lock()
 	defer w.promiseMu.Unlock()
 	return w.promised[victim]
 }
 
-// behindPromise tells whether a state is older than a promise of this node.
+// behindPromise reports whether a state is older than one of this node's promises.
 func (w *worker) behindPromise(want *desired) bool {
 	w.promisesOf(want.cluster)
 	w.promiseMu.Lock()

@@ -8,9 +8,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
 
-// otherPortals is, for each of these targets, at which portals of other nodes hosts find its disks. A node that is off
-// for a while is among them: open-iscsi forgets portals that a discovery does not name. A host that came to an address
-// that follows the volumes has one path, and hears of no other.
+// otherPortals returns, for each target, the portals of other nodes at which hosts can reach its
+// disks. It includes nodes that are temporarily down, because open-iscsi forgets portals that a
+// discovery omits. A host that connected to a floating address uses a single path and gets no other
+// portals.
 func (w *worker) otherPortals(at netip.Addr, targets []string) [][]iscsi.Portal {
 	w.mu.Lock()
 	want := w.mu.want
@@ -33,7 +34,7 @@ func (w *worker) otherPortals(at netip.Addr, targets []string) [][]iscsi.Portal 
 	return out
 }
 
-// fixed are the portals of a node at addresses that stay with it.
+// fixed returns the portals of a node that are not on floating addresses.
 func (d *desired) fixed(r *members.Record) (out []iscsi.Portal) {
 	for _, s := range r.LoginAddresses() {
 		if p, err := netip.ParseAddrPort(s); err == nil && !p.Addr().IsUnspecified() && !d.floats(p.Addr()) {
@@ -43,7 +44,7 @@ func (d *desired) fixed(r *members.Record) (out []iscsi.Portal) {
 	return out
 }
 
-// floats tells whether an address follows the volumes.
+// floats reports whether a is a floating address, which follows the volumes.
 func (d *desired) floats(a netip.Addr) bool {
 	for _, r := range d.members.Members {
 		if r.Takeover[a.Unmap().String()] == members.TakeoverServe {

@@ -8,11 +8,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Reach is who reaches volumes through a target, by volume: "IQN INITIATOR" for each name that it
-// lets in, and "IQN" where others may come, too.
+// Reach lists, by volume, the initiators that have access through a target. It has an entry "IQN
+// INITIATOR" for each allowed name, and an entry "IQN" if access is not restricted by name.
 type Reach map[string][]string
 
-// add notes what one target shows.
+// add records the access that one target grants.
 func (r Reach) add(t *target.Target) {
 	for _, l := range t.LUNs {
 		if len(t.ACL.Names) == 0 && (t.ACL.Open || len(t.ACL.Nets) > 0) {
@@ -24,7 +24,7 @@ func (r Reach) add(t *target.Target) {
 	}
 }
 
-// ReachOf is who reaches volumes through a configuration.
+// ReachOf returns the access that a configuration grants.
 func ReachOf(c *target.Config) Reach {
 	r := Reach{}
 	for i := range c.Targets {
@@ -33,10 +33,10 @@ func ReachOf(c *target.Config) Reach {
 	return r
 }
 
-// HandOver says whom the target of a disk that one host has for itself lets in now, when names is
-// whom it shall let in, and whether these are all. Who is new waits for a configuration without
-// those of before: when the target has taken that, nothing of them is in flight any more
-// (SAFETY §4). r is what the target may still be doing.
+// HandOver returns the initiators that the target of an exclusive disk may admit now, out of the
+// desired names, and whether that is all of them. A new initiator must wait until the target has
+// applied a configuration without the previous initiators, because only then is none of their I/O
+// in flight (SAFETY §4). r is the access that may still be in effect.
 func (r Reach) HandOver(volume, iqn string, names []string) (now []string, all bool) {
 	left := slices.ContainsFunc(r[volume], func(who string) bool {
 		return !slices.ContainsFunc(names, func(n string) bool { return who == iqn+" "+n })
@@ -52,8 +52,9 @@ func (r Reach) HandOver(volume, iqn string, names []string) (now []string, all b
 	return now, len(now) == len(names)
 }
 
-// passOn is the targets as they are given now, and whether that is all of them: other are those that
-// have changed, and a disk that was on its way from one host to another last time is looked at again.
+// passOn returns the targets to configure now, and whether they are complete, with no initiator
+// held back. It examines the changed targets in other and the disks that were moving between hosts
+// in the previous round.
 func (w *worker) passOn(want *desired, other map[string]*shown) (conf []target.Target, all []*shown, whole bool) {
 	var passing []string
 	part := map[string]*shown{}
@@ -78,7 +79,8 @@ func (w *worker) passOn(want *desired, other map[string]*shown) (conf []target.T
 	return conf, all, false
 }
 
-// handed is the target of a disk as it is given now: x, or without hosts that have to wait.
+// handed returns the target of a disk as it can be configured now: x itself, or a copy without the
+// hosts that must wait.
 func (w *worker) handed(want *desired, x *shown) *shown {
 	v := want.storage.Volumes[x.rec.Disk]
 	if v == nil || !v.Disk.Exclusive() {
@@ -94,8 +96,8 @@ func (w *worker) handed(want *desired, x *shown) *shown {
 	return &part
 }
 
-// given notes a configuration that the target got. Who reached a volume before still counts if the
-// target has refused the configuration, or if the volume is draining.
+// given records a configuration that was passed to the target. Earlier access to a volume still
+// counts if the target rejected the configuration or if the volume is draining.
 func (w *worker) given(c *target.Config, err error, draining []string) {
 	if w.draining = draining; err == nil && len(draining) == 0 {
 		w.taken, w.reach = c.Targets, nil
@@ -117,7 +119,8 @@ func (w *worker) reportsDraining(want *desired, v *volume) bool {
 	return want.format >= fsmstorage.FormatWithTenants && slices.Contains(w.draining, v.uuid)
 }
 
-// reached is who may reach volumes through the target now. It is made only when a disk is on its way.
+// reached returns the access that may currently be in effect at the target. It is computed lazily,
+// only when a disk moves between hosts.
 func (w *worker) reached() Reach {
 	if w.reach == nil {
 		w.reach = ReachOf(&target.Config{Targets: w.taken})

@@ -12,16 +12,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// eventLog keeps the last events of this worker until control fetches them. They
-// have numbers, so that a control that was started again misses none that is
-// still here and tells none twice.
+// eventLog buffers this worker's recent events until the control process fetches them. Events are
+// numbered, so that a restarted control process neither misses a buffered event nor reports one
+// twice.
 type eventLog struct {
 	mu   sync.Mutex
 	last uint64 // number of the newest
 	ring []api.Event
 }
 
-// keepEvents bounds what waits for control.
+// keepEvents is the maximum number of buffered events.
 const keepEvents = 512
 
 func (l *eventLog) add(e api.Event) {
@@ -40,7 +40,7 @@ func (l *eventLog) seq() uint64 {
 	return l.last
 }
 
-// after gives the events with a number above n that are still here.
+// after returns the buffered events numbered above n, and the number of the newest event.
 func (l *eventLog) after(n uint64) ([]api.Event, uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *eventLog) after(n uint64) ([]api.Event, uint64) {
 	return append([]api.Event(nil), l.ring[uint64(len(l.ring))-k:]...), l.last
 }
 
-// event notes what happened. It never waits for anything but a mutex.
+// event records an event. It blocks only on a mutex.
 func (w *worker) event(kind, text string, data map[string]any) {
 	w.events.add(api.Event{Time: w.clock.Wall(), Kind: kind, Text: text, Data: data})
 	if w.link != nil {
@@ -59,7 +59,7 @@ func (w *worker) event(kind, text string, data map[string]any) {
 	}
 }
 
-// OnEvent is told by the target.
+// onEvent receives an event from the target.
 func (w *worker) onEvent(e target.Event) {
 	w.mu.Lock()
 	want := w.mu.want
@@ -138,18 +138,18 @@ func eventText(e target.Event, vol, addr string) string {
 	return s
 }
 
-// answerEvents answers link.TEvents.
+// answerEvents handles link.TEvents.
 func (w *worker) answerEvents(q link.EventsAfter) link.Events {
 	n := q.After
 	if q.Worker != w.incarnation {
-		n = 0 // it knows another process's numbers
+		n = 0 // the caller's numbers belong to another process
 	}
 	es, last := w.events.after(n)
 	return link.Events{Worker: w.incarnation, Last: last, Events: es}
 }
 
-// tellTarget says once that the target cannot serve what the cluster wants, and
-// once that it can again. A retry that fails in the same way is not told.
+// tellTarget emits one event when the target cannot apply the desired configuration, and one when
+// it recovers. A retry that fails with the same error is not reported.
 func (w *worker) tellTarget(want *desired, err error) {
 	now := ""
 	if err != nil {
@@ -176,7 +176,7 @@ func (w *worker) tellTarget(want *desired, err error) {
 	}
 }
 
-// tellStore says when the store of a volume cannot be used, and when it can again.
+// tellStore emits an event when a volume's backing store becomes unusable or usable again.
 func (w *worker) tellStore(want *desired, was, now *link.VolumeReport) {
 	failed := was.State == "error"
 	if failed == (now.State == "error") {

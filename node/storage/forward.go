@@ -13,18 +13,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// Hosts register on every path, so requests on reservations come to ports that do not
-// serve the volume, too. Only the primary can say when one is in force (SAFETY §4): such a
-// port hands it on, and answers when the primary has done it and its own copy shows it.
+// Hosts register on every path, so reservation requests also arrive at ports that do not serve the
+// volume. Only the primary can determine when a change is in force (SAFETY §4). Such a port
+// therefore forwards the request, and responds once the primary has applied the change and the
+// local copy of the record shows it.
 
-// forwarded is the answer of the primary.
+// forwarded is the primary's response to a forwarded request.
 type forwarded struct {
 	Outcome fsmpr.Outcome `json:"outcome"`
-	Seq     uint64        `json:"seq"`            // of the record that has it
-	Void    string        `json:"void,omitempty"` // it had no effect: why
+	Seq     uint64        `json:"seq"`            // of the record that contains the change
+	Void    string        `json:"void,omitempty"` // why the request had no effect
 }
 
-// forward has the primary decide and do a request.
+// forward sends a request to the primary, which decides and applies it.
 func (r *reservations) forward(ctx context.Context, body link.ReserveRequest) (pr.Result, error) {
 	ask, err := json.Marshal(body)
 	if err != nil {
@@ -65,7 +66,7 @@ func (r *reservations) forward(ctx context.Context, body link.ReserveRequest) (p
 	return a.Outcome.Result(), nil
 }
 
-// askPrimary hands a question on to the node that serves the volume, by the record.
+// askPrimary sends a request to the node that the volume's record names as primary.
 func (w *worker) askPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
 	w.reps.mu.Lock()
 	mesh, want := w.reps.mesh, w.reps.want
@@ -76,7 +77,7 @@ func (w *worker) askPrimary(ctx context.Context, volume string, ask []byte) ([]b
 	return mesh.Ask(ctx, want.storage.Volumes[volume].Config.Primary, volume, ask)
 }
 
-// answerMember does a request on reservations that another member was sent.
+// answerMember handles a reservation request that another node forwarded.
 func (w *worker) answerMember(ctx context.Context, _, volume string, ask []byte) ([]byte, error) {
 	w.res.Lock()
 	r := w.res.list[volume]

@@ -11,11 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// NodeGate is the node's right to serve at all. It is open while the node lease
-// runs, and for T_orphan after it for commands of sessions that exist (SAFETY
-// §2, two leases). When that ends it shuts: its incarnation rises, and whoever
-// calls Tick resets every session, because no command read under one lease may
-// run under a later one.
+// NodeGate decides whether the node may serve I/O at all. It is open while the node lease is valid,
+// and for T_orphan afterward for commands of existing sessions (SAFETY §2, two leases). Then the
+// gate closes and its incarnation increases. The caller of Tick must reset every session, because a
+// command read under one lease must not run under a later one.
 //
 //	shut --Extend--> serving --lease end--> orphaned --T_orphan--> shut
 //	                    ^------Extend-----------'
@@ -23,8 +22,8 @@ type NodeGate struct {
 	clock  env.Clock
 	orphan time.Duration
 
-	// Read by every command without the lock; written under it.
-	inc  atomic.Uint64 // rises at every opening and at every shutting; odd = open
+	// Every command reads these fields without the lock. Writers hold the lock.
+	inc  atomic.Uint64 // incremented on every open and close; odd = open
 	end  atomic.Int64  // node lease end, env.Boot
 	over atomic.Int64  // end + T_orphan
 
@@ -34,13 +33,13 @@ type NodeGate struct {
 	}
 }
 
-// NewNodeGate makes a gate that is shut.
+// NewNodeGate returns a closed gate.
 func NewNodeGate(c env.Clock, orphan time.Duration) *NodeGate {
 	return &NodeGate{clock: c, orphan: orphan}
 }
 
-// Extend takes a lease. A lease end never moves back. It returns true when the
-// node's incarnation changed under an open gate: the caller resets sessions.
+// Extend applies a lease. The expiry time never moves backward. Extend returns true if the node's
+// incarnation changed while the gate was open, and the caller must then reset sessions.
 func (g *NodeGate) Extend(end env.Boot, node uint64) (reset bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -60,14 +59,15 @@ func (g *NodeGate) Extend(end env.Boot, node uint64) (reset bool) {
 	return reset
 }
 
-// Node is the incarnation of the node for which the gate was opened last.
+// Node returns the node incarnation for which the gate was last opened.
 func (g *NodeGate) Node() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.mu.node
 }
 
-// Tick shuts the gate when its time is over and tells so once.
+// Tick closes the gate if the lease and the orphan time have expired. It returns true once per
+// closing.
 func (g *NodeGate) Tick() (shut bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -78,7 +78,7 @@ func (g *NodeGate) Tick() (shut bool) {
 	return false
 }
 
-// Shut closes the gate now, whatever the lease says.
+// Shut closes the gate immediately, regardless of the lease.
 func (g *NodeGate) Shut() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -91,7 +91,7 @@ func (g *NodeGate) spent(now env.Boot) bool {
 	return now >= env.Boot(g.over.Load()) && !fault.Off(fault.GateShutsAtLeaseEnd)
 }
 
-// State names the state for reports: serving, orphaned or shut.
+// State returns the state for reports: serving, orphaned or shut.
 func (g *NodeGate) State() string {
 	now := g.clock.Now()
 	switch {
@@ -103,8 +103,7 @@ func (g *NodeGate) State() string {
 	return "serving"
 }
 
-// Next is how long from now until the gate's state changes by itself; at most a
-// second.
+// Next returns the time until the gate's next timed state change, at most one second.
 func (g *NodeGate) Next() time.Duration {
 	d := time.Second
 	now := g.clock.Now()
@@ -116,16 +115,16 @@ func (g *NodeGate) Next() time.Duration {
 	return d
 }
 
-// LeaseEnd is the end of the node lease.
+// LeaseEnd returns the time at which the node lease expires.
 func (g *NodeGate) LeaseEnd() env.Boot { return env.Boot(g.end.Load()) }
 
-// Incarnation is what a session takes when it is admitted.
+// Incarnation returns the value that a session records when it is admitted.
 func (g *NodeGate) Incarnation() target.Incarnation { return target.Incarnation(g.inc.Load()) }
 
-// Now is the time.
+// Now returns the current time.
 func (g *NodeGate) Now() env.Boot { return g.clock.Now() }
 
-// Enter asks for a command of a session admitted under in, or for its status.
+// Enter checks whether a session admitted under in may run a command or send its status.
 func (g *NodeGate) Enter(in target.Incarnation, op target.Op, now env.Boot) error {
 	inc := g.inc.Load()
 	if inc&1 == 0 || target.Incarnation(inc) != in || g.spent(now) {
@@ -134,7 +133,8 @@ func (g *NodeGate) Enter(in target.Incarnation, op target.Op, now env.Boot) erro
 	if now < env.Boot(g.end.Load()) {
 		return nil
 	}
-	// Orphaned: what is under way goes on, nothing new begins.
+	// The node is orphaned. Existing sessions continue, but logins, reservation changes and
+	// configuration changes are refused.
 	switch op {
 	case target.OpLogin, target.OpReserve, target.OpConfig:
 		return target.ErrUnsure
@@ -142,65 +142,66 @@ func (g *NodeGate) Enter(in target.Incarnation, op target.Op, now env.Boot) erro
 	return nil
 }
 
-// VolumeGate is the right to serve one volume: the node's gate, and what this node's
-// member of the volume may do now.
+// VolumeGate decides whether the node may serve one volume. It combines the node's gate with the
+// current role of the local replica.
 type VolumeGate struct {
 	node *NodeGate
-	own  atomic.Uint64 // rises when what was begun may not be answered any more
+	own  atomic.Uint64 // incremented when started commands may no longer get a status
 
 	role atomic.Pointer[Role]
 	in   atomic.Int64 // commands between Enter and Leave
-	// suspended: an evicted node may still have something in flight here, although its
-	// fence is closed. held: the volume is about to be handed over.
+	// suspended is set while an evicted node may still have I/O in flight here although its fence
+	// is closed. held is set when the volume is about to be handed over.
 	suspended, held atomic.Bool
 
-	drained chan struct{} // a token when in fell to zero
+	drained chan struct{} // receives a token when in drops to zero
 }
 
-// Access is what a volume's port on this node answers for.
+// Access is the access state of a volume's port on this node.
 type Access uint8
 
-// The states of access.
+// The access states.
 const (
 	Standby     Access = iota // another node serves the volume, or could
-	Transition                // this node is about to serve it, or to stop that
-	Serving                   // this node does
-	Unavailable               // this node could not: its copy is not in sync, or not to be used
+	Transition                // this node is starting or ceasing to serve it
+	Serving                   // this node serves it
+	Unavailable               // the local replica is out of sync or unusable
 )
 
-// Role is what this node's member of a volume may do now.
+// Role describes what the local replica of a volume may currently do.
 type Role struct {
 	Access Access
-	// Lease is the incarnation of the volume lease under which this node serves, and
-	// Valid tells whether it still runs: whether the other in-sync copies confirm it,
-	// which is also what allows to go on without a node lease. nil: it always does.
+	// Lease is the incarnation of the volume lease under which this node serves. Valid checks that
+	// the lease is still valid, meaning that the other in-sync replicas confirm it. That
+	// confirmation is also what permits serving without a node lease. A nil Valid means always
+	// valid.
 	Lease uint64
 	Valid func(lease uint64, now env.Boot) error
-	// Handing: the volume is being handed over; what has begun may be answered.
+	// Handing is set during a handover. Commands that have started may still complete.
 	Handing bool
-	// Primary and Epoch are the record's, for changes of reservations.
+	// Primary and Epoch come from the volume's record and are used for reservation changes.
 	Primary bool
 	Epoch   uint64
 }
 
 func (r *Role) valid(now env.Boot) bool { return r.Valid == nil || r.Valid(r.Lease, now) == nil }
 
-// NewVolumeGate makes a gate that lets nothing through until SetRole.
+// NewVolumeGate returns a gate that admits no I/O until SetRole is called.
 func NewVolumeGate(n *NodeGate) *VolumeGate {
 	g := &VolumeGate{node: n, drained: make(chan struct{}, 1)}
 	g.role.Store(&Role{})
 	return g
 }
 
-// SetRole installs what this node's member may do. It returns true when sessions must
-// be reset: no command that was read under one lease runs under a later one, and what
-// had begun gets no status (SAFETY §1.2 and §1.15). After a handover they go on, because
-// everything that had begun was answered before.
+// SetRole installs the role of the local replica. It returns true if sessions must be reset, so
+// that no command read under one lease runs under a later one and started commands get no status
+// (SAFETY §1.2 and §1.15). Sessions survive a handover, because all started commands have completed
+// before it.
 func (g *VolumeGate) SetRole(r Role) (reset bool) {
 	old := g.role.Swap(&r)
 	graceful := r.Handing || g.held.Load() && g.in.Load() == 0
 	if r.Access != Serving || r.Lease != old.Lease {
-		g.held.Store(false) // the role says it now
+		g.held.Store(false) // the new role takes over from the hold
 	}
 	switch {
 	case old.Access != Serving, r.Access == Serving && r.Lease == old.Lease:
@@ -212,15 +213,16 @@ func (g *VolumeGate) SetRole(r Role) (reset bool) {
 	return true
 }
 
-// Incarnation joins the node's and the volume's.
+// Incarnation returns the node's and the volume's incarnations combined.
 func (g *VolumeGate) Incarnation() target.Incarnation {
 	return g.node.Incarnation()<<32 | target.Incarnation(uint32(g.own.Load()))
 }
 
-// Now is the time.
+// Now returns the current time.
 func (g *VolumeGate) Now() env.Boot { return g.node.Now() }
 
-// Enter asks for a command. What this node may not do now, and could soon, is unsure.
+// Enter checks whether a command may start. It returns target.ErrUnsure if this node cannot run the
+// command now but may be able to soon.
 func (g *VolumeGate) Enter(in target.Incarnation, op target.Op, now env.Boot) error {
 	g.in.Add(1)
 	err := g.enter(in, op, now)
@@ -251,18 +253,17 @@ func (g *VolumeGate) enter(in target.Incarnation, op target.Op, now env.Boot) er
 	return nil
 }
 
-// anywhere tells what every node with a copy takes: logins, and requests on
-// reservations, which are decided by the log and done by the primary.
+// anywhere reports whether every node with a replica accepts op. That is true of logins and of
+// reservation requests, which the Raft log decides and the primary applies.
 func anywhere(op target.Op) bool { return op == target.OpLogin || op == target.OpReserve }
 
-// Suspend holds every command back, or lets them go on. Those that have entered end
-// as they would have.
+// Suspend blocks or unblocks new commands. Commands that have already entered complete normally.
 func (g *VolumeGate) Suspend(on bool) { g.suspended.Store(on) }
 
-// Hold does that for a handover, until a role comes that does not serve.
+// Hold is like Suspend, for a handover. The hold lasts until a non-serving role is installed.
 func (g *VolumeGate) Hold(on bool) { g.held.Store(on) }
 
-// drain waits until no command is inside, or for the time given.
+// drain waits until no command is inside the gate, for at most limit.
 func (g *VolumeGate) drain(ctx context.Context, limit time.Duration) {
 	t := time.NewTimer(limit)
 	defer t.Stop()
@@ -277,7 +278,7 @@ func (g *VolumeGate) drain(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// Leave ends a command and asks whether its status may be sent.
+// Leave completes a command and checks whether its status may be sent.
 func (g *VolumeGate) Leave(in target.Incarnation, op target.Op, now env.Boot) error {
 	err := g.check(in, op, now)
 	if err == nil && op != target.OpInquire && !anywhere(op) {

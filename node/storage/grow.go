@@ -12,12 +12,12 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Stores that are larger or smaller than the record says.
+// This file handles backing stores whose size differs from the volume's record.
 
-// makeOwn makes the file of a new copy, or takes the one that is there: this node may have
-// begun already, and been told of another size since. What lies in it stays.
+// makeOwn creates the file of a new replica, or reuses an existing file and keeps its contents. The
+// file can exist if this node started creating the replica and the size has changed since.
 func (w *worker) makeOwn(path string, size int64, o file.Options) (block.Device, error) {
-	// Its making was cut short: nobody has written to it.
+	// An empty file means that creation was interrupted before any data was written.
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 {
 		if err := os.Remove(path); err != nil {
 			return nil, fmt.Errorf("make the store anew: %w", err)
@@ -38,10 +38,10 @@ func (w *worker) makeOwn(path string, size int64, o file.Options) (block.Device,
 	return f, nil
 }
 
-// leastSize is how many bytes the store of this node's copy must have. A copy that was in
-// sync when the volume grew has grown first. One that was away has what the volume had when
-// the copy last knew it, and grows when a primary installs the record of today; so does one
-// that was promoted by force.
+// leastSize returns the minimum size in bytes of the local replica's backing store. A replica that
+// was in sync when the volume grew has already grown. A replica that was offline has the size that
+// it last recorded, and grows when a primary installs the current record. The same applies to a
+// force-promoted replica.
 func (w *worker) leastSize(node string, v *fsmstorage.Volume) (int64, error) {
 	c := &v.Config
 	known, err := meta.Peek(w.replicaPath(c.UUID), c.UUID)
@@ -52,10 +52,10 @@ func (w *worker) leastSize(node string, v *fsmstorage.Volume) (int64, error) {
 	if c.InSync(node) && (empty || known.UUID == "" || known.Lineage == c.Lineage) {
 		return c.Size, nil
 	}
-	return min(known.Size, c.Size), nil // 0: it counts as empty, and is compared as a whole
+	return min(known.Size, c.Size), nil // 0: treated as empty and compared in full
 }
 
-// shortened refuses a store that has lost its end.
+// shortened returns the error for a truncated backing store.
 func shortened(store string, got, want int64, v *fsmstorage.Volume) error {
 	err := fmt.Errorf("the store %s has %d bytes, the volume has %d: its end is gone, and nothing of it is served", store, got, want)
 	if len(v.Config.Members()) > 1 {

@@ -14,13 +14,14 @@ import (
 // It exceeds the time in which a replicated volume replaces a primary whose disk hangs.
 const hungAfter = 10 * time.Second
 
-// hungDisks is the age of the oldest command of each volume that is hung.
+// hungDisks holds the age of the oldest command of each hung volume.
 type hungDisks struct {
 	ages map[string]time.Duration // by uuid
 	next env.Boot                 // when the commands are examined again
 }
 
-// findHung examines the commands once a second, and has the loop look at the volumes that are hung or were.
+// findHung examines the commands once a second, and makes the loop check the volumes that are or
+// were hung.
 func (w *worker) findHung() {
 	now := w.clock.Now()
 	if now < w.hung.next {
@@ -40,7 +41,7 @@ func (w *worker) findHung() {
 	w.hung = hungDisks{ages, now.Add(time.Second)}
 }
 
-// report returns what is reported of a volume, or "" if it is not hung.
+// report returns the error text for a hung volume, or "" if it is not hung.
 func (h *hungDisks) report(id string) string {
 	if h.ages[id] == 0 {
 		return ""

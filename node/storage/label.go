@@ -15,8 +15,8 @@ func (w *worker) labelPath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+fsmstorage.LabelSuffix)
 }
 
-// label writes beside a copy of which volume it is. Nothing depends on it as long as the log is
-// there: so nobody waits for the disk, and the next opening tries it again.
+// label writes a file next to a replica that identifies its volume. The file is not needed as long
+// as the Raft log exists, so it is not synced, and a failed write is retried at the next open.
 func (w *worker) label(rec *fsmstorage.Volume) {
 	path := w.labelPath(rec.Config.UUID)
 	b, err := json.Marshal(rec.Label())

@@ -18,13 +18,15 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Stores that are logical volumes, which lvm2 changes without a word to us.
+// This file handles backing stores that are logical volumes, which lvm2 can change without notice.
 
-// lvPath is the file with the UUID of the logical volume that a volume of a local group lies on.
+// lvPath returns the path of the file that holds the UUID of a volume's logical volume in a local
+// volume group.
 func (w *worker) lvPath(uuid string) string { return filepath.Join(w.cfg.VolumeDir(), uuid+".lv") }
 
-// sameLV refuses a logical volume that only has the name of the one that was served before: hosts would take its blocks
-// for their disk, and write over them. Of one that hosts share the record has the UUID.
+// sameLV rejects a logical volume that has the name but not the UUID of the one served before.
+// Hosts would otherwise mistake its blocks for their disk and overwrite them. For a shared logical
+// volume, the UUID is in the volume's record instead.
 func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 	lv := lvOf(d)
 	if lv == nil || v.Reaches() {
@@ -34,7 +36,8 @@ func (w *worker) sameLV(v *fsmstorage.Volume, d block.Device) error {
 	b, err := os.ReadFile(path)
 	switch was := strings.TrimSpace(string(b)); {
 	case errors.Is(err, fs.ErrNotExist):
-		// Nothing is known that would speak against this one, and the next opening tries it again.
+		// No UUID is recorded, so accept this logical volume. A failed write is retried at the next
+		// open.
 		if err := durable.WriteFile(path, []byte(lv.ID()+"\n"), 0o600); err != nil {
 			w.log.Warn("cannot note on which logical volume a volume lies", zap.String("volume", v.Name), zap.Error(err))
 		}
@@ -64,10 +67,12 @@ func (w *worker) keepInactive(ctx context.Context, lv *lvmap.Device) {
 	}
 }
 
-// lookLVs is how often open logical volumes are looked at: lvm2 may have made them larger, and disks may be gone.
+// lookLVs is the polling interval for open logical volumes. lvm2 may have extended them, and disks
+// may have disappeared.
 const lookLVs = 3 * time.Second
 
-// watchLVs has volumes on logical volumes looked at when these have grown or were taken away, or their disks are gone or back.
+// watchLVs makes the loop check a volume when its logical volume has grown or was taken away, or
+// when its disks disappear or return.
 func (w *worker) watchLVs(ctx context.Context) {
 	var watches lvmap.Watches
 	defer watches.Wait()
@@ -91,7 +96,7 @@ func (w *worker) watchLVs(ctx context.Context) {
 	}
 }
 
-// lvOf finds the logical volume on which a device lies; nil: it does on none.
+// lvOf returns the logical volume below a device, or nil.
 func lvOf(d block.Device) *lvmap.Device {
 	for {
 		switch x := d.(type) {
@@ -105,8 +110,8 @@ func lvOf(d block.Device) *lvmap.Device {
 	}
 }
 
-// grownTo is the size that a volume can have on its logical volume; 0 on another store. A file or a disk grows when
-// somebody says so.
+// grownTo returns the size that a volume can have on its logical volume. It returns 0 for other
+// backing stores, because a file or a disk grows only on request.
 func grownTo(d block.Device, v *fsmstorage.Volume) int64 {
 	lv := lvOf(d)
 	if lv == nil {

@@ -8,17 +8,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// names gives configurations of the target names: two that follow each other and say the same
-// have one. The zero value is ready.
+// names assigns names to target configurations. Consecutive configurations that are equal get the
+// same name. The zero value is ready to use.
 type names struct {
 	cfg   *target.Config
 	shown []uint64
 	n     uint64
-	made  uint64 // numbers of shown
+	made  uint64 // last number assigned to a shown
 }
 
-// number gives x the number of old if they are configured alike. The target tells initiators of a new
-// size when it is configured, and nothing else in its configuration need change with that.
+// number gives x the number of old if both have the same configuration and device sizes. Sizes
+// count because the target notifies initiators of a new size only when it is reconfigured, and a
+// resize may change nothing else.
 func (n *names) number(x, old *shown) {
 	if old != nil && slices.Equal(x.sizes, old.sizes) && alike(reflect.ValueOf(&x.conf).Elem(), reflect.ValueOf(&old.conf).Elem()) {
 		x.conf, x.number = old.conf, old.number
@@ -28,8 +29,8 @@ func (n *names) number(x, old *shown) {
 	x.number = n.made
 }
 
-// of is called again and again with what is mostly the same, so it compares without printing, and
-// the targets by the numbers of what they were made from.
+// of returns the name of a configuration. It is called often with mostly unchanged input, so it
+// avoids formatting the configuration and compares targets by their numbers.
 func (n *names) of(cfg *target.Config, targets []*shown) string {
 	numbers := make([]uint64, len(targets))
 	for i, x := range targets {
@@ -44,8 +45,8 @@ func (n *names) of(cfg *target.Config, targets []*shown) string {
 	return strconv.FormatUint(n.n, 10)
 }
 
-// alike compares values of one type by what is in them, and what they point to by where it is:
-// a device or a gate is another one when it was made anew.
+// alike compares two values of one type by content, but compares pointers by address. A recreated
+// device or gate therefore counts as different.
 func alike(a, b reflect.Value) bool {
 	switch a.Kind() {
 	case reflect.Struct:

@@ -8,25 +8,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// noun is what the worker does for something of the cluster beside volumes and targets. All but
-// report belongs to the work goroutine.
+// noun is a worker feature other than volumes and targets. All methods except report are called
+// from the work goroutine.
 type noun interface {
-	// configure adds to what the target shall be. file are the portals of the node's file.
+	// configure adds to the desired target configuration. file lists the portals from the node's
+	// configuration file.
 	configure(want *desired, file []netip.AddrPort, c *target.Config)
-	// act does the rest, once the target has been configured, or could not be, which failure says.
-	// It waits for nothing, and tells whether to look again with each renewal of the lease.
+	// act does the remaining work after the target has been configured. failure is the error of
+	// that step, if any. act does not block, and reports whether it should run again at each lease
+	// renewal.
 	act(ctx context.Context, want *desired, gate string, failure error) (restless bool)
-	// report adds what control is to know: a word of its own (d.Said.Say; the leader reads it with
-	// lease.Said), or a field that is there.
+	// report adds information for the control process, either in an existing field or as the
+	// feature's own entry (d.Said.Say, which the leader reads with lease.Said).
 	report(d *link.StorageDetail)
-	// end lets go of what this process has.
+	// end releases the feature's resources.
 	end()
 }
 
-// nouns make those that their own files have added.
+// nouns holds the constructors of the registered features.
 var nouns []func(w *worker) noun
 
-// plug adds one. Its file calls it from init.
+// plug registers a feature. The feature's file calls it from init.
 func plug(make func(w *worker) noun) { nouns = append(nouns, make) }
 
 func (w *worker) makeNouns() {
@@ -35,7 +37,7 @@ func (w *worker) makeNouns() {
 	}
 }
 
-// actForNouns has every noun act, and tells whether one is restless.
+// actForNouns calls act on every feature and reports whether any of them needs to run again.
 func (w *worker) actForNouns(ctx context.Context, want *desired, gate string, failure error) (restless bool) {
 	for _, n := range w.nouns {
 		restless = n.act(ctx, want, gate, failure) || restless

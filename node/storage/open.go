@@ -18,29 +18,29 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// opened is the outcome of an opening beside the work loop.
+// opened is the result of opening a replica in the background.
 type opened struct {
 	rep *replica.Volume
 	err error
 }
 
-// retryStore is how often a store that could not be opened is tried again.
+// retryStore is the retry interval for a backing store that could not be opened.
 const retryStore = time.Second
 
-// remote tells that opening the store waits for another machine or process.
+// remote reports whether opening the backing store waits for another machine or process.
 func remote(v *fsmstorage.Volume) bool {
 	u, err := storeurl.Parse(v.Store)
-	// A volume group is looked for on every disk, also on one that this worker serves.
+	// The search for a volume group scans every disk, including disks that this worker serves.
 	return v.Store != "" && err == nil && slices.Contains([]storeurl.Scheme{storeurl.NBD, storeurl.NBDUnix, storeurl.LVM}, u.Base().Scheme)
 }
 
-// openCopy opens this node's copy of a volume: the store, and the member on it.
+// openCopy opens a volume's backing store and the local replica on it.
 func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Volume) (*replica.Volume, error) {
 	if err := w.clearCopy(rec, want.node); err != nil {
 		return nil, err
 	}
 	if rec.Reaches() {
-		// What this node knows of it is from before others served it.
+		// The local metadata is stale, because other nodes may have served the volume since.
 		if err := os.Remove(w.replicaPath(rec.Config.UUID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
@@ -76,18 +76,20 @@ func (w *worker) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error) {
 	return file.OpenSyncMarker(path)
 }
 
-// openAtOnce is how many local copies are opened side by side: each waits for the disk several times.
+// openAtOnce is how many local replicas are opened concurrently. Each waits for the disk several
+// times.
 const openAtOnce = 16
 
-// openPatience is how long the loop waits for the next local copy to open.
+// openPatience is how long the loop waits for the next local replica to open.
 const openPatience = 5 * time.Second
 
-// openVolumes opens this node's copies of the volumes that a round has found shut, or begins to.
+// openVolumes opens, or starts to open, the replicas that a round found closed.
 //
-// No local copy hears who lives, and so none asks to serve, before all of them are open. Hosts are
-// shown them after that: a new worker would take its first volumes back from the other nodes, which
-// could serve them at once, and have them stand still until it has opened the last. A copy that
-// waits for a network, or for a disk that hangs, is opened beside the loop and taken over by a later round.
+// No local replica receives liveness information, and so none requests promotion, until all of them
+// are open. Hosts see the volumes only after that. Otherwise a new worker would take its first
+// volumes back from nodes that could serve them immediately, and those volumes would stall until
+// the last one was open. A replica that waits for the network or for a hung disk is opened in the
+// background and installed by a later round.
 func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume) {
 	slots, progress := make(chan struct{}, openAtOnce), make(chan struct{}, len(shut))
 	patient, giveUp := context.WithCancel(ctx)

@@ -9,9 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// applyParams makes what an administrator set of a target (api.TargetParams) the
-// target's limits. What api has checked is not checked again; a value that is no
-// number is an error all the same, because a limit must not be lost silently.
+// applyParams sets the target's limits from the administrator's parameters (api.TargetParams). It
+// does not repeat the validation done by package api. A non-numeric value is still an error,
+// because a limit must not be dropped silently.
 func applyParams(t *target.Target, params map[string]string) error {
 	if len(params) == 0 {
 		return nil
@@ -23,7 +23,7 @@ func applyParams(t *target.Target, params map[string]string) error {
 		"MaxBurstLength": &w.MaxBurstLength, "DefaultTime2Wait": &w.DefaultTime2Wait, "MaxConnections": &w.MaxConnections,
 		"ErrorRecoveryLevel": &w.ErrorRecoveryLevel, "MaxXmitDataSegmentLength": &t.MaxSend, "MaxQueueCmd": &t.QueueDepth,
 	}
-	var interval, count int // numbers, and no more
+	var interval, count int // parsed, but otherwise unused
 	nums["nop_interval"], nums["nop_count"] = &interval, &count
 	for name, v := range params {
 		if p, ok := nums[name]; ok {
@@ -45,14 +45,14 @@ func applyParams(t *target.Target, params map[string]string) error {
 			w.ImmediateData = v == "Yes"
 		}
 	}
-	// A limit above what the target does is met: the smaller one is negotiated.
+	// A limit above what the target supports is satisfied by negotiating the smaller value.
 	w.ErrorRecoveryLevel = min(w.ErrorRecoveryLevel, target.MaxRecoveryLevel)
 	w.FirstBurstLength = min(w.FirstBurstLength, w.MaxBurstLength)
 	t.Want = w
-	// tgtd pings every nop_interval seconds and gives a connection up that leaves
-	// A write that is stuck on one path has to die before its initiator repeats it on another
-	// one, else it lands behind newer ones (SAFETY §4). So no target is pinged less often than
-	// that needs, whatever is set (api.TargetParamNote).
+	// nop_interval and nop_count are tgtd's ping settings. A write that is stuck on one path must
+	// be aborted before its initiator retries it on another path, or it could land after newer
+	// writes (SAFETY §4). The target therefore never pings less often than that requires, whatever
+	// the settings are (api.TargetParamNote).
 	if params["nop_interval"] != "" || params["nop_count"] != "" {
 		t.NopInterval, t.NopTimeout = api.NopInterval, api.NopInterval
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// portalNoun has the portals of this node's record open beside those of its file, and addresses of
-// portals where they belong.
+// portalNoun opens the portals in this node's member record in addition to those in its
+// configuration file. It also moves portal addresses to the right node.
 type portalNoun struct {
 	*worker
 	takeovers takeovers
-	last      atomic.Pointer[[]api.Portal] // as they were after the last round
+	last      atomic.Pointer[[]api.Portal] // portal states after the last round
 }
 
 func init() { plug(func(w *worker) noun { return &portalNoun{worker: w} }) }
@@ -65,8 +65,9 @@ func addedTo(want *desired) []added {
 	return out
 }
 
-// covered tells whether a portal of the file serves that address already: the
-// record was made when the cluster could not know, or before the file was changed.
+// covered reports whether a portal in the configuration file already serves this address. That
+// happens if the record was created when the cluster did not know the file's portals, or before the
+// file was changed.
 func (p added) covered(file []netip.AddrPort) bool {
 	_, ok := p.by(file)
 	return ok
@@ -83,7 +84,7 @@ func (p added) by(file []netip.AddrPort) (netip.AddrPort, bool) {
 	return file[i], true
 }
 
-// unopened is why portals of the record are not open, nil if all are.
+// unopened returns the errors of the record's portals that are not open, or nil if all are open.
 func unopened(s *target.Server) error {
 	bad := s.Unopened()
 	var all error
@@ -93,8 +94,8 @@ func unopened(s *target.Server) error {
 	return all
 }
 
-// reports is how the portals are: those of the file in its order, then those
-// of the record. failure is of the target's whole configuration.
+// reports returns the state of the portals: first those of the configuration file, in order, then
+// those of the record. failure is the error from configuring the target as a whole.
 func (w *portalNoun) reports(want *desired, failure error) []api.Portal {
 	bad := w.srv.Unopened()
 	state := func(p netip.AddrPort) (string, string) {

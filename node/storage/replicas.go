@@ -27,54 +27,57 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// replicas are this node's members of volumes, as the connection to control knows
-// them: a record goes to them when it arrives, not when the worker's loop has time.
+// replicas holds this node's open replicas for the connection to the control process. A record is
+// passed to them as soon as it arrives, without waiting for the worker's loop.
 type replicas struct {
-	format  atomic.Uint32 // of the cluster, in force
+	format  atomic.Uint32 // the cluster's active format
 	mu      sync.Mutex
 	list    map[string]*member // by volume
 	mesh    *replica.Mesh
 	cluster string             // uuid, of mesh
 	addrs   map[string]string  // of the meshes, by node
-	want    *desired           // that the members were told last
-	alive   *map[string]string // by want
+	want    *desired           // last state passed to the replicas
+	alive   *map[string]string // derived from want
 	index   uint64             // of want
 	news    chan struct{}      // closed when index rises
-	read    *recordRead        // that has not begun; nil: nobody waits for one
-	reading chan struct{}      // has one element when there is such a read
+	read    *recordRead        // next read, not yet started; nil: no caller is waiting
+	reading chan struct{}      // holds a token while read is set
 }
 
-// recordRead asks how new a state must be to show every change until then.
+// recordRead is a query for the Raft log index that covers every change committed so far.
 type recordRead struct {
 	done  chan struct{}
-	index uint64 // of the log, once done
+	index uint64 // Raft log index; valid once done is closed
 	err   error
 }
 
-// member is this node's part in a volume.
+// member is the local replica of a volume.
 type member struct {
 	uuid string
 	rep  *replica.Volume
 	gate *VolumeGate
-	// Guarded by replicas.mu: handing is the epoch of the record that asks for a
-	// handover, handed that what was inside the gate has ended, and the member knows.
+	// The following fields are guarded by replicas.mu. handing is the epoch of the record that
+	// requests a handover. handed is set once the gate has drained and the replica has received
+	// that record.
 	handing uint64
 	handed  bool
-	told    told // last
+	told    told // last state passed to the replica
 
-	telling sync.Mutex // one state at a time
+	telling sync.Mutex // serializes configure
 }
 
-// told is what a member is told of a state. Who lives is the same pointer while it is the same.
+// told is the part of a state that is passed to a replica. The alive pointer stays the same while
+// the set of live nodes is unchanged.
 type told struct {
 	rec   *fsmstorage.Volume
 	alive *map[string]string
 }
 
-// replicaALPN names the protocol between copies.
+// replicaALPN names the replication protocol.
 const replicaALPN = "blockhouse-replica/1"
 
-// openMesh makes the streams to other nodes, once it is known which cluster this is.
+// openMesh returns the mesh of streams to other nodes, creating it once the cluster's UUID is
+// known.
 func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	w.reps.mu.Lock()
 	defer w.reps.mu.Unlock()
@@ -100,7 +103,7 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	return w.reps.mesh
 }
 
-// members are those that control told last.
+// members returns the membership state last received from the control process.
 func (s *replicas) members() *members.State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +113,7 @@ func (s *replicas) members() *members.State {
 	return &s.want.members
 }
 
-// replicaAddrs is where the active members listen for each other's copies.
+// replicaAddrs returns the replication addresses of the active storage nodes.
 func replicaAddrs(s *members.State) map[string]string {
 	out := map[string]string{}
 	for name, r := range s.Members {
@@ -124,7 +127,7 @@ func replicaAddrs(s *members.State) map[string]string {
 	return out
 }
 
-// install makes rep this node's member of a volume, nil: it has none that is open.
+// install makes rep the local replica of a volume. A nil rep means that no replica is open.
 func (w *worker) install(v *volume, rep *replica.Volume) {
 	s := &w.reps
 	s.mu.Lock()
@@ -144,10 +147,10 @@ func (w *worker) install(v *volume, rep *replica.Volume) {
 		v.front.dev.Store(&d)
 	}
 	s.mu.Unlock()
-	s.configure(v.member) // what came since it was opened
+	s.configure(v.member) // apply any state received since the open
 }
 
-// closeMesh ends the streams, after every volume was closed.
+// closeMesh closes the streams. All volumes must be closed first.
 func (w *worker) closeMesh() {
 	w.reps.mu.Lock()
 	mesh := w.reps.mesh
@@ -159,8 +162,8 @@ func (w *worker) closeMesh() {
 	}
 }
 
-// tell hands a state to every member for which something in it is new: records and evidence,
-// the reservations went before. It does not wait.
+// tell passes a state to every replica whose record or liveness information has changed. The
+// reservations have already been installed. tell does not block.
 func (s *replicas) tell(want *desired) {
 	alive := want.storage.Alive()
 	s.mu.Lock()
@@ -186,9 +189,9 @@ func (s *replicas) tell(want *desired) {
 	s.news = make(chan struct{})
 }
 
-// configure tells a member the newest state. The worker's loop may be about to tell it what was the
-// newest when its copy was opened: who is slow must not bring back evidence that is over, since it
-// would stay as long as nothing changes.
+// configure passes the newest state to a replica. It reads the state itself, because the worker's
+// loop may still hold the state from when the replica was opened. A slow caller must not reinstate
+// stale liveness information, which would then persist until the next change.
 func (s *replicas) configure(m *member) {
 	m.telling.Lock()
 	defer m.telling.Unlock()
@@ -212,9 +215,9 @@ func (s *replicas) configure(m *member) {
 	}
 }
 
-// agesFor are the ages that a record remembers, for the member on node. While nobody has
-// compared the copies of a restored volume, it is told of its own alone: it would remember the
-// others', and what it knows of them is what they are compared by.
+// agesFor returns the recorded data generations for the replica on node. Until the replicas of a
+// restored volume have been compared, a replica gets only its own generation. It would otherwise
+// store the generations of the others, and the comparison relies on those stored values.
 func agesFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 	if !rec.Unproven() {
 		return rec.Ages
@@ -222,8 +225,8 @@ func agesFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 	return map[string]uint64{node: rec.Ages[node]}
 }
 
-// handover tells whether a record asks a serving member to hand over to another one
-// that could take the volume now, and the member has not been told.
+// handover reports whether a record requests that a serving replica hand over to a peer that could
+// take the volume now, and that handover has not started yet.
 func (s *replicas) handover(m *member, node string, rec *fsmstorage.Volume) bool {
 	to := rec.Config.Preferred
 	if to == "" || to == node || !rec.Config.InSync(to) {
@@ -239,17 +242,16 @@ func (s *replicas) handover(m *member, node string, rec *fsmstorage.Volume) bool
 	return st.Role == core.Serving && slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.Node == to && p.InSync && p.Connected })
 }
 
-// The times of a handover: how long commands inside may take before the others are
-// asked to end them, and how long the member may take to begin.
+// Handover timeouts. handDrain is how long running commands may take before the handover proceeds
+// without them. handBegin is how long the replica may take to start the handover.
 const (
 	handDrain = 300 * time.Millisecond
 	handBegin = 100 * time.Millisecond
 )
 
-// handOver has a volume's primary moved without a session noticing: new commands are
-// held at the gate, what is inside is answered, and only then the member learns of
-// the wish. So nothing runs that would be left without a status. It runs beside the
-// worker's loop.
+// handOver moves a volume's primary transparently to sessions. It holds new commands at the gate,
+// lets running commands complete, and only then passes the request to the replica, so that no
+// running command is left without a status. The work runs in the background.
 func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
 	m := v.member
 	if m == nil || !w.reps.handover(m, want.node, rec) {
@@ -278,11 +280,11 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 		latest := w.reps.want
 		w.reps.mu.Unlock()
 		if r := latest.storage.Volumes[v.uuid]; r != nil {
-			m.rep.Configure(r.Config) // what came meanwhile
+			m.rep.Configure(r.Config) // apply any newer record
 		}
 		w.poke()
-		// A member that cannot end what it began to end serves on, perhaps before the gate
-		// has heard of anything else.
+		// A replica whose handover fails resumes serving, possibly before the gate has seen any
+		// other role.
 		for ctx.Err() == nil {
 			switch m.rep.State().Role {
 			case core.Handing:
@@ -296,8 +298,8 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 	})
 }
 
-// join opens this node's member of a volume on its store. The member closes the store and the
-// marker, which may be nil, and so does a failure.
+// join opens the local replica of a volume on its backing store. The replica takes ownership of the
+// store and of the marker, which may be nil. Both are closed on failure.
 func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
 	boot, err := env.BootID()
 	if err != nil {
@@ -320,7 +322,7 @@ func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume
 	return v, nil
 }
 
-// cas forwards a change of a volume's record.
+// cas forwards a compare-and-set of a volume's record to the control process.
 func (w *worker) cas(ctx context.Context, c core.CAS) error {
 	_, err := w.link.Request(ctx, link.VolumeCAS, link.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch, Request: c.Request, Config: &c.Config})
 	var refused *link.RefusedError
@@ -330,13 +332,13 @@ func (w *worker) cas(ctx context.Context, c core.CAS) error {
 	return err
 }
 
-// final tells whether a refusal says that the request had no effect and never will.
+// final reports whether a rejection means that the request had no effect and never will.
 func final(code api.Code) bool {
 	return code == api.CodeConflict || code == api.CodeRefused || code == api.CodeNotFound
 }
 
-// readRecord returns when every member was told a state that is at least as new as
-// the moment of the call.
+// readRecord returns once every replica has received a state at least as new as the time of the
+// call.
 func (w *worker) readRecord(ctx context.Context) error {
 	s := &w.reps
 	s.mu.Lock()
@@ -370,8 +372,8 @@ func (w *worker) readRecord(ctx context.Context) error {
 	}
 }
 
-// readRecords does the reads, one at a time: a lost node makes hundreds of members ask
-// at once, and who asks during one waits for the next.
+// readRecords performs the reads one at a time, because a node failure makes hundreds of replicas
+// request one at once. A caller that arrives during a read waits for the next read.
 func (w *worker) readRecords(ctx context.Context) {
 	s := &w.reps
 	for {
@@ -390,12 +392,13 @@ func (w *worker) readRecords(ctx context.Context) {
 	}
 }
 
-// replicaPath is the durable part of this node's member.
+// replicaPath returns the path of the local replica's metadata file.
 func (w *worker) replicaPath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+".rep")
 }
 
-// replicaReport is what control is told of a volume with several copies.
+// replicaReport returns the replica state to report to the control process, or nil for an
+// unreplicated volume.
 func replicaReport(rec *fsmstorage.Volume, rep *replica.Volume) *replica.State {
 	if len(rec.Config.Members()) == 1 {
 		return nil
@@ -404,8 +407,8 @@ func replicaReport(rec *fsmstorage.Volume, rep *replica.Volume) *replica.State {
 	return &st
 }
 
-// sameReplica tells whether two reports differ by nothing that control should learn at
-// once: numbers that move all the time go with the next regular report.
+// sameReplica reports whether two reports are equal in everything that the control process needs
+// immediately. Constantly changing counters wait for the next periodic report.
 func sameReplica(a, b *replica.State) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -416,9 +419,9 @@ func sameReplica(a, b *replica.State) bool {
 		})
 }
 
-// groupsOf are the target port groups through which a volume can be reached: one a
-// node, the same whoever is asked, because they follow from the records alone. None is
-// called preferred: initiators would rank it above the active one.
+// groupsOf returns the target port groups through which a volume is reachable, one per node. Every
+// node returns the same groups, because they are derived from the records alone. No group is marked
+// preferred, because initiators would rank it above the active group.
 func groupsOf(want *desired, rec *fsmstorage.Volume) []scsi.PortGroup {
 	var out []scsi.PortGroup
 	for _, n := range rec.Paths(want.members.Storage()) {

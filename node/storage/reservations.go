@@ -19,14 +19,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// reservations are those of one volume (target.Reservations): enforced from a copy
-// of the cluster's record, changed through the log (SAFETY §4).
+// reservations implements target.Reservations for one volume. Reservations are enforced from a
+// local copy of the cluster's record and changed through the Raft log (SAFETY §4).
 //
-// A request goes to control, and is answered when the copy here shows it decided
-// and what it asks for is done: attentions queued, victims aborted, everybody who
-// lost the right out of the backend. The same is done for changes that come from
-// elsewhere or that were skipped over: what is to do follows from the record and
-// from the Seq up to which this process has acted.
+// A request is sent to the control process. It completes when the local copy shows the decision and
+// its effects have been applied: unit attentions are queued, victims' commands are aborted, and
+// initiators that lost access have no I/O in the backend. Changes that originate elsewhere or were
+// skipped get the same treatment, because the required actions follow from the record and from the
+// last Seq that this process acted on.
 type reservations struct {
 	volume string
 	gate   *VolumeGate
@@ -34,32 +34,32 @@ type reservations struct {
 	log    *zap.Logger
 	ask    func(ctx context.Context, kind string, body any) (link.Reply, error) // link.Server.Request
 	worker func() string                                                        // our incarnation
-	// primary asks the worker of the node that serves the volume (forward.go).
+	// primary sends a request to the worker of the node that serves the volume (forward.go).
 	primary func(ctx context.Context, ask []byte) ([]byte, error)
 	act     func(ctx context.Context, volume string, r pr.Result) error // target.Server.Enforce
-	// forget has the sessions of the volume reset; it does not wait.
+	// forget schedules a reset of the volume's sessions. It does not block.
 	forget func()
-	modes  *atomic.Bool // the log keeps mode pages
-	wake   func()       // the enforcer has work
+	modes  *atomic.Bool // the Raft log stores mode pages
+	wake   func()       // wakes the enforcer
 	over   <-chan struct{}
 
-	cur  atomic.Pointer[fsmpr.Volume] // never nil, never changed
-	turn chan struct{}                // a token: one request is under way
+	cur  atomic.Pointer[fsmpr.Volume] // never nil; the value is immutable
+	turn chan struct{}                // token that serializes requests
 
 	mu struct {
 		sync.Mutex
 		index   uint64 // of the state that cur is from
-		acted   uint64 // Volume.Seq up to which everything was done
-		busy    bool   // somebody enforces
-		doubt   bool   // a request was given up that may still be decided
-		settles bool   // somebody ends the doubt, or a lost nexus' RESERVE
+		acted   uint64 // Volume.Seq up to which all effects are applied
+		busy    bool   // enforce is running
+		doubt   bool   // an abandoned request may still be committed
+		settles bool   // tidy is clearing doubt or a lost nexus's RESERVE
 		changed chan struct{}
 	}
 }
 
 var noReservations = &fsmpr.Volume{}
 
-// Conflicts implements target.Reservations: a look at the copy.
+// Conflicts implements target.Reservations by checking the local copy of the record.
 func (r *reservations) Conflicts(n pr.Nexus, c scsi.Conflict) bool {
 	return r.cur.Load().Conflicts(n, c)
 }
@@ -67,13 +67,16 @@ func (r *reservations) Conflicts(n pr.Nexus, c scsi.Conflict) bool {
 // Snapshot implements target.Reservations.
 func (r *reservations) Snapshot() *pr.State { return &r.cur.Load().State }
 
-// KeepsModes tells whether the log keeps what hosts select of mode pages (pr.KindModes).
+// KeepsModes reports whether the Raft log stores the mode page values that hosts select
+// (pr.KindModes).
 func (r *reservations) KeepsModes() bool { return r.modes.Load() }
 
-// Persistent tells that registrations survive a loss of power, asked for or not.
+// Persistent returns true, because registrations survive a power loss whether or not that was
+// requested.
 func (r *reservations) Persistent() bool { return true }
 
-// start begins with a record, with nothing to tell: nobody has seen the volume here.
+// start installs the initial record. No notifications are due, because no initiator has used the
+// volume on this node yet.
 func (r *reservations) start(v *fsmpr.Volume, index uint64) {
 	if v == nil {
 		v = noReservations
@@ -99,13 +102,14 @@ func (r *reservations) set(v *fsmpr.Volume, index uint64) {
 	r.broadcast()
 }
 
-// broadcast wakes who waits for a change of what mu guards; mu is held.
+// broadcast wakes the goroutines that wait for a change of the fields guarded by mu. The caller
+// holds mu.
 func (r *reservations) broadcast() {
 	close(r.mu.changed)
 	r.mu.changed = make(chan struct{})
 }
 
-// enforce brings this process up to the record, until it is.
+// enforce applies the effects of the record until this process has caught up with it.
 func (r *reservations) enforce(ctx context.Context) {
 	for {
 		v := r.cur.Load()
@@ -118,12 +122,12 @@ func (r *reservations) enforce(ctx context.Context) {
 		}
 		r.mu.Unlock()
 		res, lost := v.Since(from)
-		if from > v.Seq { // the record was begun anew
+		if from > v.Seq { // the record was reset
 			res, lost = pr.Result{}, true
 		}
 		if lost {
-			// Whom to tell is not known any more: who logs in again is told that all may
-			// have changed.
+			// It is no longer known which initiators to notify. An initiator that logs in again is
+			// notified that anything may have changed.
 			r.log.Warn("more reservation changes were skipped than the record keeps: sessions are reset", zap.String("volume", r.volume))
 			r.forget()
 		}
@@ -141,7 +145,7 @@ func (r *reservations) enforce(ctx context.Context) {
 				return
 			}
 			r.log.Error("a reservation is not in force yet", zap.String("volume", r.volume), zap.Error(err))
-			res.Notify = nil // they are told
+			res.Notify = nil // the notifications are already queued
 		}
 		r.mu.Lock()
 		r.mu.acted = v.Seq
@@ -150,7 +154,8 @@ func (r *reservations) enforce(ctx context.Context) {
 	}
 }
 
-// due takes the enforcer's place, if there is something to enforce.
+// due reports whether there is something to enforce and no enforcer is running. If so, the caller
+// becomes the enforcer.
 func (r *reservations) due() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,8 +166,8 @@ func (r *reservations) due() bool {
 	return true
 }
 
-// lossWait bounds how long the end of a session waits for its RESERVE to be
-// released; what is not done then is done by tidy.
+// lossWait limits how long a closing session waits for its RESERVE to be released. After that, tidy
+// releases it.
 const lossWait = 2 * time.Second
 
 // Apply implements target.Reservations.
@@ -172,7 +177,7 @@ func (r *reservations) Apply(ctx context.Context, q pr.Request) (pr.Result, erro
 	switch q.Kind {
 	case pr.KindNexusLoss:
 		if v.Legacy == nil || *v.Legacy != q.Nexus {
-			return pr.Result{}, nil // and if one of its requests is under way yet: tidy
+			return pr.Result{}, nil // tidy handles a RESERVE that is still in progress
 		}
 		body.LegacySeq = v.LegacySeq
 		var cancel context.CancelFunc
@@ -183,8 +188,9 @@ func (r *reservations) Apply(ctx context.Context, q pr.Request) (pr.Result, erro
 			return pr.Result{}, nil
 		}
 	case pr.KindPurge:
-		// The log does that for every volume when it records Fenced. A cut must not wait
-		// for a quorum, and nobody else may use what the victim reserved before that.
+		// The state machine purges every volume when it applies Fenced. Target-level fencing must
+		// not wait for a quorum, and until then no other initiator may use what the victim
+		// reserved.
 		return pr.Result{}, nil
 	}
 	if !r.gate.role.Load().Primary {
@@ -198,7 +204,7 @@ var (
 	errSuperseded = errors.New("this copy is not the primary any more")
 )
 
-// change has one request decided and its consequences done.
+// change submits one request and waits until it is decided and its effects are applied.
 func (r *reservations) change(ctx context.Context, kind string, body link.ReserveRequest) (pr.Result, error) {
 	select {
 	case <-r.turn:
@@ -225,8 +231,8 @@ func (r *reservations) change(ctx context.Context, kind string, body link.Reserv
 	switch {
 	case err == nil:
 	case errors.As(err, &refused):
-		// Decided by nobody: the volume's epoch or primary is another, or this control
-		// does not know the request.
+		// The request was not decided. Either the volume's epoch or primary has changed, or this
+		// control process does not support the request.
 		r.log.Warn("control refused", zap.String("request", kind), zap.String("volume", r.volume), zap.Error(err))
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
 	case errors.Is(err, link.ErrNotSent):
@@ -249,9 +255,10 @@ func (r *reservations) change(ctx context.Context, kind string, body link.Reserv
 		switch {
 		case decided && acted >= v.Last.At:
 			r.mu.Lock()
-			r.mu.doubt = false // what was given up before is void now
+			r.mu.doubt = false // earlier abandoned requests are now void
 			r.mu.Unlock()
-			// In force; but who may not serve any more says nothing (SAFETY §1.2).
+			// The change is in force, but a node that may no longer serve must not send a status
+			// (SAFETY §1.2).
 			if r.gate.node.State() != "serving" && !fault.Off(fault.ReserveLeased) {
 				return pr.Result{}, errNotLeased
 			}
@@ -267,8 +274,8 @@ func (r *reservations) change(ctx context.Context, kind string, body link.Reserv
 	}
 }
 
-// watch gives a request up when it may not be answered any more: the node lease
-// ended, the role changed, or this process ends.
+// watch abandons a request when it may no longer get a response: the node lease expired, the role
+// changed, or this process is stopping.
 func (r *reservations) watch(ctx context.Context, giveUp context.CancelCauseFunc) {
 	epoch := r.gate.role.Load().Epoch
 	for {
@@ -295,10 +302,9 @@ func (r *reservations) watch(ctx context.Context, giveUp context.CancelCauseFunc
 	}
 }
 
-// tidy does what nobody waits for: it makes a request void that was given up, and
-// ends the RESERVE of a nexus without a session. alive tells whether a nexus may
-// still have one. It runs in the worker's loop and does not wait; again: it is to be called
-// soon again.
+// tidy does background cleanup. It voids an abandoned request and releases the RESERVE of a nexus
+// that has no session. alive reports whether a nexus may still have a session. tidy runs in the
+// worker's loop, does not block, and reports whether it should be called again soon.
 func (r *reservations) tidy(ctx context.Context, wg *sync.WaitGroup, alive func(pr.Nexus) bool) (again bool) {
 	v := r.cur.Load()
 	r.mu.Lock()
@@ -334,18 +340,18 @@ func (r *reservations) tidy(ctx context.Context, wg *sync.WaitGroup, alive func(
 	return again
 }
 
-// reserved are the reservations of all volumes that this node has a copy of.
+// reserved holds the reservations of all volumes that have a replica on this node.
 type reserved struct {
 	sync.Mutex
 	list  map[string]*reservations // by volume
 	state fsmpr.State              // the last one from control
 	index uint64
 	kick  chan struct{}
-	modes atomic.Bool // the log keeps mode pages, too
+	modes atomic.Bool // the Raft log also stores mode pages
 }
 
-// install takes a newer state in. It does not wait: commands are judged by it from
-// here on; the rest is the enforcer's.
+// install applies a newer state without blocking. Commands are checked against the new state from
+// now on, and the enforcer applies the remaining effects.
 func (s *reserved) install(state *fsmpr.State, index uint64) {
 	s.Lock()
 	defer s.Unlock()
@@ -358,8 +364,8 @@ func (s *reserved) install(state *fsmpr.State, index uint64) {
 	}
 }
 
-// reservationsOf gives those of a volume; they start from the newest state, with
-// nothing to tell: nobody has seen the volume here yet.
+// reservationsOf returns the reservations of a volume. A new instance starts from the newest state
+// with no notifications due, because no initiator has used the volume on this node yet.
 func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 	w.res.Lock()
 	defer w.res.Unlock()
@@ -389,8 +395,9 @@ func (w *worker) forgetReservations(id string) {
 	delete(w.res.list, id)
 }
 
-// resetVolume has the worker's loop reset the sessions of the targets that show a
-// volume. The enforcer must not wait for them: their commands may wait for it.
+// resetVolume makes the worker's loop reset the sessions of the targets that export a volume. The
+// enforcer must not wait for those sessions, because their commands may be waiting for the
+// enforcer.
 func (w *worker) resetVolume(id string) {
 	w.mu.Lock()
 	w.mu.forget = append(w.mu.forget, id)
@@ -398,8 +405,8 @@ func (w *worker) resetVolume(id string) {
 	w.poke()
 }
 
-// enforceLoop does what reservation changes ask for, until ctx ends: each volume by
-// itself, so that a stuck disk holds up no other.
+// enforceLoop applies the effects of reservation changes until ctx is canceled. Each volume gets
+// its own goroutine, so that a stuck disk does not delay the others.
 func (w *worker) enforceLoop(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -433,8 +440,8 @@ func (w *worker) tidyReservations(ctx context.Context, want *desired) (untidy bo
 	return untidy
 }
 
-// nexusLives tells whether a nexus may have a session: through our own ports we
-// know; through another node's as long as that node is a member.
+// nexusLives reports whether a nexus may have a session. The result is exact for this node's ports.
+// A nexus on another node's port counts as alive while that node is an active member.
 func (w *worker) nexusLives(want *desired, n pr.Nexus) bool {
 	if int(n.Port) == want.index {
 		return w.srv.Nexus(n)

@@ -14,16 +14,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// The worker's loop compares all that is desired with all that is, again and again. With a
-// thousand volumes one of them changes at a time, so a round goes through them by pointers and
-// numbers alone, and works on those for which something is new: their record, what their member or
-// store said, or what all volumes depend on. What was forgotten to be said is found all the same,
-// because each volume is looked at again after lookAgain.
+// The worker's loop repeatedly reconciles the desired state with the actual state. Even with a
+// thousand volumes, usually only one changes at a time. A round therefore scans the volumes by
+// comparing only pointers and numbers, and processes those with a change in their record, their
+// replica, their backing store or the state shared by all volumes. A missed notification is
+// harmless, because every volume is rechecked after lookAgain.
 
-// lookAgain is after how long a volume is looked at although nothing was heard of it.
+// lookAgain is the interval at which a volume is rechecked without a notification.
 const lookAgain = 10 * time.Second
 
-// news is what a round has to look at beside records that changed.
+// news holds what a round must check in addition to changed records.
 type news struct {
 	all atomic.Bool // something that may concern every volume
 
@@ -31,13 +31,13 @@ type news struct {
 	ids map[string]bool // volumes
 }
 
-// poke has the loop look at every volume.
+// poke makes the loop check every volume.
 func (w *worker) poke() {
 	w.news.all.Store(true)
 	w.wake()
 }
 
-// stir has the loop look at one volume.
+// stir makes the loop check one volume.
 func (w *worker) stir(id string) {
 	w.news.mu.Lock()
 	if w.news.ids == nil {
@@ -48,7 +48,7 @@ func (w *worker) stir(id string) {
 	w.wake()
 }
 
-// wake has the loop look at what is new or unsettled.
+// wake makes the loop check whatever has changed or is unsettled.
 func (w *worker) wake() {
 	select {
 	case w.kick <- struct{}{}:
@@ -56,17 +56,17 @@ func (w *worker) wake() {
 	}
 }
 
-// round is one turn of the loop, and what every volume depends on in it.
+// round is one iteration of the loop, with the state that all volumes depend on.
 type round struct {
 	number uint64
 	now    env.Boot
-	all    bool            // every volume is looked at
-	ids    map[string]bool // these are
+	all    bool            // check every volume
+	ids    map[string]bool // volumes to check
 	want   *desired
 	gate   string
 }
 
-// begin is a new round.
+// begin starts a new round.
 func (w *worker) begin(want *desired, gate string) *round {
 	last := &w.round
 	r := round{number: last.number + 1, now: w.clock.Now(), want: want, gate: gate}
@@ -78,30 +78,31 @@ func (w *worker) begin(want *desired, gate string) *round {
 	return &w.round
 }
 
-// alikeForAll tells whether two states differ in nothing that concerns every volume or target.
+// alikeForAll reports whether two states are equal in everything that affects all volumes or
+// targets.
 func alikeForAll(a, b *desired) bool {
 	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster && a.format == b.format &&
 		bytes.Equal(a.key, b.key) && a.rawMembers != nil && bytes.Equal(a.rawMembers, b.rawMembers)
 }
 
-// looked is when a volume was looked at last, and what came of it.
+// looked records when a volume was last checked, and the result.
 type looked struct {
-	rec    *fsmstorage.Volume // nil: this node has no copy of the volume any more
+	rec    *fsmstorage.Volume // nil: this node no longer has a replica
 	round  uint64
 	again  env.Boot
 	report link.VolumeReport
 }
 
-// skips tells whether nothing is new of a volume that has a copy here.
+// skips reports whether a volume with a local replica is unchanged and can be skipped.
 func (r *round) skips(v *volume, rec *fsmstorage.Volume) bool {
 	return !r.all && v.looked.rec == rec && !r.ids[v.uuid] && r.now < v.looked.again &&
 		(v.member == nil || block.Failed(v.dev()) == nil)
 }
 
-// in tells whether a volume is looked at in this round.
+// in reports whether a volume is checked in this round.
 func (r *round) in(v *volume) bool { return v.looked.round == r.number }
 
-// settled tells whether a copy is what it shall be, and nothing about it moves.
+// settled reports whether a replica is in its desired state with no operation in progress.
 func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *link.VolumeReport) bool {
 	c := &rec.Config
 	if rec.Reaches() && c.Primary != want.node {

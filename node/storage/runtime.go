@@ -6,15 +6,15 @@ import (
 	"runtime/debug"
 )
 
-// gcPercent: the live heap of a storage worker is a few MiB, and the data path
-// takes its buffers from pools. With the default of 100 the collector would run
-// every few MiB of garbage; the memory that this costs is a few live heaps.
+// gcPercent is the worker's GOGC value. The live heap is only a few MiB, and the data path takes
+// its buffers from pools. With the default of 100, the collector would run after every few MiB of
+// garbage. The higher value costs a few times the live heap.
 const gcPercent = 400
 
-// minProcs: a system call that waits for a disk keeps its place among the GOMAXPROCS that run
-// until the runtime takes it away. With two places, two waiting disks would hold everything up.
-// Each place more has threads look for work that is not there: on two processors, four places
-// cost a tenth of the writes to two copies.
+// minProcs is the minimum GOMAXPROCS. A system call that waits for a disk keeps its P until the
+// runtime retakes it, so with two Ps, two waiting disks would stall everything. Each extra P makes
+// threads spin looking for work: on two processors, four Ps cost a tenth of the write throughput to
+// two replicas.
 const minProcs = 3
 
 // TuneRuntime sets the garbage collector and the number of processors for a process that

@@ -22,7 +22,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// reconcile makes copies, roles and the target what want says.
+// reconcile brings the replicas, their roles and the target to the state in want.
 func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	w.forgetAsked()
 	r := w.begin(want, gate)
@@ -41,7 +41,7 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 				}
 			}
 		}
-		// What is in a disk that stands still is not waited for: the other volumes go on.
+		// Do not wait for I/O in a stalled disk, so that the other volumes continue.
 		w.srv.EndSessions(func(s target.SessionInfo) bool { return hit[s.Target] })
 	}
 	w.mu.Lock()
@@ -67,7 +67,7 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	}
 	w.lastErr = err
 	if !whole && err == nil && len(w.draining) == 0 {
-		w.wake() // the rest of it follows at once
+		w.wake() // apply the rest of the configuration immediately
 	}
 	if err == nil {
 		w.dropVolumes(ctx, want)
@@ -98,15 +98,15 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	}
 }
 
-// unsettled tells whether a copy is not yet, or no more, what it shall be.
+// unsettled reports whether a replica is neither serving nor on standby.
 func unsettled(r link.VolumeReport) bool { return r.State != "serving" && r.State != "standby" }
 
-// config is the target's desired state, and whence its targets are. It is not whole while a disk is on
-// its way from one host to another.
+// config returns the desired target configuration and the shown entries that it was built from.
+// whole is false while a disk is moving from one host to another.
 func (w *worker) config(want *desired, r *round) (c target.Config, all []*shown, whole bool, err error) {
 	defer func() {
 		if err != nil {
-			w.shown = nil // what is new of the others is not in it
+			w.shown = nil // the cache is missing changes to the other targets
 		}
 	}()
 	ports, err := portals(w.cfg.Listen.ISCSI)
@@ -125,7 +125,7 @@ func (w *worker) config(want *desired, r *round) (c target.Config, all []*shown,
 		w.ports, w.shown = ports, nil
 	}
 	other := map[string]*shown{}
-	before := 0 // how many were there
+	before := 0 // number of targets already in the cache
 	for iqn, t := range want.storage.Targets {
 		x := w.shown[iqn]
 		if x != nil {
@@ -145,7 +145,7 @@ func (w *worker) config(want *desired, r *round) (c target.Config, all []*shown,
 	return c, all, whole, nil
 }
 
-// arrange puts those that are new into what is shown, and takes out what want does not have.
+// arrange adds the changed targets to w.shown and removes the targets that are not in want.
 func (w *worker) arrange(want *desired, other map[string]*shown) {
 	now := maps.Clone(w.shown)
 	if now == nil {
@@ -163,8 +163,8 @@ func (w *worker) arrange(want *desired, other map[string]*shown) {
 	}
 }
 
-// aliasOf is what initiators are told of a target's alias: none that they would refuse, or
-// that would be more than one value to them. Clusters of before have such ones.
+// aliasOf returns the alias to send to initiators. It returns "" for an alias that they would
+// reject or parse as several values. Older clusters can contain such aliases.
 func aliasOf(t *fsmstorage.Target) string {
 	if iscsi.CheckAlias(t.Alias) != nil {
 		return ""
@@ -172,8 +172,8 @@ func aliasOf(t *fsmstorage.Target) string {
 	return t.Alias
 }
 
-// identity is what initiators know the volume by: frozen at its creation and the
-// same on every node.
+// identity returns the volume's SCSI identity, which is fixed at creation and the same on every
+// node.
 func identity(v *fsmstorage.Volume) (target.Identity, error) {
 	id, err := uuid.Parse(v.Config.UUID)
 	if err != nil {
@@ -197,7 +197,7 @@ func portals(listen []string) ([]netip.AddrPort, error) {
 		}
 		p, err := netip.ParseAddrPort(l)
 		if err != nil {
-			// A name: its addresses now.
+			// The portal has a host name. Resolve it now.
 			host, port, serr := net.SplitHostPort(l)
 			if serr != nil {
 				return nil, fmt.Errorf("portal %q: %w", l, serr)

@@ -20,16 +20,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// A volume on a logical volume that hosts share lies on disks that all of them reach. One node serves it, under the
-// volume's cluster lock; the others show it at ports in standby, so that initiators know their paths when it moves.
+// A volume on a shared logical volume is stored on disks that all nodes can reach. One node serves
+// it while holding the volume's cluster lock. The other nodes export it on standby ports, so that
+// initiators already know the paths when it moves.
 //
-// Nothing on these disks refuses an old writer. So this node writes no longer than others wait for it: there is no
-// orphan time, and who was evicted opens the volume anew, with another lock.
+// These disks do not reject a stale writer, so this node must stop writing before the others stop
+// waiting for it. There is no orphan time, and an evicted node reopens the volume with a new lock.
 
-// front is such a volume as the target of each node shows it: the same device, whoever has it open.
+// front is the device that each node's target exports for a shared volume. It stays the same
+// regardless of which node has the volume open.
 type front struct {
 	info atomic.Pointer[block.Info]
-	dev  atomic.Pointer[block.Device] // that was open here last; nil: none was
+	dev  atomic.Pointer[block.Device] // last device opened here; nil: never opened
 }
 
 var (
@@ -37,7 +39,7 @@ var (
 	_ block.Wrapper = (*front)(nil)
 )
 
-// be is what the record says.
+// be sets the device information from the record.
 func (f *front) be(c *replica.Config) {
 	f.info.Store(&block.Info{Size: c.Size, BlockSize: c.BlockSize, PhysBlock: max(c.BlockSize, 4096),
 		Caps: block.Caps{WriteCache: true}})
@@ -68,7 +70,7 @@ func (f *front) do(call func(d block.Device) error) error {
 	return call(d)
 }
 
-// ReadAt implements block.Device, as the others do.
+// ReadAt implements block.Device.
 func (f *front) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return f.do(func(d block.Device) error { return d.ReadAt(ctx, p, off) })
 }
@@ -99,22 +101,24 @@ func (f *front) Extents(ctx context.Context, off, n int64) (out []block.Extent, 
 	return out, err
 }
 
-// Close implements block.Device: who has opened the volume closes it.
+// Close implements block.Device. It does nothing, because the code that opened the volume closes
+// it.
 func (f *front) Close() error { return nil }
 
-// shares has a shared volume open here as long as this node may serve it, and tells whether it may. Who is to
-// give it to another node answers what is under way first; then commands wait, and go to that one.
+// shares reports whether this node may serve a shared volume, and keeps the volume open only while
+// it may. Before a handover, running commands complete. New commands wait and then go to the new
+// node.
 func (w *worker) shares(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
 	if v.front == nil {
 		v.front = &front{}
 	}
 	c := &rec.Config
 	v.front.be(c)
-	w.openMesh(ctx, want) // requests on reservations go to who serves it
+	w.openMesh(ctx, want) // reservation requests are forwarded to the serving node
 
 	here := c.Primary == want.node && want.inc != 0
 	gives := here && c.Preferred != "" && c.Preferred != want.node
-	if v.drained != nil && !gives { // somebody has thought better of it
+	if v.drained != nil && !gives { // the handover was canceled
 		v.drained = nil
 		v.gate.Hold(false)
 	}
@@ -135,13 +139,14 @@ func (w *worker) shares(ctx context.Context, want *desired, v *volume, rec *fsms
 	return here && !gives
 }
 
-// free tells whether this node has no lock of a volume that it does not have open, and gives it back beside the loop. A
-// worker that was killed has left it, and so has one that found no lock manager: nobody else could ever open the volume.
+// free reports whether this node holds no lock on a volume that it does not have open. If it may
+// hold one, free releases the lock in the background. A worker that was killed or could not reach
+// the lock manager leaves the lock behind, and no other node could then open the volume.
 func (w *worker) free(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
 	r := want.members.Members[want.node]
 	u, err := storeurl.Parse(rec.Store)
 	if !rec.Reaches() || err != nil || v.freed.Load() == rec.Config.Epoch || r == nil || !r.Roles.Host {
-		return true // who is no host takes no locks
+		return true // a node without the host role takes no locks
 	}
 	closed := make(chan error, 1)
 	v.closed = closed
@@ -158,7 +163,7 @@ func (w *worker) free(ctx context.Context, want *desired, v *volume, rec *fsmsto
 	return false
 }
 
-// drains holds commands back, and tells whether those that had begun have ended or had their time.
+// drains holds new commands and reports whether the running commands have completed or timed out.
 func (w *worker) drains(ctx context.Context, v *volume) bool {
 	if v.drained == nil {
 		done := make(chan struct{})
@@ -178,11 +183,12 @@ func (w *worker) drains(ctx context.Context, v *volume) bool {
 	}
 }
 
-// errUnleased is that others may have the lock of a volume, or soon.
+// errUnleased means that another node may hold the volume's lock, now or soon.
 var errUnleased = errors.New("the node lease is over")
 
-// leased is the right to serve under a member's lease, as long as the node lease runs under which the volume was
-// locked: who was evicted since has lost the lock, even if he is back before his worker has heard of it.
+// leased wraps the replica's lease check to also require the node lease under which the volume was
+// locked. A node that was evicted since then has lost the lock, even if it rejoined before its
+// worker learned of the eviction.
 func (g *VolumeGate) leased(under uint64, valid func(uint64, env.Boot) error) func(uint64, env.Boot) error {
 	return func(lease uint64, now env.Boot) error {
 		if now >= g.node.LeaseEnd() || g.node.Node() != under {
@@ -192,10 +198,11 @@ func (g *VolumeGate) leased(under uint64, valid func(uint64, env.Boot) error) fu
 	}
 }
 
-// openShared is how long one attempt to open such a volume may take: locks stand still until a dead node is fenced.
+// openShared is the timeout of one attempt to open a shared volume. Locking stalls until a dead
+// node is fenced.
 const openShared = 15 * time.Second
 
-// logical are the logical volumes that a volume may lie on.
+// logical returns the settings for finding and opening a volume's logical volume.
 func (w *worker) logical(v *fsmstorage.Volume) lvmap.Here {
 	if !v.Reaches() {
 		return lvmap.Here{Size: v.Config.Size}
@@ -208,8 +215,8 @@ func (w *worker) logical(v *fsmstorage.Volume) lvmap.Here {
 		Size: v.Config.Size, Owner: lockd.ServedOwner, Note: u.Base().Volume + ": clusterd, for volume " + v.Name}
 }
 
-// outOfReach is why this node cannot read the disks of a shared volume, open or not; nil: that is not what keeps it
-// from serving the volume.
+// outOfReach returns why this node cannot read the disks of a shared volume, whether or not the
+// volume is open. It returns nil if unreachable disks are not the problem.
 func (v *volume) outOfReach() error {
 	if v.member != nil {
 		if lv := lvOf(v.dev()); lv != nil {

@@ -9,17 +9,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// shown is a target as it is configured, with what that was made of.
+// shown is a target's configuration together with the inputs that it was built from.
 type shown struct {
 	conf     target.Target
-	number   uint64 // another one when conf is
+	number   uint64 // changes whenever conf changes
 	rec      *fsmstorage.Target
-	sizes    []int64            // of the devices, which grow
-	volumes  map[string]*volume // of its LUNs, also nil ones
+	sizes    []int64            // of the devices, which can grow
+	volumes  map[string]*volume // of its LUNs, including nil entries
 	accounts map[string]*fsmstorage.Account
 }
 
-// holds tells whether x is what show would make in this round.
+// holds reports whether x is still what show would build in this round.
 func (x *shown) holds(w *worker, want *desired, t *fsmstorage.Target, r *round) bool {
 	if r.all || x.rec != t {
 		return false
@@ -37,14 +37,14 @@ func (x *shown) holds(w *worker, want *desired, t *fsmstorage.Target, r *round) 
 	return true
 }
 
-// show makes the configuration of a target, which was old. Every node with a
-// copy of a volume, or that could serve it, shows it, and its gate tells what the ports there answer; a node without one
-// shows the target without it.
+// show builds the configuration of a target. old is the previous one. Every node that has a replica
+// of a volume or could serve it exports the volume, and the volume's gate determines how that
+// node's ports respond. Other nodes export the target without that volume.
 func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *shown) (*shown, error) {
 	x := &shown{rec: t, volumes: make(map[string]*volume, len(t.LUNs)), accounts: map[string]*fsmstorage.Account{}}
 	x.conf = target.Target{IQN: t.IQN, Alias: aliasOf(t), TPGT: uint16(want.index), RelPort: uint16(want.index), Portals: w.ports,
-		// Logins are for the node lease only; what goes on in the orphan time are
-		// the sessions that exist.
+		// Logins require a valid node lease. Only existing sessions continue during the orphan
+		// time.
 		Offline: gate != "serving" || t.Offline,
 		ACL:     target.ACL{Open: t.ACL.Open, Names: t.ACL.Initiators, Accounts: t.ACL.Accounts}}
 	if v := want.storage.Volumes[t.Disk]; v != nil && v.Disk != nil {
@@ -92,8 +92,8 @@ func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *sho
 	}
 	var err error
 	if x.conf.Auth, err = w.auth(want, t.IQN, t.Auth); err != nil {
-		// Without its secrets a target that asks for them takes nobody: never the
-		// same target without them.
+		// A target that requires authentication goes offline if its secrets are unavailable. It
+		// must never be served without authentication.
 		x.conf.Offline = true
 	}
 	w.names.number(x, old)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Answer tells numbers and events; nothing waits for it.
+// Answer handles queries for statistics and events. No other work waits for it.
 func (w *worker) Answer(t link.Type, body func(any) error) (any, error) {
 	switch t {
 	case link.TStats:
@@ -25,7 +25,7 @@ func (w *worker) Answer(t link.Type, body func(any) error) (any, error) {
 	return nil, fmt.Errorf("%s: unknown question", t)
 }
 
-// stats are the numbers of this worker, with the names that users gave.
+// stats returns this worker's statistics, labeled with user-assigned names.
 func (w *worker) stats() api.NodeStats {
 	w.mu.Lock()
 	want := w.mu.want
@@ -82,7 +82,7 @@ func ioOf(i *target.IOStats) api.IOStats {
 	return out
 }
 
-// paramsOf is what was negotiated, by the names of RFC 7143 section 13.
+// paramsOf returns the negotiated parameters under the names of RFC 7143 section 13.
 func paramsOf(s *target.SessionInfo) map[string]string {
 	p := &s.Params
 	yes := func(b bool) string {
@@ -99,7 +99,7 @@ func paramsOf(s *target.SessionInfo) map[string]string {
 	}
 	m := map[string]string{"HeaderDigest": digest(p.HeaderDigest), "DataDigest": digest(p.DataDigest),
 		"TargetRecvDataSegmentLength": strconv.Itoa(p.MaxRecv), "InitiatorRecvDataSegmentLength": strconv.Itoa(p.MaxSend)}
-	if s.Discovery { // the rest does not matter there (RFC 7143 13)
+	if s.Discovery { // the rest is irrelevant for discovery (RFC 7143 13)
 		return m
 	}
 	m["MaxConnections"], m["ErrorRecoveryLevel"] = strconv.Itoa(p.MaxConnections), strconv.Itoa(p.ErrorRecoveryLevel)

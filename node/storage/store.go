@@ -22,9 +22,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// storePath is where the bytes of a volume lie, sumsPath where its checksums do,
-// journalPath where its journal of atomic writes does: in the folder of the
-// node's volumes, also when the bytes lie elsewhere.
+// storePath returns the path of a volume's data file. sumsPath and journalPath return the paths of
+// its checksums and its atomic write journal. Those two are in the node's volume directory even
+// when the data is stored elsewhere.
 func (w *worker) storePath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+".img")
 }
@@ -37,7 +37,7 @@ func (w *worker) journalPath(uuid string) string {
 	return filepath.Join(w.cfg.VolumeDir(), uuid+".img.atomic")
 }
 
-// markerPath is the file.SyncMarker of a volume.
+// markerPath returns the path of a volume's file.SyncMarker.
 func (w *worker) markerPath(uuid string) string {
 	return filepath.Join(w.cfg.RunDir, "syncs", uuid)
 }
@@ -53,9 +53,9 @@ func (w *worker) fileOptions(blockSize int) file.Options {
 	return o
 }
 
-// openStore makes the store of a copy that is being made, and opens one that
-// exists. A store that is missing is never made anew once the copy was
-// there: an empty disk in place of somebody's data is the worst answer.
+// openStore creates the backing store of a new replica or opens an existing one. Once the replica
+// has existed, a missing backing store is never recreated, because that would replace the user's
+// data with an empty disk.
 func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
 	making := !v.Made(node)
 	var d block.Device
@@ -79,9 +79,9 @@ func (w *worker) openStore(ctx context.Context, node string, v *fsmstorage.Volum
 		}
 		d = s
 	}
-	// Above the checksums: what the journal puts back gets its checksums with it,
-	// and what it keeps was verified. Below them an undo would leave old data under
-	// new checksums, which is damage.
+	// The journal is stacked above the checksums, so that restored data gets matching checksums and
+	// saved data has been verified. If it were below them, an undo would leave old data under new
+	// checksums, which is corruption.
 	a, err := w.withJournal(ctx, v, d)
 	if err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -99,7 +99,8 @@ func (w *worker) openOwn(node string, v *fsmstorage.Volume, making bool, marker 
 		return nil, err // not a nil *File in an interface
 	}
 
-	// A copy grows before the record says so, and one that was away grows when it is back.
+	// A replica grows before the record shows the new size. A replica that was offline grows when
+	// it returns.
 	least, err := w.leastSize(node, v)
 	if got := f.Info().Size; err == nil && got < least {
 		err = shortened(path, got, least, v)
@@ -110,7 +111,7 @@ func (w *worker) openOwn(node string, v *fsmstorage.Volume, making bool, marker 
 	return f, nil
 }
 
-// openPath opens a file of ours; making says that it may be made.
+// openPath opens a file that the worker owns. If making is set, it may create the file.
 func (w *worker) openPath(path string, making bool, size int64, o file.Options) (*file.File, error) {
 	f, err := file.Open(path, o)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -123,7 +124,7 @@ func (w *worker) openPath(path string, making bool, size int64, o file.Options) 
 		return nil, err
 	}
 	if got := f.Info().Size; got != size && making {
-		// Its making was cut short, and nobody has written to it yet.
+		// Creation was interrupted, and no data has been written yet.
 		if err := errors.Join(f.Close(), os.Remove(path)); err != nil {
 			return nil, fmt.Errorf("make the store %s anew: %w", path, err)
 		}
@@ -132,8 +133,8 @@ func (w *worker) openPath(path string, making bool, size int64, o file.Options) 
 	return f, nil
 }
 
-// openGiven opens the store that a user named. It must exist: a path that is
-// missing is a disk that is not plugged in, or a file system that is not mounted.
+// openGiven opens a user-specified backing store. The store must exist, because a missing path
+// means an unplugged disk or an unmounted filesystem.
 func (w *worker) openGiven(ctx context.Context, v *fsmstorage.Volume, making bool) (block.Device, error) {
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
@@ -148,11 +149,11 @@ func (w *worker) openGiven(ctx context.Context, v *fsmstorage.Volume, making boo
 		New: making, Logger: w.log, Room: w.room, LVM: w.logical(v)})
 }
 
-// adoptMark beside a file of checksums is the operator's word that they may be
-// made anew from the data as they are.
+// adoptMark is the suffix of a file that an operator creates next to a checksum file to allow
+// rebuilding the checksums from the current data.
 const adoptMark = ".adopt"
 
-// withSums puts the checksums over a store.
+// withSums stacks the checksum layer on a backing store.
 func (w *worker) withSums(ctx context.Context, v *fsmstorage.Volume, d block.Device, making bool) (block.Device, error) {
 	id, err := uuid.Parse(v.Config.UUID)
 	if err != nil {
@@ -176,13 +177,13 @@ func (w *worker) withSums(ctx context.Context, v *fsmstorage.Volume, d block.Dev
 			return nil, fmt.Errorf("make checksums anew: %w", err)
 		}
 	}
-	// The page cache holds them: what a crash of this process leaves is whole.
+	// The checksums go through the page cache, so they stay complete if this process crashes.
 	side, err := w.openPath(path, making || adopt, integrity.SideSize(size), file.Options{Cache: file.Buffered, Logger: w.log})
 	if err != nil {
 		return nil, fmt.Errorf("checksums: %w; to have them made anew from the data as they are: touch %s%s", err, path, adoptMark)
 	}
 	if making || adopt {
-		// What holds data already is read once.
+		// A backing store that already holds data is read once to compute the checksums.
 		err = integrity.Format(ctx, side, size, id, adopt || full)
 		if err == nil && adopt {
 			w.log.Warn("checksums are made anew from the data as they are", zap.String("volume", v.Name))
@@ -201,12 +202,12 @@ func (w *worker) withSums(ctx context.Context, v *fsmstorage.Volume, d block.Dev
 	return s, nil
 }
 
-// withJournal puts the journal of atomic writes over a store, and undoes the write
-// that the last process did not end. A journal that cannot be made is an ability
-// that the volume lacks; one that is there and cannot be obeyed is an error, since
-// half a write may lie under it.
+// withJournal stacks the atomic write journal on a backing store and undoes any write that the
+// previous process left incomplete. If the journal cannot be created, the volume simply has no
+// atomic writes. An existing journal that cannot be applied is an error, because the store may
+// contain a torn write.
 func (w *worker) withJournal(ctx context.Context, v *fsmstorage.Volume, d block.Device) (block.Device, error) {
-	if d.Info().Caps.ReadOnly || v.Reaches() { // who serves it next does not have the journal
+	if d.Info().Caps.ReadOnly || v.Reaches() { // the next node to serve it would not have the journal
 		return d, nil
 	}
 	id, err := uuid.Parse(v.Config.UUID)
@@ -228,7 +229,7 @@ func (w *worker) withJournal(ctx context.Context, v *fsmstorage.Volume, d block.
 	}
 	switch {
 	case err == nil:
-	case errors.Is(err, file.ErrInUse) || errors.Is(err, block.ErrUnreachable): // which may pass
+	case errors.Is(err, file.ErrInUse) || errors.Is(err, block.ErrUnreachable): // possibly transient
 		return nil, fmt.Errorf("journal %s: %w", path, err)
 	default:
 		return nil, fmt.Errorf("journal %s: %w; to serve the volume with what a write that was cut off left behind: mv %s %s.old", path, err, path, path)
@@ -239,20 +240,19 @@ func (w *worker) withJournal(ctx context.Context, v *fsmstorage.Volume, d block.
 	return a, nil
 }
 
-// errNoJournal: there is no journal, and none can be made.
+// errNoJournal means that no journal exists and none can be created.
 var errNoJournal = errors.New("its journal cannot be made")
 
-// openJournal opens a journal, or makes it where there is none: a volume may be
-// older than the journals are, and one that is lost can only be replaced. Writes
-// of a journal are durable by themselves; the page cache gives it no rules of
-// alignment.
+// openJournal opens a journal, or creates it if it is missing. The volume may predate journals, and
+// a lost journal can only be replaced. Journal writes are durable on their own, and the page cache
+// is used to avoid alignment requirements.
 func (w *worker) openJournal(ctx context.Context, path string) (*file.File, error) {
 	o := file.Options{Cache: file.Buffered, Logger: w.log}
 	st, err := os.Stat(path)
 	if err == nil && st.Size() > 0 {
 		return file.Open(path, o)
 	}
-	if err == nil { // its making was cut short
+	if err == nil { // creation was interrupted
 		err = os.Remove(path)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -268,8 +268,8 @@ func (w *worker) openJournal(ctx context.Context, path string) (*file.File, erro
 	return j, nil
 }
 
-// eraseStore removes what lies in our folder of a volume that is gone; a store
-// that the user named stays.
+// eraseStore removes a deleted volume's files from the node's directories. It leaves a
+// user-specified backing store alone.
 func (w *worker) eraseStore(id string) (err error) {
 	found := false
 	for _, p := range []string{w.storePath(id), w.sumsPath(id), w.sumsPath(id) + adoptMark, w.journalPath(id),
@@ -288,7 +288,7 @@ func (w *worker) eraseStore(id string) (err error) {
 	return err
 }
 
-// OnScrub has a copy verified, or the copies compared, or stops that.
+// OnScrub queues a request to start or stop verifying a replica or comparing the replicas.
 func (w *worker) OnScrub(s link.Scrub) {
 	w.mu.Lock()
 	w.mu.scrub = append(w.mu.scrub, s)
@@ -296,7 +296,7 @@ func (w *worker) OnScrub(s link.Scrub) {
 	w.poke()
 }
 
-// scrubs does what control asked.
+// scrubs carries out the scrub requests from the control process.
 func (w *worker) scrubs(asked []link.Scrub) {
 	for _, s := range asked {
 		log := w.log.With(zap.String("volume", s.UUID), zap.Bool("copies", s.Copies))
@@ -324,7 +324,7 @@ func (w *worker) scrubs(asked []link.Scrub) {
 	}
 }
 
-// sumsOf finds the checksums among what is stacked on a store.
+// sumsOf returns the checksum layer in a device stack, or nil.
 func sumsOf(d block.Device) *integrity.Device {
 	for {
 		switch x := d.(type) {
@@ -352,8 +352,8 @@ func fileOf(d block.Device) *file.File {
 	}
 }
 
-// engineOf names what does the I/O of a store that is a file or a disk. Every layer above the file
-// has to pass asynchronous commands on.
+// engineOf returns the name of the I/O engine of a file or disk backing store. The result is "aio"
+// only if every layer above the file passes asynchronous commands on.
 func engineOf(d block.Device) string {
 	if fileOf(d) == nil {
 		return ""
@@ -385,8 +385,8 @@ func checksOf(d block.Device) *integrity.Stats {
 	return &r
 }
 
-// sameReports tells whether two lists of reports differ by nothing that control should learn at
-// once.
+// sameReports reports whether two lists of reports are equal in everything that the control process
+// needs immediately.
 func sameReports(a, b []link.VolumeReport) bool {
 	return link.Same(a, b) || slices.EqualFunc(a, b, sameReport)
 }

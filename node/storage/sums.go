@@ -13,9 +13,9 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// filled tells whether a copy that is being made holds data already: its making was cut
-// short after the others had begun to fill it, which is remembered beside it as done. A
-// store that the user named may always hold some.
+// filled reports whether a replica that is being created already holds data. That happens if
+// creation was interrupted after other replicas had started to fill it, and its metadata records
+// that part as done. A user-specified backing store may always hold data.
 func filled(ctx context.Context, v *fsmstorage.Volume, d block.Device) (bool, error) {
 	if v.Store != "" {
 		return true, nil
@@ -24,11 +24,11 @@ func filled(ctx context.Context, v *fsmstorage.Volume, d block.Device) (bool, er
 	return slices.ContainsFunc(es, func(e block.Extent) bool { return e.Mapped }), err
 }
 
-// keptSums opens the checksums that such a copy got when its making began; nil: there are
-// none that are whole.
+// keptSums opens the checksums from the interrupted creation of a replica. It returns nil if there
+// are no intact checksums.
 func (w *worker) keptSums(ctx context.Context, v *fsmstorage.Volume, d block.Device, id uuid.UUID) *integrity.Device {
 	if v.Store != "" {
-		return nil // what wrote to it meanwhile is not known
+		return nil // something else may have written to it meanwhile
 	}
 	side, err := file.Open(w.sumsPath(v.Config.UUID), file.Options{Cache: file.Buffered, Logger: w.log})
 	if err != nil {
@@ -48,8 +48,8 @@ func (w *worker) sumsOptions(v *fsmstorage.Volume, id uuid.UUID) integrity.Optio
 		Holds: v.Store != "", Elsewhere: func() bool { return w.elsewhere(v) }}
 }
 
-// elsewhere tells whether another node has a copy of a volume that is in sync, as far as
-// this one knows. v is the record at the time when the store was opened.
+// elsewhere reports whether another node has an in-sync replica of the volume, as far as this node
+// knows. v is the record from when the backing store was opened.
 func (w *worker) elsewhere(v *fsmstorage.Volume) bool {
 	w.reps.mu.Lock()
 	want := w.reps.want

@@ -19,38 +19,38 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// takeovers moves addresses of portals to this node and away from it. Who shall have one
-// follows from the records; that nobody has it any more is asked of the network, so that
-// the old node is always the first to let go.
+// takeovers moves portal addresses to and from this node. The records determine which node should
+// hold an address. Before taking an address, the node probes the network to check that it is free,
+// so the old node always releases it first.
 type takeovers struct {
 	mu   sync.Mutex
 	busy bool
 	list map[netip.Addr]*takeover
 }
 
-// takeover is one address.
+// takeover is the state of one address.
 type takeover struct {
 	mode  string
 	held  bool
 	err   error
-	began env.Boot   // of rst: since when its node is known to be out
-	epoch uint64     // of that
-	over  bool       // of rst: it was held for long enough, or its machine is back
+	began env.Boot   // mode rst: when its node was first seen to be out
+	epoch uint64     // eviction epoch for began
+	over  bool       // mode rst: held long enough, or its node is back
 	moves []env.Boot // when it was taken
 }
 
 const (
-	// resetFor is how long the address of a lost node refuses connections: initiators that
-	// were connected have noticed then, and the machine may need its address to come back.
+	// resetFor is how long the address of a lost node refuses connections. By then, connected
+	// initiators have noticed, and the node may need its address to come back.
 	resetFor = 20 * time.Second
-	// An address that moves too often stays where it is for a while: neighbours and
+	// An address that moves too often is not taken again for a while, because network neighbors and
 	// initiators need time to follow.
 	movesFree  = 3
 	movesWait  = 10 * time.Second
 	movesCount = 10 * time.Minute
 )
 
-// rest is how long an address may not be taken again, after moves within movesCount.
+// rest returns how long to wait before taking an address again, given its moves within movesCount.
 func rest(moves []env.Boot, now env.Boot) time.Duration {
 	moves = slices.DeleteFunc(slices.Clone(moves), func(at env.Boot) bool { return now.Sub(at) > movesCount })
 	n := len(moves) - movesFree
@@ -60,9 +60,9 @@ func rest(moves []env.Boot, now env.Boot) time.Duration {
 	return max(0, moves[len(moves)-1].Add(min(movesWait<<min(n, 10), movesCount)).Sub(now))
 }
 
-// holder is the node that shall have an address of home's that belongs to no machine: the
-// active one that serves the most volumes that targets show, so that initiators with one
-// path find them active there. Empty: none.
+// holder returns the node that should hold a floating address configured on home, or "" if there is
+// none. It picks the active node that serves the most exported volumes, so that single-path
+// initiators find those volumes active there.
 func holder(want *desired, home string) (node string) {
 	serves := map[string]int{}
 	for _, t := range want.storage.Targets {
@@ -83,8 +83,7 @@ func holder(want *desired, home string) (node string) {
 	return node
 }
 
-// heir is the node that refuses connections in the name of one that is out: the next
-// active one.
+// heir returns the next active node, which refuses connections on behalf of a node that is out.
 func heir(want *desired, of *members.Record) (node string) {
 	best := 0
 	for _, r := range want.members.List() {
@@ -102,7 +101,7 @@ func heir(want *desired, of *members.Record) (node string) {
 	return node
 }
 
-// takeOver begins to bring addresses where they belong; it does not wait.
+// takeOver starts moving addresses to the right nodes. It does not block.
 func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
 	s := &w.takeovers
 	s.mu.Lock()
@@ -114,7 +113,7 @@ func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
 		for text, mode := range r.Takeover {
 			a, err := netip.ParseAddr(text)
 			if err != nil || mode == members.TakeoverReset && r.Name == want.node {
-				continue // our own machine's
+				continue // this node's own address
 			}
 			known[a] = true
 			x := s.list[a]
@@ -170,7 +169,7 @@ func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
 	})
 }
 
-// place takes or drops one address. It tells whether to try again soon.
+// place takes or drops one address. It reports whether to retry soon.
 func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall bool) (again bool) {
 	s := &w.takeovers
 	s.mu.Lock()
@@ -179,7 +178,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 	log := w.log.With(zap.Stringer("address", a), zap.String("mode", mode))
 	var err error
 	switch {
-	case !shall: // also what a former process of this node had taken
+	case !shall: // also drops an address taken by an earlier process
 		if err = floating.Drop(a); err == nil && held {
 			log.Info("let go of the address of a portal")
 		}
@@ -223,7 +222,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 	return again
 }
 
-// letGo drops every address that was taken, at the end of this process.
+// letGo drops every held address when this process stops.
 func (s *takeovers) letGo(log *zap.Logger) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,15 +235,15 @@ func (s *takeovers) letGo(log *zap.Logger) {
 	}
 }
 
-// any tells whether there are addresses to look after.
+// any reports whether there are addresses to manage.
 func (s *takeovers) any() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.list) > 0
 }
 
-// refused are the addresses at which this node takes no connection: it has them so that
-// initiators notice that their machine is gone.
+// refused returns the addresses at which this node refuses connections. It holds them only so that
+// initiators notice that the original node is gone.
 func (s *takeovers) refused() (out []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -257,7 +256,7 @@ func (s *takeovers) refused() (out []netip.Addr) {
 	return out
 }
 
-// reports tells control which addresses are here, or should be.
+// reports returns the addresses that this node holds or should hold, for the control process.
 func (s *takeovers) reports(node string) (out []api.Portal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -277,8 +276,8 @@ func (s *takeovers) reports(node string) (out []api.Portal) {
 	return out
 }
 
-// floats are the portals at addresses that belong to no machine. Every node listens there
-// before it may have the address.
+// floats returns the portals on floating addresses. Every node listens on them before it may take
+// the address.
 func (w *portalNoun) floats(want *desired, ports []netip.AddrPort) (out []netip.AddrPort) {
 	if len(ports) == 0 {
 		return nil

@@ -27,8 +27,8 @@ func (w *worker) close(v *volume) {
 	}
 }
 
-// closing tells whether a copy is still open, and has it closed beside the loop: a disk that
-// stands still does not let go, and the other volumes do not wait for it.
+// closing closes a replica in the background and reports whether it is still open. A stalled disk
+// can block the close, and the other volumes must not wait for it.
 func (w *worker) closing(v *volume) bool {
 	if v.member != nil {
 		rep, closed := v.member.rep, make(chan error, 1)
@@ -53,8 +53,8 @@ func (w *worker) closing(v *volume) bool {
 	}
 }
 
-// syncVolumes brings the local copies to what want says and sets their roles.
-// Sessions to reset are named by volume.
+// syncVolumes brings the local replicas to the state in want and sets their roles. It returns the
+// volumes whose sessions must be reset.
 func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (reset []string) {
 	var seen, shut []*volume
 	for id, rec := range want.storage.Volumes {
@@ -110,14 +110,15 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 	return reset
 }
 
-// stays tells whether this node has a copy of the volume by the records, as syncVolumes found.
+// stays reports whether the records give this node a replica of the volume, as determined by
+// syncVolumes.
 func (v *volume) stays(want *desired) bool {
 	return v.looked.rec != nil && want.storage.Volumes[v.uuid] == v.looked.rec
 }
 
-// roleOf is what this node's member may do now, seen with the record that the target's
-// reservations are from: the gate opens for a lease only when that record shows the
-// promotion (SAFETY §4). Later changes of the record under the same lease shut nothing.
+// roleOf returns the current role of the local replica. It uses the record from the same state as
+// the target's reservations, and the gate opens for a lease only when that record shows the
+// promotion (SAFETY §4). Later changes to the record under the same lease do not close the gate.
 func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 	r := Role{Access: Unavailable, Primary: rec.Config.Primary == want.node, Epoch: rec.Config.Epoch}
 	switch {
@@ -156,8 +157,8 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 	return r
 }
 
-// begun is what the target tells initiators of: that this node began to serve a volume
-// that another one could have served, or that has lost unflushed writes.
+// begun returns what the target must notify initiators of: that this node started serving a volume
+// that another node could have served, or a volume that lost unflushed writes.
 func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
 	if v.lease == 0 || v.member == nil {
 		return target.Serving{Intact: true}
@@ -169,7 +170,7 @@ func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
 	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost}
 }
 
-// act asks for the changes of the FSM that this copy needs.
+// act requests the cluster state changes that this replica needs.
 func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
 	at := link.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch}
 	if rec.WriteThrough && strings.HasPrefix(v.asking, link.VolumeWriteThrough) {
@@ -177,8 +178,8 @@ func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstor
 	}
 	switch {
 	case rec.State == fsmstorage.Removing:
-		// No LUN points to it any more (the FSM saw to that); once no command is
-		// inside, nothing of it is in flight.
+		// The state machine guarantees that no LUN refers to the volume. Once the gate is empty, no
+		// I/O is in flight.
 		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.free(ctx, want, v, rec) {
 			w.ask(ctx, v, link.VolumeRemoved, at)
 		}
@@ -199,8 +200,8 @@ func (w *worker) syncsWrites(want *desired, rec *fsmstorage.Volume) bool {
 	return w.cfg.Storage.Cache == "sync" && rec.Store == "" && want.format >= fsmstorage.FormatWithCacheMode
 }
 
-// ask sends one request for a volume at a time; the state that follows from it
-// comes back as a state.
+// ask sends a request for a volume in the background, unless the same request was already sent in
+// this epoch. The result arrives as a new state.
 func (w *worker) ask(ctx context.Context, v *volume, kind string, body link.VolumeRequest) {
 	key := fmt.Sprintf("%s@%d", kind, body.Epoch)
 	if v.asking == key {
@@ -217,7 +218,7 @@ func (w *worker) ask(ctx context.Context, v *volume, kind string, body link.Volu
 	})
 }
 
-// forgetAsked lets refused requests be asked again, against the state of now.
+// forgetAsked allows rejected requests to be sent again, based on the current state.
 func (w *worker) forgetAsked() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -229,7 +230,8 @@ func (w *worker) forgetAsked() {
 	w.mu.again = nil
 }
 
-// opened takes over what was opened beside the loop, and tells whether nothing is being opened any more.
+// opened installs a replica that was opened in the background, and reports whether no open is still
+// in progress.
 func (w *worker) opened(v *volume) bool {
 	if v.opening == nil {
 		return true
@@ -240,13 +242,13 @@ func (w *worker) opened(v *volume) bool {
 		w.install(v, o.rep)
 		return true
 	default:
-		return false // it comes to its end, and then this does
+		return false // the caller retries once the open has finished
 	}
 }
 
-// dropVolumes closes copies that are none any more, after the server has let go
-// of them, and erases what the FSM says was removed, by uuid; a file that the
-// FSM does not know is left alone, since an old FSM knows little.
+// dropVolumes closes the replicas that this node should no longer have, once the server has
+// released them. It erases, by UUID, the volumes that the cluster state lists as removed. Files
+// unknown to the cluster state are left alone, because that state may be out of date.
 func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 	for id, v := range w.vols {
 		if rec := want.storage.Volumes[id]; v.stays(want) || rec != nil && rec.Shown(want.node) {
@@ -272,8 +274,8 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 	}
 }
 
-// eraseDropped erases copies of volumes that this node is no member of any more, and
-// says so: until then it gets no new one.
+// eraseDropped erases the replicas that were removed from this node and reports the erasure. Until
+// then, the node is not given a new replica of that volume.
 func (w *worker) eraseDropped(ctx context.Context, want *desired) {
 	for id, rec := range want.storage.Volumes {
 		at := rec.Dropped[want.node]
@@ -300,8 +302,8 @@ func (w *worker) eraseDropped(ctx context.Context, want *desired) {
 	}
 }
 
-// reports describes the copies for control, by uuid. What it says of a copy of which nothing is new
-// is the very value that it said before.
+// reports returns the replica reports for the control process, sorted by UUID. An unchanged replica
+// gets the identical value as before.
 func (w *worker) reports(want *desired, r *round) []link.VolumeReport {
 	same, n := true, 0
 	for _, v := range w.vols {
@@ -352,7 +354,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) link
 		}
 		r.Checks, r.Replica = checksOf(v.dev()), replicaReport(rec, v.member.rep)
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
-			r.State, r.Error = "failed", st.Why // it stays out of sync until somebody acts
+			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts
 		}
 		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
 			r.PageCache = whyCached(v.dev())

@@ -1,10 +1,7 @@
-// Package storage is the storage worker of a node: the iSCSI target and the
-// local copies of volumes. It obeys what control hands it (package link): it
-// compares the desired state with what is and acts on the difference, so that a
-// lost, repeated or late message changes nothing. Its right to serve is the node
-// lease (NodeGate) and its role for each volume (VolumeGate).
-//
-// Only cmd/clusterd imports it.
+// Package storage is a node's storage worker, which runs the iSCSI target and the local replicas of
+// volumes. It receives the desired state from the control process (package link) and reconciles the
+// actual state with it, so lost, repeated or late messages are harmless. It may serve I/O only as
+// permitted by the node lease (NodeGate) and by its role for each volume (VolumeGate).
 package storage
 
 import (
@@ -40,8 +37,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Run is the worker process. It returns when ctx ends or control says so, after
-// every command in flight has ended and every store is closed.
+// Run runs the worker process until ctx is canceled or the control process stops it. It returns
+// after all commands in flight have completed and all backing stores are closed.
 func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
 		log.Warn("cannot return to normal priority", zap.Error(err))
@@ -80,58 +77,58 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	return link.Run(ctx, cfg.RunDir, link.Storage, w, w.work, log)
 }
 
-// stallLimit: a worker that did not run for longer resets every connection
-// before it reads on (SAFETY §2).
+// stallLimit is the longest tolerated pause. A worker that was paused for longer resets every
+// connection before it reads more data (SAFETY §2).
 const stallLimit = time.Second
 
 // retryPortal is how often a portal that could not be opened is tried again.
 const retryPortal = time.Second
 
-// desired is a state as control sent it, decoded.
+// desired is a decoded state from the control process.
 type desired struct {
 	stamp   link.Stamp
 	node    string
 	index   int
 	inc     uint64
 	cluster string // uuid
-	format  uint32 // in force
+	format  uint32 // the cluster's active format
 	members members.State
 	storage fsmstorage.State
-	key     seal.Key                   // opens the accounts' secrets
-	nouns   map[string]json.RawMessage // what else it is told, by name
+	key     seal.Key                   // decrypts the accounts' secrets
+	nouns   map[string]json.RawMessage // state of other features, by name
 
-	// What members and storage were read from.
+	// The raw fields hold the JSON that members and storage were decoded from.
 	rawMembers, rawStorage json.RawMessage
 	rawVolumes, rawTargets map[string]json.RawMessage
 	inRest                 bool // the targets are in rawStorage
 }
 
-// volume is a local copy.
+// volume is the state of a local replica.
 type volume struct {
 	uuid    string
 	gate    *VolumeGate
 	member  *member     // nil: not open
 	err     error       // why it cannot be served
-	dropped bool        // it is in worker.vols no more
-	opening chan opened // an opening under way beside the loop
-	closed  chan error  // gets the end of a closing under way beside the loop
-	retryAt env.Boot    // of the next one
+	dropped bool        // removed from worker.vols
+	opening chan opened // result of a background open
+	closed  chan error  // result of a background close
+	retryAt env.Boot    // earliest time of the next open
 	asking  string      // kind and epoch of the request under way
 	serving bool
 	lease   uint64 // incarnation of the volume lease for which the gate was opened
 
-	// Of one that several nodes can serve (shared.go).
+	// The following fields are for a volume that several nodes can serve (shared.go).
 	front   *front
 	under   uint64        // incarnation of this node for which it was opened
-	drained chan struct{} // closed when commands inside have ended, or had their time
-	freed   atomic.Uint64 // epoch in which this node has given back its lock
+	drained chan struct{} // closed when running commands complete or time out
+	freed   atomic.Uint64 // epoch in which this node released its lock
 
 	looked looked
 	// unproven reports that the record was unproven when the worker last read it.
 	unproven bool
 }
 
-// dev is the volume for the target, nil: it cannot be shown yet.
+// dev returns the device for the target, or nil if the volume cannot be exported yet.
 func (v *volume) dev() block.Device {
 	switch {
 	case v.front != nil:
@@ -150,70 +147,71 @@ type worker struct {
 	stop  context.CancelFunc
 	kick  chan struct{}
 	news  news
-	// incarnation is of this process, for numbers and events: they begin with it.
+	// incarnation identifies this process. Statistics and event numbers restart with it.
 	incarnation string
 	events      eventLog
 	link        *link.Server // set before the target serves anything
 	srv         *target.Server
-	room        *file.Room     // that stores leave to the cluster's log
+	room        *file.Room     // free space that stores must leave for the Raft log
 	wg          sync.WaitGroup // requests to control
 
 	mu struct {
 		sync.Mutex
 		want     *desired
-		waiting  bool   // a lease came whose minimum we have not reached
-		reset    bool   // the node's incarnation changed: every session goes
+		waiting  bool   // a lease requires a newer state than we have
+		reset    bool   // the node's incarnation changed; reset all sessions
 		applied  uint64 // index of the state that was acted on
 		vols     []link.VolumeReport
 		err      string   // of the target's configuration
 		stateErr string   // of control's state
 		again    []string // requests that were refused: volume uuids
 		scrub    []link.Scrub
-		kill     []uint16 // sessions to end, by TSIH
-		reapply  bool     // the target holds cuts that the configuration does not name
+		kill     []uint16 // sessions to close, by TSIH
+		reapply  bool     // the target enforces fences that are not in the configuration
 		forget   []string // volumes whose sessions are to be reset
 	}
 
-	// Of the work goroutine alone.
+	// The following fields are used only by the work goroutine.
 	vols     map[string]*volume // by uuid
 	round    round              // the last one
-	shown    map[string]*shown  // by IQN, at ports
+	shown    map[string]*shown  // by IQN, built for ports
 	order    []*shown           // the same, by tid
-	targets  []target.Target    // of these
+	targets  []target.Target    // configurations of order
 	ports    []netip.AddrPort
 	said     []link.VolumeReport
 	erased   map[string]bool // removed volumes whose store is gone
 	names    names           // of configurations
-	taken    []target.Target // what the target has taken last
+	taken    []target.Target // last targets that the server accepted
 	reach    Reach           // see reached
 	passing  []string        // targets of disks on their way to another host
 	applied  string          // the configuration last given to the server
 	failed   bool            // it could not be applied
 	lastErr  error
-	draining []string // the volumes whose ended commands were in a disk when given last looked
+	draining []string // volumes with aborted commands still in a disk, as of given
 	hung     hungDisks
-	told     string // what was last said of it
+	told     string // last error reported by tellTarget
 	retryAt  env.Boot
 
-	// restless: something is not as it should be, and is looked at with every renewal.
+	// restless is set while something is not in its desired state. The loop then runs at every
+	// lease renewal.
 	restless atomic.Bool
 
 	reps            replicas
 	ages            ages
 	nouns           []noun
 	res             reserved
-	rawReservations []byte          // of the last state; of OnState alone
-	over            <-chan struct{} // closed when this process is to end
+	rawReservations []byte          // of the last state; used only by OnState
+	over            <-chan struct{} // closed when this process must stop
 
-	complained map[string]string // what was logged of accounts, by target
+	complained map[string]string // account problems already logged, by target
 	cuts       map[string]*cutOf // of evicted nodes, by name
 
-	anew      bool // see forgetCopies; OnState's
+	anew      bool // see forgetCopies; owned by OnState
 	promiseMu sync.Mutex
-	promised  map[string]uint64 // cuts that are on disk, and the cluster that they are of
+	promised  map[string]uint64 // fences recorded on disk, and their cluster
 }
 
-// OnKill ends a session that an administrator does not want.
+// OnKill closes a session at an administrator's request.
 func (w *worker) OnKill(k link.Kill) {
 	w.mu.Lock()
 	w.mu.kill = append(w.mu.kill, k.TSIH)
@@ -235,7 +233,7 @@ func (w *worker) OnState(s link.State) {
 		err = w.forgetCopies(d)
 	}
 	if err != nil {
-		// Control is of another version; what we serve now stays as it is.
+		// The control process may be of another version. Keep serving the current state.
 		w.log.Error("cannot read the state from control", zap.Error(err))
 		w.mu.Lock()
 		w.mu.stateErr = err.Error()
@@ -243,7 +241,8 @@ func (w *worker) OnState(s link.State) {
 		return
 	}
 	w.rawReservations = s.Reservations
-	// Before the roles: who becomes the primary by this state enforces its reservations.
+	// Install the reservations before the roles, so that a node that becomes primary in this state
+	// enforces this state's reservations.
 	w.res.install(res, s.Stamp.Index)
 	if s.Format >= fsmpr.FormatWithModes {
 		w.res.modes.Store(true)
@@ -254,13 +253,13 @@ func (w *worker) OnState(s link.State) {
 	w.mu.want, w.mu.stateErr = d, ""
 	w.mu.Unlock()
 	if s.Incarnation == 0 {
-		w.gate.Shut() // evicted, or no member: nothing of ours may be served
+		w.gate.Shut() // evicted or not a member, so nothing may be served
 	}
 	w.wake()
 }
 
-// decode reads a state. What did not change since prev is taken from there, record by record:
-// nobody writes to it, and who compares pointers sees that it is the same.
+// decode decodes a state. Records unchanged since prev are reused. They are immutable, so callers
+// can detect changes by comparing pointers.
 func decode(s *link.State, prev *desired) (*desired, error) {
 	if prev == nil {
 		prev = &desired{}
@@ -276,7 +275,7 @@ func decode(s *link.State, prev *desired) (*desired, error) {
 	if d.storage = prev.storage; !bytes.Equal(prev.rawStorage, s.Storage) || prev.rawStorage == nil {
 		d.storage = fsmstorage.State{}
 		e2 = json.Unmarshal(s.Storage, &d.storage)
-		d.inRest = d.storage.Targets != nil // control is of the first release
+		d.inRest = d.storage.Targets != nil // the control process is from the first release
 	} else {
 		d.inRest = prev.inRest
 	}
@@ -287,10 +286,11 @@ func decode(s *link.State, prev *desired) (*desired, error) {
 	return d, errors.Join(e1, e2, e3, e4)
 }
 
-// decodeRecords reads the records that are not in old, of which was is what had been read.
+// decodeRecords decodes the records in now. For a record that is unchanged from old, it reuses the
+// decoded value in was.
 func decodeRecords[T any](now, old map[string]json.RawMessage, was map[string]*T) (map[string]*T, error) {
 	if was != nil && reflect.ValueOf(now).UnsafePointer() == reflect.ValueOf(old).UnsafePointer() {
-		return was, nil // the very map: nothing has changed
+		return was, nil // same map, so nothing has changed
 	}
 	out := make(map[string]*T, len(now))
 	var errs []error
@@ -323,8 +323,8 @@ func (w *worker) OnLease(l link.Lease, ready bool) {
 		w.mu.reset = true
 		w.mu.Unlock()
 	}
-	// Five renewals a second change nothing while all is well, and the loop looks at every
-	// volume. It wakes by itself each second, and when the lease ends.
+	// Normally the five renewals per second change nothing, and a round scans every volume, so wake
+	// the loop only when needed. It also wakes every second and when the lease expires.
 	if reset || before != w.gate.State() || w.restless.Load() {
 		w.wake()
 	}
@@ -366,10 +366,10 @@ func (w *worker) work(ctx context.Context, l *link.Server) error {
 	defer func() {
 		var ends sync.WaitGroup
 		for _, v := range w.vols {
-			if v.opening != nil { // it has ended: the wait below came first
+			if v.opening != nil { // finished, because the deferred Wait ran first
 				w.install(v, (<-v.opening).rep)
 			}
-			if v.front != nil { // to give a lock back takes time where there is no quorum
+			if v.front != nil { // releasing a lock is slow without quorum
 				ends.Go(func() { w.close(v) })
 				continue
 			}
