@@ -12,24 +12,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// change is one Apply: first what is wanted, then what follows from it for sessions and
-// logical units. What may wait for a disk is carried out after Server.mu is free.
+// change is the plan of one Apply: the desired configuration, and its consequences for sessions and
+// logical units. Steps that may wait for a disk run after Server.mu is released.
 type change struct {
 	s        *Server
-	want     map[string]*Target     // new or other ones, by normalized name
-	kept     map[*servedTarget]bool // configured as before
+	want     map[string]*Target     // new or changed targets, by normalized name
+	kept     map[*servedTarget]bool // unchanged targets
 	sessions map[*servedTarget][]*session
 	units    map[string]*logicalUnit // by volume
 	entries  int                     // of all LUN maps
 
 	drop, fenced, announce []*session
 	removals               []removal
-	gone                   []*logicalUnit // nothing points to them any more
+	gone                   []*logicalUnit // no longer referenced by any LUN
 	closing                []*listener
 	recached               []*logicalUnit // whose write cache was turned off
 }
 
-// removal is a logical unit that a session sees no longer: its commands end.
+// removal is a logical unit that was removed from a session. Its commands are aborted.
 type removal struct {
 	sess *session
 	u    *logicalUnit
@@ -37,11 +37,10 @@ type removal struct {
 
 var errReconfigured = errors.New("the target's configuration changed")
 
-// Apply makes the server serve c. On an error of a portal nothing was changed,
-// unless the portal is optional: then everything else was. A portal that is gone
-// takes no connection any more; the ones that came through it stay.
-// When it returns, entries that are gone, or point elsewhere, have no command in
-// the backend any more: their devices may be closed.
+// Apply makes the server serve c. If a portal cannot be opened, nothing is changed, unless the
+// portal is optional, in which case everything else is applied. A removed portal accepts no new
+// connections, but its existing connections stay open. When Apply returns, LUNs that were removed
+// or remapped have no commands left in the backend, so their devices may be closed.
 func (s *Server) Apply(c Config) error {
 	drained, err := s.Reconfigure(c)
 	if err == nil {
@@ -50,9 +49,9 @@ func (s *Server) Apply(c Config) error {
 	return err
 }
 
-// Reconfigure is Apply without the wait for a backend. The server serves c when it returns, and
-// closes drained when the commands that c has ended have left their backends. Until then Draining
-// names their volumes, and later configurations can be applied.
+// Reconfigure is like Apply but does not wait for backends. The server serves c when it returns,
+// and closes drained when the commands that c aborted have left their backends. Until then,
+// Draining lists their volumes, and later configurations can be applied.
 func (s *Server) Reconfigure(c Config) (drained <-chan struct{}, err error) {
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()
@@ -89,8 +88,8 @@ func (s *Server) Reconfigure(c Config) (drained <-chan struct{}, err error) {
 	return ch.carryOut(), nil
 }
 
-// unchanged are the targets of c that are served as c has them; nil for the others. Server.mu is
-// held, as in what follows, but carryOut.
+// unchanged returns, for each target of c, the served target if its configuration is the same, or
+// else nil. The caller holds Server.mu, as it does for all functions below except carryOut.
 func (s *Server) unchanged(c *Config) []*servedTarget {
 	out := make([]*servedTarget, len(c.Targets))
 	for i := range c.Targets {
@@ -102,7 +101,8 @@ func (s *Server) unchanged(c *Config) []*servedTarget {
 	return out
 }
 
-// changeTo sorts out what c wants, and drops the targets that it does not have.
+// changeTo splits the targets of c into changed and unchanged ones, and drops the targets that are
+// not in c.
 func (s *Server) changeTo(c *Config, kept []*servedTarget) *change {
 	s.own = map[string]Account{}
 	for name, a := range c.Own {
@@ -116,7 +116,7 @@ func (s *Server) changeTo(c *Config, kept []*servedTarget) *change {
 			ch.kept[n] = true
 			continue
 		}
-		t := c.Targets[i].clone() // the caller keeps its own
+		t := c.Targets[i].clone() // the caller may modify its copy
 		ch.want[iscsi.NormalizeName(t.IQN)] = t
 	}
 	for _, sess := range s.sessions {
@@ -134,8 +134,8 @@ func (s *Server) changeTo(c *Config, kept []*servedTarget) *change {
 	return ch
 }
 
-// makeUnits makes or keeps the logical units by volume, so that all targets share them, and
-// returns what is to be told of those whose access has changed.
+// makeUnits creates or reuses one logical unit per volume, shared by all targets. It returns the
+// unit attention to raise for each unit whose access state has changed.
 func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 	s := ch.s
 	ch.units, told = make(map[string]*logicalUnit, len(s.lus)+1), map[*logicalUnit]scsi.ASC{}
@@ -154,7 +154,7 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 			}
 			seen[lun.Volume], lun.NoCache = true, uncached[lun.Volume]
 			l := &lun
-			u := ch.units[l.Volume] // also of a target that stays as it is
+			u := ch.units[l.Volume] // may also belong to an unchanged target
 			if u == nil {
 				u = s.lus[l.Volume]
 			}
@@ -193,8 +193,8 @@ func (ch *change) uncached() map[string]bool {
 	return volumes
 }
 
-// newUnit makes a logical unit. Without reservations of its own it has those that the volume had
-// here before.
+// newUnit creates a logical unit. If l has no Reservations, the unit inherits the reservations that
+// the volume previously had on this server.
 func (s *Server) newUnit(l LUN) *logicalUnit {
 	if l.Reservations == nil {
 		if s.local[l.Volume] == nil {
@@ -212,8 +212,8 @@ func (s *Server) newUnit(l LUN) *logicalUnit {
 	return u
 }
 
-// recheck ends the sessions of other targets whose initiators may not log in any more: that does
-// not depend on their target alone.
+// recheck drops the sessions of unchanged targets whose initiators may no longer log in. That
+// permission does not depend on the target's configuration alone.
 func (ch *change) recheck() {
 	for n, ss := range ch.sessions {
 		if !ch.kept[n] {
@@ -228,7 +228,7 @@ func (ch *change) recheck() {
 	}
 }
 
-// setTarget gives a target its configuration and LUN map.
+// setTarget installs a target's configuration and LUN map.
 func (ch *change) setTarget(name string, t *Target) {
 	s := ch.s
 	n := s.targets[name]
@@ -263,8 +263,8 @@ func (ch *change) setTarget(name string, t *Target) {
 	}
 }
 
-// mapLUNs makes the LUN map of a target. changed: numbers came or went; reset: one means
-// something else than before, so that no session may go on.
+// mapLUNs builds the LUN map of a target. changed reports that LUNs were added or removed. reset
+// reports that a LUN was remapped, so all sessions must be reset.
 func (ch *change) mapLUNs(n *servedTarget, t *Target) (luns map[scsi.LUN]*entry, changed, reset bool) {
 	s, old := ch.s, *n.luns.Load()
 	luns = make(map[scsi.LUN]*entry, len(t.LUNs))
@@ -305,8 +305,8 @@ func (ch *change) mapLUNs(n *servedTarget, t *Target) (luns map[scsi.LUN]*entry,
 	return luns, changed, reset
 }
 
-// replaceUnits takes the new logical units in the place of the old ones, and tells their
-// sessions what has changed.
+// replaceUnits replaces the old logical units with the new ones, and queues unit attentions for the
+// changes.
 func (ch *change) replaceUnits(told map[*logicalUnit]scsi.ASC) {
 	s := ch.s
 	for v, u := range s.lus {
@@ -345,7 +345,7 @@ func (ch *change) tell(u *logicalUnit, code scsi.ASC) {
 	}
 }
 
-// setCut shuts initiators out that were fenced, and lets in again who is not listed any more.
+// setCut denies access to fenced initiators, and readmits those that are no longer listed.
 func (ch *change) setCut(cut map[string]uint64) {
 	s, listed := ch.s, map[string]bool{}
 	for name, epoch := range cut {
@@ -368,7 +368,7 @@ func (ch *change) setCut(cut map[string]uint64) {
 	}
 }
 
-// setPortals begins to accept at the portals that were opened.
+// setPortals starts accepting connections on the newly opened portals.
 func (ch *change) setPortals(want []netip.AddrPort, opened map[netip.AddrPort]*listener) {
 	s := ch.s
 	for a, l := range s.listeners {
@@ -384,15 +384,15 @@ func (ch *change) setPortals(want []netip.AddrPort, opened map[netip.AddrPort]*l
 	}
 }
 
-// carryOut does what follows, and returns a channel that is closed when no command that ends is in
-// a backend.
+// carryOut executes the plan. It returns a channel that is closed when no aborted command is left
+// in a backend.
 func (ch *change) carryOut() <-chan struct{} {
 	s := ch.s
 	for _, l := range ch.closing {
 		_ = l.l.Close()
 		<-l.done
 	}
-	for _, sess := range ch.announce { // also where no unit is left to carry an attention
+	for _, sess := range ch.announce { // even if no unit is left to report a unit attention
 		sess.announce(scsi.Check(scsi.UnitAttention, scsi.ASCReportedLunsChanged))
 	}
 
@@ -427,8 +427,8 @@ func (ch *change) carryOut() <-chan struct{} {
 		all.Go(func() { <-sess.drained })
 	}
 
-	// Whoever was fenced is not waited for: what a stuck disk holds is CutInitiator's
-	// to wait for, and the other volumes go on.
+	// Do not wait for fenced sessions. CutInitiator waits for their I/O in a stuck disk, and the
+	// other volumes continue.
 	for _, sess := range ch.fenced {
 		sess.end(errCut)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// guard slows down whoever guesses secrets and knows which challenges are
-// outstanding, so that none is answered by reflection (RFC 7143 9.2.1).
+// guard slows down attempts to guess secrets. It also tracks outstanding challenges to prevent
+// reflection attacks (RFC 7143 9.2.1).
 type guard struct {
 	mu         sync.Mutex
 	addrs      map[netip.Addr]*failures // by source
@@ -24,9 +24,9 @@ type failures struct {
 	last time.Time
 }
 
-// Rules of the lock-out: failures are forgotten after a quiet time; each delays
-// the answer, and from the limit on logins of the address are turned away with a
-// status that initiators retry later.
+// Lockout rules. Each failure delays the response, and failures are forgotten after a quiet period.
+// Once an address reaches the limit, its logins are refused with a status that makes initiators
+// retry later.
 const (
 	authForget    = 60 * time.Second
 	authDelay     = 50 * time.Millisecond // for the first failure, doubled for each further one
@@ -40,7 +40,7 @@ func newGuard() *guard {
 	return &guard{addrs: map[netip.Addr]*failures{}, challenges: map[string]int{}}
 }
 
-// locked tells whether an address has to wait, for what its source did.
+// locked reports whether an address is locked out because of failures from its source.
 func (g *guard) locked(a netip.Addr, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -101,8 +101,9 @@ func (g *guard) outstanding(ch []byte) bool {
 	return g.challenges[string(ch)] > 0
 }
 
-// authOf is what an initiator must prove at a target: its own account if it has one, else
-// the one that the access list binds its name to, else any of the target's. Server.mu is held.
+// authOf returns the authentication required of an initiator at a target. The initiator must use
+// its own account if it has one, otherwise the account that the access list binds to its name,
+// otherwise any of the target's accounts. Server.mu is held.
 func (s *Server) authOf(initiator string, t *Target) *Auth {
 	x := t.Auth
 	if own, ok := s.own[initiator]; ok {
@@ -116,18 +117,17 @@ func (s *Server) authOf(initiator string, t *Target) *Auth {
 	return &x
 }
 
-// accountsOf are those of the target that may log in under an initiator's name.
+// accountsOf returns the target's accounts that may log in under an initiator's name.
 func (t *Target) accountsOf(initiator string) []Account {
 	name, bound := t.ACL.account(initiator)
 	if !bound {
 		return t.Auth.Accounts
 	}
-	// An account that the target does not have is without a secret here: nothing proves it.
+	// An account that the target does not have gets no secret, so it can never authenticate.
 	return []Account{{Name: name, Secret: t.Auth.secret(name)}}
 }
 
-// stays tells whether a session may go on after a change of accounts: Server.mu is
-// held.
+// stays reports whether a session may continue after a change of accounts. Server.mu is held.
 func (s *Server) stays(x *session, t *Target) bool {
 	if x.proof != "" {
 		own, ok := s.own[x.name]
@@ -137,7 +137,7 @@ func (s *Server) stays(x *session, t *Target) bool {
 	return !a.required() || a.secret(x.user) != nil
 }
 
-// loginAuth makes the login machine's view of a configuration.
+// loginAuth converts an authentication configuration for the login state machine.
 func (c *conn) loginAuth(a *Auth) iscsi.LoginAuth {
 	la := iscsi.LoginAuth{Required: a.required(), Algorithms: a.Algorithms}
 	if !la.Required {
@@ -153,8 +153,7 @@ func (c *conn) loginAuth(a *Auth) iscsi.LoginAuth {
 	return la
 }
 
-// authOutcome does what a failed or successful authentication asks for, before
-// the last response is sent.
+// authOutcome handles a failed or successful authentication before the final response is sent.
 func (c *conn) authOutcome(err *iscsi.LoginError, user string) {
 	if len(c.challenges) > 0 && (err != nil || user != "") {
 		defer func() {
@@ -166,7 +165,7 @@ func (c *conn) authOutcome(err *iscsi.LoginError, user string) {
 	case err != nil && err.Status == iscsi.StatusAuthFailure:
 		wait := c.srv.guard.failed(c.remote.Addr(), time.Now())
 		c.log.Debug("authentication failed", zap.Error(err),
-			zap.Duration("answered_after", wait)) // serve logs it, within limits
+			zap.Duration("answered_after", wait)) // serve logs it, rate-limited
 		select {
 		case <-time.After(wait):
 		case <-c.closed:

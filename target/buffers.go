@@ -9,8 +9,9 @@ const (
 	guaranteedShare = 256
 )
 
-// reserve takes n bytes of the budget for the task's data, and reports whether it got them. A volume's
-// only command always gets them. A volume with several commands may hold as much as is left for the others, so at most half.
+// reserve takes n bytes of the budget for the task's data, and reports whether it got them. A
+// volume's only command always gets them. A volume with several commands may hold as much as is
+// left for the others, so at most half.
 func (t *task) reserve(n int64) bool {
 	s := t.s.srv
 	own, free := t.lu.buffered.Add(n), s.opt.MaxBuffered-s.buffered.Add(n)

@@ -25,14 +25,14 @@ func init() {
 	handle(scsi.OpOrWrite16, none, handler{check: checkProtect, run: runOrWrite, slow: true})
 	handle(scsi.OpWriteAtomic16, none, handler{check: checkWriteAtomic, run: runWriteAtomic, slow: true, exact: true})
 	for _, op := range []scsi.Opcode{scsi.OpPrefetch10, scsi.OpPrefetch16} {
-		// Nothing is cached that a later read would find faster: GOOD, not CONDITION MET.
+		// Nothing is cached for later reads, so the status is GOOD, not CONDITION MET.
 		handle(op, none, handler{run: runNothing, memory: true})
 	}
 	for _, op := range []scsi.Opcode{scsi.OpReadDefectData10, scsi.OpReadDefectData12} {
 		handle(op, none, handler{run: runDefects, memory: true})
 	}
 	for _, op := range []scsi.Opcode{scsi.OpSeek6, scsi.OpSeek10, scsi.OpRezeroUnit} {
-		handle(op, none, handler{run: runNothing, memory: true}) // old initiators want them
+		handle(op, none, handler{run: runNothing, memory: true}) // old initiators send these
 	}
 	handle(scsi.OpStartStopUnit, none, handler{check: checkStartStop, run: runStartStop, slow: true})
 	handle(scsi.OpPreventAllow, none, handler{check: checkPrevent, run: runPrevent, memory: true})
@@ -54,8 +54,8 @@ func pieces(off, n int64, f func(off, n int64) error) error {
 	return nil
 }
 
-// miscompare is 0E/1D/00 with the byte offset of the first difference in
-// INFORMATION (SBC-3 5.2), 0 if there is none.
+// miscompare returns sense 0E/1D/00 with the byte offset of the first difference in INFORMATION
+// (SBC-3 5.2), or 0 if there is none.
 func miscompare(at int) error {
 	return &scsi.Sense{Key: scsi.Miscompare, Code: scsi.ASCMiscompare, HasInfo: true, Info: uint64(at)}
 }
@@ -69,7 +69,8 @@ func differ(a, b []byte) int {
 	return -1
 }
 
-// compare reads from off and compares with want, base bytes into the whole.
+// compare reads from off and compares the data with want. base is the offset of want within the
+// command's data.
 func (x *exec) compare(want []byte, off int64, base int) error {
 	b := block.Get(1 << 20)
 	defer b.Free()
@@ -141,7 +142,7 @@ func runWriteVerify(x *exec) error {
 	return x.compare(x.written(), x.offset(), 0)
 }
 
-// toEnd is the number of blocks of a command in which 0 means to the end.
+// toEnd returns the block count of a command in which 0 means up to the end of the medium.
 func (t *task) toEnd() uint64 {
 	if n := t.cdb.Blocks(); n > 0 {
 		return n
@@ -177,8 +178,8 @@ func runWriteSame(x *exec) error {
 	}
 	bs := int64(x.lu.blockSize())
 	off, n := x.offset(), int64(x.toEnd())*bs
-	// With UNMAP the blocks read as zeroes afterwards whatever the data-out holds,
-	// as LIO and tgt do it and libiscsi's suite expects it.
+	// With UNMAP, the blocks read as zeroes afterward regardless of the data-out. LIO and tgt do
+	// the same, and libiscsi's test suite expects it.
 	unmap := x.cdb.Is(scsi.FUnmap) && x.lu.dev.Info().Caps.UnmapZeroes
 	if zero := one == nil || len(bytes.Trim(one, "\x00")) == 0; zero || unmap {
 		fl := x.flags()
@@ -210,8 +211,8 @@ func checkUnmap(t *task) *scsi.Sense {
 	return nil
 }
 
-// atomicLimits are the longest atomic write and its unit in blocks; 0, 0 where
-// the store promises none.
+// atomicLimits returns the maximum length and the granularity of an atomic write in blocks. It
+// returns 0, 0 if the backing store does not support atomic writes.
 func (u *logicalUnit) atomicLimits() (longest, unit uint32) {
 	a, ok := u.dev.(block.AtomicWriter)
 	if !ok {
@@ -223,8 +224,8 @@ func (u *logicalUnit) atomicLimits() (longest, unit uint32) {
 	return uint32(min(n, maxTransfer) / g * g / bs), uint32(g / bs)
 }
 
-// checkWriteAtomic holds what VPD page B0 says (SBC-4 5.48). There is no atomic
-// boundary: a write is one atomic write or refused.
+// checkWriteAtomic enforces the limits in VPD page B0 (SBC-4 5.48). There is no atomic boundary, so
+// a write is either atomic as a whole or rejected.
 func checkWriteAtomic(t *task) *scsi.Sense {
 	c := &t.cdb
 	longest, unit := t.lu.atomicLimits()
@@ -253,7 +254,7 @@ func runWriteAtomic(x *exec) error {
 	return nil
 }
 
-// runUnmap checks every descriptor before it does the first.
+// runUnmap validates all descriptors before it unmaps anything.
 func runUnmap(x *exec) error {
 	b, err := x.params()
 	if err != nil {
@@ -300,7 +301,7 @@ func checkLBAStatus(t *task) *scsi.Sense {
 	return nil
 }
 
-// lbaStatusSpan bounds how much of the unit one GET LBA STATUS looks at.
+// lbaStatusSpan limits how many bytes of the unit one GET LBA STATUS examines.
 const lbaStatusSpan = 4 << 30
 
 func runLBAStatus(x *exec) error {
@@ -330,7 +331,7 @@ func checkCompareAndWrite(t *task) *scsi.Sense {
 	if s := checkProtect(t); s != nil {
 		return s
 	}
-	if t.cdb.Blocks() == 0 && t.edtl > 0 { // more than the field holds
+	if t.cdb.Blocks() == 0 && t.edtl > 0 { // the count overflowed its field
 		return scsi.InvalidField(&t.cdb, scsi.FCount)
 	}
 	return nil
@@ -371,7 +372,7 @@ func runOrWrite(x *exec) error {
 	return nil
 }
 
-// runDefects returns empty lists: the stores remap nothing that SCSI would see.
+// runDefects returns empty lists, because backing stores have no SCSI-visible remapping.
 func runDefects(x *exec) error {
 	flags := byte(x.cdb.Get(scsi.FReqPlist)<<4 | x.cdb.Get(scsi.FReqGlist)<<3 | x.cdb.Get(scsi.FDefectFormat))
 	if x.cdb.Cmd.Op == scsi.OpReadDefectData12 {
@@ -389,8 +390,8 @@ func checkStartStop(t *task) *scsi.Sense {
 	return nil
 }
 
-// runStartStop loads and ejects removable units. A unit is shared by many hosts
-// and has no motor: STOP only flushes, power conditions change nothing.
+// runStartStop loads and ejects removable units. A unit is shared by many hosts and has no motor,
+// so STOP only flushes and power conditions have no effect.
 func runStartStop(x *exec) error {
 	m := &x.lu.medium
 	start, eject := x.cdb.Is(scsi.FStart), x.cdb.Is(scsi.FLoEj)
@@ -433,7 +434,7 @@ func runPrevent(x *exec) error {
 	return nil
 }
 
-// checkDiagnostic takes the default self-test only.
+// checkDiagnostic accepts only the default self-test.
 func checkDiagnostic(t *task) *scsi.Sense {
 	switch {
 	case t.cdb.Get(scsi.FSelfTestCode) != 0:
@@ -444,7 +445,7 @@ func checkDiagnostic(t *task) *scsi.Sense {
 	return nil
 }
 
-// supports tells whether the unit runs a command now: what is advertised works.
+// supports reports whether the unit can currently run a command. Only such commands are advertised.
 func (u *logicalUnit) supports(c *scsi.Command) bool {
 	if c == nil || handlers[c] == nil {
 		return false
@@ -521,8 +522,8 @@ func checkReportTPG(t *task) *scsi.Sense {
 	return nil
 }
 
-// transitionTime is the implicit transition time in seconds: longer than another node
-// takes to find out that one is dead, and to serve its volumes.
+// transitionTime is the implicit transition time in seconds. It exceeds the time that another node
+// needs to detect a node failure and take over the volumes.
 const transitionTime = 10
 
 func runReportTPG(x *exec) error {

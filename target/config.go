@@ -14,29 +14,32 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Options are fixed for the life of a Server. The zero value is usable.
+// Options are fixed for the lifetime of a Server. The zero value is usable.
 type Options struct {
 	Logger *zap.Logger // nil = none
-	// OnEvent is told what happens, nil = nobody. It is called from many goroutines
-	// and must not block. How much it is told is bounded (events.go).
+	// OnEvent receives events and may be nil. It is called from many goroutines and must not block.
+	// Events are rate-limited (events.go).
 	OnEvent func(Event)
-	// Elsewhere tells, for each of these targets, the portals at which other machines serve it too;
-	// nil = none. Discovery names them, after those here, to who came to the address at. It is called
-	// from many goroutines.
+	// Elsewhere returns, for each target, the portals at which other machines also serve it. It may
+	// be nil. Discovery lists these portals after the local ones to an initiator that connected to
+	// the address at. It is called from many goroutines.
 	Elsewhere func(at netip.Addr, targets []string) [][]iscsi.Portal
-	// NopInterval is how long a connection may be silent before it is pinged,
-	// NopTimeout how long the ping may stay unanswered before the session is reset
-	// (SAFETY §4: 1 s and 1 s), unless data move. Negative NopInterval = no pings.
+	// NopInterval is how long a connection may be silent before it is pinged. NopTimeout is how
+	// long the ping may go unanswered before the session is reset, unless data is moving (SAFETY
+	// §4: 1 s and 1 s). A negative NopInterval disables pings.
 	NopInterval, NopTimeout time.Duration
 	LoginTimeout            time.Duration // of the whole login phase; 0 = 15 s
-	SendTimeout             time.Duration // a peer that takes nothing for so long is dropped; 0 = 30 s
-	// StallLimit: when the server itself did not run for longer, every connection
-	// is reset before anything is read from it (SAFETY §2). 0 = off.
-	StallLimit  time.Duration
-	QueueDepth  int        // command window of a session; 0 = 128
-	MaxLogins   int        // connections that are not logged in yet; 0 = 256
-	MaxBuffered int64      // bytes of data phases in memory; above it, or above its volume's share, a large command gets TASK SET FULL; 0 = 1 GiB
-	Want        iscsi.Want // limits of negotiation; zero = DefaultWant
+	// SendTimeout is how long a peer may accept no data before it is dropped. 0 means 30 s.
+	SendTimeout time.Duration
+	// StallLimit is the longest tolerated pause of the server itself. After a longer pause, every
+	// connection is reset before anything is read from it (SAFETY §2). 0 disables the check.
+	StallLimit time.Duration
+	QueueDepth int // command window of a session; 0 = 128
+	MaxLogins  int // connections that are not logged in yet; 0 = 256
+	// MaxBuffered limits the bytes of command data in memory. A large command gets TASK SET FULL
+	// above this limit or above its volume's share. 0 means 1 GiB.
+	MaxBuffered int64
+	Want        iscsi.Want // negotiation limits; zero = DefaultWant
 }
 
 func (o *Options) defaults() error {
@@ -70,7 +73,7 @@ func (o *Options) defaults() error {
 	return checkWant(&o.Want)
 }
 
-// Secret is a CHAP secret. It prints as nothing, in logs and in JSON.
+// Secret is a CHAP secret. It is redacted in logs and in JSON.
 type Secret []byte
 
 // String hides the secret.
@@ -88,14 +91,14 @@ type Account struct {
 	Secret Secret
 }
 
-// Auth says how initiators prove themselves. The zero value asks for nothing.
+// Auth configures how initiators authenticate. The zero value requires no authentication.
 type Auth struct {
-	// Accounts that may log in; with any, CHAP is required.
+	// Accounts lists the accounts that may log in. If there are any, CHAP is required.
 	Accounts []Account
-	// Out answers initiators that want the target to prove itself (mutual CHAP); an
-	// empty name refuses that. Its secret must differ from every account's.
+	// Out is the account with which the target authenticates itself (mutual CHAP). An empty name
+	// refuses mutual CHAP. Its secret must differ from those of all Accounts.
 	Out Account
-	// Algorithms that are accepted, nil = all of them.
+	// Algorithms lists the accepted algorithms. nil means all.
 	Algorithms []iscsi.CHAPAlgorithm
 }
 
@@ -134,27 +137,27 @@ func (a *Auth) validate() error {
 	return nil
 }
 
-// Config is the desired state of a Server. Apply makes it so, whatever the state
-// was before.
+// Config is the desired state of a Server. Apply establishes it regardless of the previous state.
 type Config struct {
 	Targets []Target
 	// Discovery is the authentication of discovery sessions.
 	Discovery Auth
-	// Own are accounts by initiator name. Such an initiator logs in to every target with
-	// its own account and no other, whatever the target's say; discovery is not concerned.
-	// When the secret changes, sessions that were opened with the former one are dropped;
-	// those that were opened without any go on.
+	// Own maps initiator names to dedicated accounts. Such an initiator must log in to every target
+	// with its own account, regardless of the target's accounts. Discovery is not affected. When
+	// the secret changes, sessions opened with the old secret are dropped, and sessions opened
+	// without one continue.
 	Own map[string]Account
-	// Cut are initiator names that may not log in, with the epoch at which they
+	// Cut maps the names of fenced initiators, which may not log in, to the epoch at which they
 	// were fenced.
 	Cut map[string]uint64
-	// Optional are portals of the targets that Apply goes on without when they cannot
-	// be opened; Server.Unopened tells why. Any other one fails the whole of Apply.
+	// Optional lists target portals that Apply skips if they cannot be opened. Server.Unopened
+	// returns the reasons. A failure of any other portal fails the whole Apply.
 	Optional []netip.AddrPort
-	// Floating are those portals whose address may come and go. They are open before it is
-	// there, and discovery names them only to who came through them, and to those nothing else.
+	// Floating lists the portals on floating addresses. They are opened even before the address is
+	// present. Discovery lists such a portal only to initiators that connected through it, and
+	// lists no other portal to them.
 	Floating []netip.AddrPort
-	// Refuse are addresses of this machine at which connections are reset.
+	// Refuse lists local addresses at which connections are reset.
 	Refuse []netip.Addr
 }
 
@@ -165,37 +168,36 @@ type Target struct {
 	// TPGT is the target portal group tag, also the SCSI target port group;
 	// RelPort is the relative target port identifier. Both 1 to 65535.
 	TPGT, RelPort uint16
-	// Portals are ADDRESS:PORT. An unspecified address (0.0.0.0, [::]) is told to
-	// initiators as the one that they came to.
+	// Portals are ADDRESS:PORT. For an unspecified address (0.0.0.0, [::]), initiators are given
+	// the address that they connected to.
 	Portals []netip.AddrPort
 	ACL     ACL
 	Auth    Auth
 	LUNs    []LUN
 	// Offline refuses logins with "service unavailable", for drains.
 	Offline bool
-	// What follows holds for sessions that log in from now on. Zero values are the
-	// server's: Want limits the negotiation, MaxSend is the most that a Data-In
-	// carries whatever the initiator declares (bytes, from 512), QueueDepth the
-	// command window, NopInterval and NopTimeout the pings (a negative NopInterval
-	// switches them off).
+	// The following fields apply to new sessions. Zero values select the server's settings. Want
+	// limits the negotiation. MaxSend is the maximum size of a Data-In in bytes (at least 512),
+	// regardless of what the initiator declares. QueueDepth is the command window. NopInterval and
+	// NopTimeout control pings, and a negative NopInterval disables them.
 	Want                    iscsi.Want
 	MaxSend, QueueDepth     int
 	NopInterval, NopTimeout time.Duration
-	// Redirect sends initiators to another portal, HOST:PORT[,TAG], before they
-	// authenticate; RedirectForever says that they should remember it. At the portal
-	// that it names, by address, logins are taken.
+	// Redirect sends initiators to another portal, HOST:PORT[,TAG], before they authenticate.
+	// RedirectForever makes the redirect permanent. If Redirect names a portal of this server by
+	// address, logins at that portal are accepted.
 	Redirect        string
 	RedirectForever bool
 }
 
-// ACL says who may see a target. Every kind of rule that is not empty must
-// match; with no rule at all Open decides.
+// ACL controls which initiators may access a target. Every non-empty kind of rule must match. If
+// there are no rules, Open decides.
 type ACL struct {
 	Open  bool
 	Names []string       // iSCSI initiator names
 	Nets  []netip.Prefix // of the initiator's address
-	// Accounts are, by initiator name, the one CHAP account that may log in under it. A name
-	// whose account the target does not have logs in with none.
+	// Accounts maps an initiator name to the only CHAP account that may log in under it. If the
+	// target does not have that account, the initiator cannot log in.
 	Accounts map[string]string
 	// ReadOnly are the initiator names for which every LUN is write-protected. Such an initiator also
 	// cannot change reservations or mode pages, or reset a logical unit. Adding or removing a name
@@ -203,7 +205,7 @@ type ACL struct {
 	ReadOnly []string
 }
 
-// account is the one that an initiator must prove, if its name is bound to one.
+// account returns the account that an initiator must use, if its name is bound to one.
 func (a *ACL) account(initiator string) (name string, bound bool) {
 	for n, account := range a.Accounts {
 		if iscsi.NormalizeName(n) == initiator {
@@ -213,7 +215,7 @@ func (a *ACL) account(initiator string) (name string, bound bool) {
 	return "", false
 }
 
-// Allows tells whether an initiator may see the target.
+// Allows reports whether an initiator may access the target.
 func (a *ACL) Allows(name string, addr netip.Addr) bool {
 	if len(a.Names) == 0 && len(a.Nets) == 0 {
 		return a.Open
@@ -229,48 +231,48 @@ func (a *ACL) Allows(name string, addr netip.Addr) bool {
 // LUN is an entry of a target's LUN map.
 type LUN struct {
 	Number scsi.LUN
-	// Volume is the identity of the bytes, a UUID in text form; entries of one
-	// volume under several targets share one logical unit: task set, reservations,
-	// unit attentions.
+	// Volume identifies the data by a UUID in text form. Entries for the same volume in several
+	// targets share one logical unit, including its task set, reservations and unit attentions.
 	Volume string
 	// Generation changes whenever the entry points to something else; sessions
 	// older than the change are reset (SAFETY §4).
 	Generation uint64
-	// Device is closed by whoever opened it, after the entry was removed.
+	// Device is owned by the caller, which closes it after the entry has been removed.
 	Device       block.Device
 	Gate         Gate         // nil = Open
 	Reservations Reservations // nil = in memory, kept as long as the volume is served
 	Identity     Identity
-	// Groups are what REPORT TARGET PORT GROUPS answers: all groups through which the
-	// volume can be reached. nil = this port, active/optimized. Every nexus is told when
-	// they change (2A/06).
+	// Groups lists all target port groups through which the volume is reachable, for REPORT TARGET
+	// PORT GROUPS. nil means only this port, active/optimized. Every nexus gets a unit attention
+	// (2A/06) when the groups change.
 	Groups    []scsi.PortGroup
 	Serving   Serving
 	Limits    Limits
 	ReadOnly  bool
 	Removable bool
-	// NoCache is WCE 0 (SBC-3 6.5.5), whatever hosts select: a write is durable before its
-	// status.
+	// NoCache forces WCE to 0 (SBC-3 6.5.5), regardless of what hosts select. A write is then
+	// durable before its status is sent.
 	NoCache bool
 }
 
-// sameUnit tells whether another LUN shows the volume as this one does.
+// sameUnit reports whether another LUN has the same device, gate, reservations and identity.
 func (l *LUN) sameUnit(o *LUN) bool {
 	return l.Device == o.Device && l.Gate == o.Gate && l.Reservations == o.Reservations && l.Identity == o.Identity
 }
 
-// Serving says since when this node serves a volume that others could serve too. Every
-// nexus is told when Lease changes.
+// Serving identifies the period in which this node serves a volume that other nodes could also
+// serve. Every nexus gets a unit attention when Lease changes.
 type Serving struct {
 	Lease uint64 // 0: never
-	// PowerLost: writes that were not flushed may be gone: 29/00 instead of 2A/06.
+	// PowerLost is set if unflushed writes may be lost. The unit attention is then 29/00 instead of
+	// 2A/06.
 	PowerLost bool
-	// Intact is set if no acknowledged write is known to be lost. A first login is then told 29/07
-	// instead of 29/00, so that an initiator can take 29/00 for the loss of its unflushed writes.
+	// Intact is set if no acknowledged write is known to be lost. A first login then gets 29/07
+	// instead of 29/00, so that an initiator can treat 29/00 as the loss of its unflushed writes.
 	Intact bool
 }
 
-// Identity is frozen at the volume's creation and the same on every node.
+// Identity is a volume's SCSI identity. It is fixed at creation and the same on every node.
 type Identity struct {
 	Product  string // INQUIRY product, 16 bytes; the first 8 are unique per volume
 	Revision string // 4 bytes
@@ -284,7 +286,7 @@ const Vendor = "BLKHOUSE"
 // Validate returns the first error of a configuration.
 func (c *Config) Validate() error { return c.validate(nil) }
 
-// validate passes over what is right by itself in the targets that are served as they are here.
+// validate is like Validate but skips the per-target checks for the unchanged targets in kept.
 func (c *Config) validate(kept []*servedTarget) error {
 	if err := c.Discovery.validate(); err != nil {
 		return fmt.Errorf("discovery: %w", err)
@@ -380,15 +382,15 @@ func (t *Target) validateLimits() error {
 
 const (
 	maxQueueDepth = 4096
-	// MaxRecoveryLevel is what the target does of RFC 7143 section 7 where Want says so. Some
-	// initiators offer a level to everybody and have only met targets that answer 0, as tgt and
-	// LIO do: DefaultWant answers 0 too.
+	// MaxRecoveryLevel is the highest error recovery level (RFC 7143 section 7) that Want can
+	// enable. Some initiators always offer a higher level but have only been used with targets that
+	// respond with 0, as tgt and LIO do. DefaultWant therefore also uses 0.
 	MaxRecoveryLevel = 1
 )
 
-// DefaultWant are the limits of a server that is not told others: those of
-// iscsi.DefaultWant, with error recovery level 0, several connections a session, and no
-// time to retain a session for a task reassignment, which is of level 2.
+// DefaultWant returns the server's default negotiation limits. They are those of iscsi.DefaultWant,
+// with error recovery level 0, multiple connections per session, and a DefaultTime2Retain of 0,
+// because task reassignment requires level 2.
 func DefaultWant() iscsi.Want {
 	w := iscsi.DefaultWant()
 	w.MaxConnections = 8
@@ -396,8 +398,7 @@ func DefaultWant() iscsi.Want {
 	return w
 }
 
-// checkWant refuses limits under which a negotiation could end with what the target
-// does not do.
+// checkWant rejects limits that could negotiate a feature that the target does not support.
 func checkWant(w *iscsi.Want) error {
 	if err := w.Validate(); err != nil {
 		return err

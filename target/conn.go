@@ -20,11 +20,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// conn is a connection. One goroutine at a time is its reader: it takes PDUs
-// apart, runs short commands to completion and flushes the responses when the
-// input is drained. What can block is handed off to the logical unit's pool; a
-// command that was run in place and turns out to block hands the role of the
-// reader on (see inline). One writer goroutine flushes what the pool queues.
+// conn is an iSCSI connection. One goroutine at a time is its reader, which parses PDUs, runs short
+// commands to completion and flushes the responses when the input is drained. Commands that can
+// block go to the logical unit's pool. If a command run inline blocks after all, another goroutine
+// becomes the reader (see inline). One writer goroutine flushes the responses that the pool queues.
 type conn struct {
 	srv           *Server
 	nc            net.Conn
@@ -40,15 +39,16 @@ type conn struct {
 	tcp    *kernelwait.Conn // nc, if it is a TCP connection
 	wake   chan struct{}
 
-	cid                      uint16    // set at login, with what follows
+	cid                      uint16    // set at login, like the following fields
 	since                    time.Time // end of login
 	headerDigest, dataDigest bool
-	track                    bool // acked is kept: there may be other connections, or keeps
+	track                    bool // maintain acked: multiple connections allowed, or keeps
 	keeps                    bool // error recovery level 1
 
 	lastRead atomic.Int64 // ns since the server's start
-	pinged   atomic.Int64 // when an unanswered NOP-In was sent, or the peer lived since; 0 = none
-	moved    uint64       // what traffic told at pinged; of the server's watch
+	// pinged is the time of the unanswered NOP-In, or of the last traffic since then. 0 means none.
+	pinged atomic.Int64
+	moved  uint64 // value of traffic at pinged; owned by Server.watch
 
 	challenges [][]byte // CHAP challenges sent during login
 	proof      string   // as session.proof, during login
@@ -58,7 +58,7 @@ type conn struct {
 	tombs   map[uint32]struct{} // tags whose stray Data-Out is dropped silently; guarded by s.mu
 	nextTTT atomic.Uint32
 
-	// text guards a text negotiation: its turn may come on another reader.
+	// text guards a text negotiation, which may run on another connection's reader.
 	text struct {
 		sync.Mutex
 		in  iscsi.TextBuffer
@@ -67,7 +67,7 @@ type conn struct {
 		neg *iscsi.Negotiator
 	}
 
-	// acks are who waits for ExpStatSN; acked is the last one received.
+	// acks holds the barriers that wait for ExpStatSN. acked is the last ExpStatSN received.
 	acks struct {
 		sync.Mutex
 		list   []*ackBarrier
@@ -76,23 +76,24 @@ type conn struct {
 	waiting atomic.Int32 // len(acks.list)
 	acked   atomic.Uint32
 
-	// tasks are what is left of the last piece of memory for tasks; of the reader.
+	// tasks is the unused rest of the last batch of allocated tasks. The reader owns it.
 	tasks []task
 
-	// started has what was started and not pushed; began is when the last command entered the
-	// gate, or left it if the reader did it, and when the next one enters that has arrived with it;
-	// 0: that is too long ago. Both are of the reader.
+	// started is the device with commands that were started but not yet pushed. began is the time
+	// at which the last command entered the gate, or left it if the reader completed the command.
+	// The next command reuses that time if it arrived in the same batch, and 0 means that the time
+	// is stale. The reader owns both fields.
 	started block.Starter
-	inBatch int // how many that are
+	inBatch int // commands started but not pushed
 	began   env.Boot
 
-	// role passes the reader's role on, see inline.
+	// role is the state for handing off the reader role; see inline.
 	role struct {
 		sync.Mutex
 		inline  bool   // a command runs on the reader
-		turns   uint64 // how many did
-		seen    uint64 // turns when the reader was last looked at
-		watched bool   // timer runs
+		turns   uint64 // number of commands run inline
+		seen    uint64 // value of turns at the last check
+		watched bool   // the timer is running
 		timer   *time.Timer
 	}
 
@@ -101,12 +102,12 @@ type conn struct {
 		sync.Mutex
 		q       []response
 		pending int  // bytes queued and being written
-		slow    bool // q has a response that is not for flushNow
+		slow    bool // q has a response that flushNow must not send
 		room    chan struct{}
 	}
-	flushing sync.Mutex // held by who encodes and writes; guards what follows
+	flushing sync.Mutex // held while encoding and writing; guards the following fields
 	w        *iscsi.Writer
-	outlet   outlet // of w, with tcp
+	outlet   outlet // output of w if tcp is set
 	spare    []response
 	statSN   iscsi.Serial
 	kept     []kept // in order of StatSN
@@ -114,8 +115,7 @@ type conn struct {
 	failed   bool
 }
 
-// maxPending bounds what is queued for a peer that does not read; above it the
-// reader waits.
+// maxPending limits the bytes queued for a peer that does not read. Above it, the reader waits.
 const maxPending = 16 << 20
 
 func newConn(srv *Server, nc net.Conn) *conn {
@@ -150,7 +150,7 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// shut closes the socket; everything else follows from that.
+// shut closes the socket, which triggers all other cleanup.
 func (c *conn) shut(why error) {
 	c.once.Do(func() {
 		c.cause = why
@@ -159,15 +159,15 @@ func (c *conn) shut(why error) {
 	})
 }
 
-// hungUp tells whether the initiator has closed the connection, which the reader
-// may not have noticed yet.
+// hungUp reports whether the initiator has closed the connection, even if the reader has not
+// noticed yet.
 func (c *conn) hungUp() bool {
 	if c.tcp == nil {
 		return false
 	}
 	gone := false
 	err := c.tcp.Control(func(fd uintptr) {
-		const closeWait, closed = 8, 7 // states of TCP as the kernel numbers them
+		const closeWait, closed = 8, 7 // kernel TCP state numbers
 		ti, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 		gone = err == nil && (ti.State == closeWait || ti.State == closed)
 	})
@@ -185,7 +185,7 @@ func (c *conn) serve() {
 	c.srv.guard.done(c.challenges)
 	c.srv.loginDone(c)
 	if err != nil {
-		closing := false // by us
+		closing := false // closed by this side
 		select {
 		case <-c.closed:
 			closing = true
@@ -199,7 +199,7 @@ func (c *conn) serve() {
 		case c.loginFailed(err, &id):
 			level := zap.WarnLevel
 			if le := new(iscsi.LoginError); errors.As(err, &le) && le.Status == iscsi.StatusServiceUnavailable {
-				level = zap.InfoLevel // as at every start, until the node serves: the initiator tries again
+				level = zap.InfoLevel // normal during startup; the initiator retries
 			}
 			c.log.Log(level, "login failed", zap.String("initiator", id.InitiatorName), zap.String("target", id.TargetName),
 				zap.Error(err))
@@ -209,15 +209,15 @@ func (c *conn) serve() {
 	}
 
 	if c.tcp != nil && c.s.tgt != nil {
-		c.tcp.Settle() // if not, all goes on as before
+		c.tcp.Settle() // optional; the connection works without it
 	}
 	c.srv.wg.Add(1)
 	go c.writer()
 	c.read()
 }
 
-// login runs the login phase in lock step. It returns what the initiator has said
-// of itself also when it fails.
+// login runs the login phase in lockstep. It returns the initiator's declared identity even on
+// failure.
 func (c *conn) login() (iscsi.LoginIdentity, error) {
 	if err := c.nc.SetDeadline(time.Now().Add(c.srv.opt.LoginTimeout)); err != nil {
 		return iscsi.LoginIdentity{}, err
@@ -291,8 +291,8 @@ func (c *conn) onLogout(b *iscsi.BHS) error {
 	return nil
 }
 
-// logout closes the session or one of its connections. What is in progress there ends
-// before the response (RFC 7143 11.14).
+// logout closes the session or one of its connections. The affected commands end before the
+// response is sent (RFC 7143 11.14).
 func (c *conn) logout(p *iscsi.LogoutRequest) {
 	s := c.s
 	resp := &iscsi.LogoutResponse{ITT: p.ITT, Time2Wait: uint16(s.params.DefaultTime2Wait)}
@@ -301,7 +301,7 @@ func (c *conn) logout(p *iscsi.LogoutRequest) {
 		c.queue(response{pdu: resp})
 		c.kick()
 	}
-	if p.Reason == iscsi.LogoutRecovery { // it takes error recovery level 2
+	if p.Reason == iscsi.LogoutRecovery { // requires error recovery level 2
 		answer(iscsi.LogoutNoRecovery)
 		return
 	}
@@ -338,15 +338,15 @@ func (c *conn) logout(p *iscsi.LogoutRequest) {
 	}
 }
 
-// ackBarrier is f that waits for the acknowledgement of what was sent before StatSN sn.
+// ackBarrier calls f once everything sent before StatSN sn has been acknowledged.
 type ackBarrier struct {
 	sn    iscsi.Serial
 	armed bool // sn is known
 	f     func()
 }
 
-// afterAcks calls f when the initiator has acknowledged all responses that are queued
-// now, or the connection is closed. A ping asks for it.
+// afterAcks calls f when the initiator has acknowledged all currently queued responses, or the
+// connection is closed. It sends a ping to solicit the acknowledgment.
 func (c *conn) afterAcks(f func()) {
 	x := &ackBarrier{f: f}
 	c.acks.Lock()
@@ -371,7 +371,7 @@ func (c *conn) arm(x *ackBarrier, sn iscsi.Serial) {
 	c.pass(false)
 }
 
-// acknowledge takes the ExpStatSN of a PDU. It runs on the reader.
+// acknowledge processes the ExpStatSN of a PDU. It runs on the reader.
 func (c *conn) acknowledge(sn iscsi.Serial) {
 	if !iscsi.Serial(c.acked.Load()).Less(sn) {
 		return
@@ -384,7 +384,7 @@ func (c *conn) acknowledge(sn iscsi.Serial) {
 	}
 }
 
-// releaseBarriers lets everyone go who waits for a connection that is gone.
+// releaseBarriers releases all barriers of a closed connection.
 func (c *conn) releaseBarriers() {
 	c.acks.Lock()
 	c.acks.closed = true
@@ -392,7 +392,7 @@ func (c *conn) releaseBarriers() {
 	c.pass(true)
 }
 
-// pass calls who has waited long enough.
+// pass runs the barriers that have been acknowledged, or every barrier if all is set.
 func (c *conn) pass(all bool) {
 	var run []func()
 	c.acks.Lock()
@@ -411,7 +411,7 @@ func (c *conn) pass(all bool) {
 	}
 }
 
-// begin makes the connection one of a session, but for attach.
+// begin initializes the connection for a session. It does not call attach.
 func (c *conn) begin(x *session, id *iscsi.LoginIdentity, p *iscsi.Params) {
 	c.s, c.cid, c.since = x, id.CID, time.Now()
 	c.headerDigest, c.dataDigest = p.HeaderDigest, p.DataDigest
@@ -423,19 +423,19 @@ func (c *conn) begin(x *session, id *iscsi.LoginIdentity, p *iscsi.Params) {
 	}
 }
 
-// probe pings who is silent, and resets who does not answer. On a slow link the ping waits
-// behind data, and its answer too: as long as they move, the peer lives.
+// probe pings a silent connection and closes it if there is no response. On a slow link, the ping
+// and its response queue behind data, so the peer counts as alive while data is moving.
 func (c *conn) probe(now int64) {
 	read := c.lastRead.Load()
 	sent := c.pinged.Load()
 	switch {
-	case sent != 0 && read > sent: // whatever it sent, it lives
+	case sent != 0 && read > sent: // any PDU shows that the peer is alive
 		c.pinged.Store(0)
 	case sent != 0:
 		if t := c.traffic(); t-c.moved >= leastMoved {
 			c.moved = t
 			c.pinged.CompareAndSwap(sent, now)
-			_ = c.nc.SetWriteDeadline(time.Now().Add(c.srv.opt.SendTimeout)) // a closed one needs none
+			_ = c.nc.SetWriteDeadline(time.Now().Add(c.srv.opt.SendTimeout)) // fails only on a closed connection
 		} else if now-sent > int64(c.s.limits.timeout) {
 			c.shut(errSilent)
 		}
@@ -446,12 +446,13 @@ func (c *conn) probe(now int64) {
 	}
 }
 
-// leastMoved is how many bytes within a timeout are a sign of life. The acknowledgement of the
-// ping is none: that comes from a kernel whose initiator may hang.
+// leastMoved is how many bytes must move within a timeout for the peer to count as alive. The TCP
+// acknowledgment of the ping is not enough, because the kernel sends it even if the initiator
+// hangs.
 const leastMoved = 4 << 10
 
-// traffic counts the bytes that the peer's TCP has acknowledged and sent. What our own socket
-// has taken says nothing of the peer.
+// traffic returns the number of bytes that the peer's TCP has acknowledged or sent. Bytes that only
+// the local socket has accepted are no evidence that the peer is alive.
 func (c *conn) traffic() (n uint64) {
 	if c.tcp == nil {
 		return 0
@@ -464,14 +465,14 @@ func (c *conn) traffic() (n uint64) {
 	return n
 }
 
-// ping asks the initiator for an answer.
+// ping sends a NOP-In that requests a response.
 func (c *conn) ping() {
 	c.queue(response{pdu: &iscsi.NopIn{ITT: iscsi.ReservedTag, TTT: pingTTT}})
 	c.kick()
 }
 
-// pingTTT is the tag of every ping: a valid one, because initiators answer only
-// those. conn.ttt starts at 1 and skips it in practice.
+// pingTTT is the target transfer tag of every ping. It is a valid tag, because initiators respond
+// only to those. conn.ttt starts at 1 and skips it in practice.
 const pingTTT = 0xFFFFFFFE
 
 var (

@@ -19,7 +19,7 @@ func init() {
 	vpdPages[scsi.VPDThirdParty] = func(*exec) []byte { return copyLimits.ThirdPartyPage() }
 }
 
-// copyLimits of the copy manager.
+// copyLimits are the limits of the copy manager.
 var copyLimits = scsi.CopyLimits{CSCDs: 8, Segments: 64, DescriptorBytes: 8*32 + 64*28, SegmentBytes: 0xFFFF * 4096, Concurrent: 64, Granularity: 9}
 
 // maxCopyResults bounds the results that a session keeps for RECEIVE COPY STATUS.
@@ -54,11 +54,11 @@ func checkCopy(t *task) *scsi.Sense {
 	return nil
 }
 
-// aborted is COPY ABORTED with a code.
+// copyAborted returns COPY ABORTED with the given code.
 func copyAborted(code scsi.ASC) error { return scsi.Check(scsi.CopyAborted, code) }
 
-// runCopy copies within the initiator's own LUN map: a designator of anything
-// that it cannot see names nothing (CVE-2020-28374).
+// runCopy copies only within the initiator's own LUN map. A designator of a unit that the initiator
+// cannot access does not resolve (CVE-2020-28374).
 func runCopy(x *exec) error {
 	b, err := x.params()
 	if err != nil || len(b) == 0 {
@@ -70,7 +70,7 @@ func runCopy(x *exec) error {
 	}
 	cscds := make([]*entry, len(l.CSCDs))
 	for i, c := range l.CSCDs {
-		if c.Null { // LU ID TYPE is obsolete since SPC-4 and not looked at
+		if c.Null { // LU ID TYPE is obsolete since SPC-4 and is ignored
 			return copyAborted(scsi.ASCCopyTargetUnreachable)
 		}
 		if cscds[i] = x.find(c.ID); cscds[i] == nil {
@@ -117,7 +117,7 @@ func (x *exec) find(d scsi.Designator) *entry {
 	return nil
 }
 
-// copySegment copies one segment and returns its bytes.
+// copySegment copies one segment and returns its length in bytes.
 func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 	if int(g.Source) >= len(cscds) || int(g.Dest) >= len(cscds) {
 		return 0, copyAborted(scsi.ASCCopyTargetUnreachable)
@@ -142,8 +142,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 	case n == 0:
 		return 0, nil
 	}
-	// Locks of several units are taken in one order, or two copies could wait for
-	// each other.
+	// Take the locks of several units in a fixed order, or two copies could deadlock.
 	type place struct {
 		u    *logicalUnit
 		l    *rangeLock
@@ -155,7 +154,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 		{u: dst.lu, l: &rangeLock{lo: g.DestLBA, hi: g.DestLBA + uint64(n/db), excl: true}, op: OpWrite},
 	}
 	if src.lu == dst.lu {
-		// One lock over both, so that the command does not wait for itself.
+		// Use one lock for both ranges, so that the command does not wait for itself.
 		lo, hi := min(ps[0].l.lo, ps[1].l.lo), max(ps[0].l.hi, ps[1].l.hi)
 		ps = []*place{{u: dst.lu, l: &rangeLock{lo: lo, hi: hi, excl: true}, op: OpWrite}}
 	}
@@ -194,7 +193,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 			class = scsi.ConflictRead
 		}
 		in := x.s.incarnation(p.u)
-		if p.u != x.lu { // its own gate was entered by run
+		if p.u != x.lu { // run has already entered the gate of x.lu
 			if err := x.enterUnit(p.u, in, p.op, p.u.gate.Now()); err != nil {
 				return 0, done(err)
 			}
@@ -207,7 +206,7 @@ func (x *exec) copySegment(g *scsi.CopySegment, cscds []*entry) (int64, error) {
 	return n, done(x.move(src.lu, dst.lu, int64(g.SrcLBA)*sb, int64(g.DestLBA)*db, n))
 }
 
-// move copies bytes, backwards where the ranges of one unit overlap so.
+// move copies n bytes. It copies backward if overlapping ranges within one unit require it.
 func (x *exec) move(src, dst *logicalUnit, from, to, n int64) error {
 	const piece = 1 << 20
 	b := block.Get(int(min(n, piece)))
@@ -241,7 +240,7 @@ func (x *exec) move(src, dst *logicalUnit, from, to, n int64) error {
 	return nil
 }
 
-// thirdParty tells a store's failure as the copy manager's.
+// thirdParty converts a backing store error into a copy manager error.
 func (x *exec) thirdParty(op string, err error) error {
 	if errors.Is(err, block.ErrFenced) || errors.Is(err, block.ErrNoSpace) {
 		return x.fail(op, err)

@@ -8,15 +8,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/crowd"
 )
 
-// Whoever reaches a portal may begin a login and look for targets, without a name that
-// anybody knows. Both are short, so nobody is refused for the crowd that another has sent:
-// the source with the most connections loses its oldest.
+// Any unauthenticated client that reaches a portal can start a login or a discovery session. Both
+// are short-lived. So that one source cannot lock out others by flooding, the source with the most
+// connections loses its oldest connection when a limit is reached.
 
-// Limits of discovery sessions. An initiator asks once and leaves.
+// Limits of discovery sessions. An initiator normally sends one query and logs out.
 const (
-	maxDiscoveries         = 256 // in all
+	maxDiscoveries         = 256 // in total
 	maxDiscoveriesOfSource = 32
-	discoveryIdle          = 15 * time.Second // without a question
+	discoveryIdle          = 15 * time.Second // without a query
 )
 
 var (
@@ -24,10 +24,10 @@ var (
 	errIdle    = errors.New("the discovery session was idle")
 )
 
-// makeRoom decides about a new connection that is not logged in yet when there are as many
-// as may be. It is taken in the place of one whose source has more of them; where every
-// source has the same, who came first is let finish. A source that has logged in to a target
-// before also displaces any source that has not. Server.mu is held.
+// makeRoom decides whether to accept a new connection, and returns the connection to close for it
+// if MaxLogins has been reached. The new connection displaces one from a source that has more
+// pending logins. If all sources have equally many, the earlier connections may finish. A source
+// that has logged in to a target before also displaces any source that has not. Server.mu is held.
 func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 	if s.logins.Len() < s.opt.MaxLogins {
 		return nil, true
@@ -45,8 +45,8 @@ func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 	return out, ok
 }
 
-// discovered counts a discovery session and returns the connection of the one that ends for
-// it, nil if none does. Server.mu is held.
+// discovered registers a discovery session and returns the connection of the session that it
+// displaces, or nil. Server.mu is held.
 func (s *Server) discovered(c *conn) (out *conn) {
 	w := &s.discoveries
 	from := crowd.Source(c.remote.Addr())
@@ -63,7 +63,7 @@ func (s *Server) discovered(c *conn) (out *conn) {
 	return out
 }
 
-// idle ends a discovery session that asks nothing.
+// idle closes a discovery session that has been idle for too long.
 func (s *session) idle(now int64) {
 	if s.tgt == nil && now-s.asked.Load() > int64(discoveryIdle) {
 		s.end(errIdle)

@@ -12,9 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// ResetSessions drops the sessions that match without a status for what is in
-// progress, and returns their number when none of their commands is in the
-// backend any more.
+// ResetSessions drops the matching sessions without sending a status for commands in progress. It
+// returns the number of sessions once none of their commands is left in the backend.
 func (s *Server) ResetSessions(match func(SessionInfo) bool) int {
 	out := s.reset(match)
 	for _, x := range out {
@@ -23,8 +22,8 @@ func (s *Server) ResetSessions(match func(SessionInfo) bool) int {
 	return len(out)
 }
 
-// EndSessions is ResetSessions that waits for no disk: commands may be in the backend yet,
-// and get no status.
+// EndSessions is like ResetSessions but does not wait. Commands may still be in the backend, and
+// they get no status.
 func (s *Server) EndSessions(match func(SessionInfo) bool) int { return len(s.reset(match)) }
 
 func (s *Server) reset(match func(SessionInfo) bool) (out []*session) {
@@ -37,10 +36,10 @@ func (s *Server) reset(match func(SessionInfo) bool) (out []*session) {
 	return out
 }
 
-// Drain asks the initiators of the sessions that match to log out, on every connection
-// (RFC 7143 11.9.1, event 1), and resets after within, or when ctx ends, those that did
-// not. It returns their number when none of their commands is in the backend any more,
-// and how many had to be reset. New logins are the caller's to refuse: Target.Offline.
+// Drain requests a logout on every connection of the matching sessions (RFC 7143 11.9.1, event 1).
+// It resets the sessions that remain when within has elapsed or ctx is canceled. Once none of their
+// commands is left in the backend, it returns the number of matching sessions and how many had to
+// be reset. The caller must refuse new logins with Target.Offline.
 func (s *Server) Drain(ctx context.Context, match func(SessionInfo) bool, within time.Duration) (drained, reset int) {
 	var asked []*session
 	for _, x := range s.list() {
@@ -82,11 +81,12 @@ var (
 	errCut        = errors.New("the initiator was fenced")
 )
 
-// UndrainedError is a cut that is in force, and whose victims' commands have not all ended.
+// UndrainedError means that initiators are fenced, but not all of their commands have ended.
 type UndrainedError struct {
-	// Volumes in whose stores they are; nothing of the victims reaches another one any more.
+	// Volumes lists the volumes whose backing stores still have such commands. The fenced
+	// initiators can no longer reach any other volume.
 	Volumes []string
-	Err     error // of who does not wait any longer
+	Err     error // why the wait was abandoned
 
 	sessions []*session
 }
@@ -97,8 +97,8 @@ func (e *UndrainedError) Error() string {
 
 func (e *UndrainedError) Unwrap() error { return e.Err }
 
-// Wait waits on, for the same commands, and leaves sessions that began since alone. It returns
-// nil when they have ended, or an UndrainedError.
+// Wait resumes waiting for the same commands and does not affect sessions that started since. It
+// returns nil when the commands have ended, or else an UndrainedError.
 func (e *UndrainedError) Wait(ctx context.Context) error { return drain(ctx, e.sessions) }
 
 // drain waits until the commands of sessions that are ending have left the backend.
@@ -128,11 +128,11 @@ func undrained(sessions []*session, err error) error {
 	return e
 }
 
-// CutInitiator fences initiators: they cannot log in until a later Apply leaves
-// them out of Config.Cut; their sessions are dropped, their commands aborted,
-// their reservations and registrations ended. It returns nil when none of their
-// commands is in the backend any more, which is what a Cut acknowledgement
-// promises; with an UndrainedError the cut is in force but not yet drained.
+// CutInitiator fences initiators. It drops their sessions, aborts their commands and removes their
+// reservations and registrations. They cannot log in until a later Apply omits them from
+// Config.Cut. CutInitiator returns nil once none of their commands is left in the backend, which is
+// what a Cut acknowledgment promises. An UndrainedError means that the fence is in force but not
+// yet drained.
 func (s *Server) CutInitiator(ctx context.Context, names []string, epoch uint64) error {
 	norm := make([]string, len(names))
 	for i, n := range names {

@@ -11,7 +11,7 @@ import (
 
 type r2t struct {
 	ttt, sn     uint32 // target transfer tag, R2TSN
-	again       bool   // asks for what was lost
+	again       bool   // recovery R2T for lost data
 	off, length uint32
 	got         uint32
 	dataSN      uint32
@@ -20,9 +20,8 @@ type r2t struct {
 // maxTombs bounds the tags that are remembered for stray Data-Out.
 const maxTombs = 4096
 
-// receive reads n bytes of the current data segment to offset off, dropping what
-// lies behind want. It runs on the connection's reader; s.mu is held at call and
-// return and not meanwhile.
+// receive reads n bytes of the current data segment to offset off and discards data beyond want. It
+// runs on the connection's reader. s.mu is held on entry and on return, but released in between.
 func (t *task) receive(off, n int) error {
 	keep := 0
 	if !t.aborted && t.state == stateReceive {
@@ -47,14 +46,13 @@ func (t *task) receive(off, n int) error {
 	return err
 }
 
-// unsolicitedEnd is the offset at which unsolicited data end.
+// unsolicitedEnd returns the offset at which unsolicited data ends.
 func (t *task) unsolicitedEnd() int {
 	return int(min(uint64(t.edtl), uint64(t.s.params.FirstBurstLength)))
 }
 
-// advance does what is next for a task that has had its turn: wait for
-// unsolicited data, ask for more, or go on to the range queue. s.mu is held at call
-// and not at return.
+// advance takes the next step for a delivered task: it waits for unsolicited data, requests more
+// data, or moves the task to the range queue. s.mu is held on entry and released on return.
 func (t *task) advance(own bool) (run *task) {
 	s := t.s
 	switch {
@@ -72,7 +70,7 @@ func (t *task) advance(own bool) (run *task) {
 	return nil
 }
 
-// ask sends R2Ts as far as allowed.
+// ask sends as many R2Ts as the session's parameters allow.
 func (t *task) ask() {
 	p := &t.s.params
 	t.asked = max(t.asked, t.next)
@@ -94,7 +92,8 @@ func (t *task) ask() {
 	}
 }
 
-// bury lets stray Data-Out of a task that ended early pass silently. s.mu is held.
+// bury makes the connection silently discard stray Data-Out for a task that ended early. s.mu is
+// held.
 func (c *conn) bury(itt uint32) {
 	if len(c.tombs) >= maxTombs {
 		clear(c.tombs)
@@ -122,15 +121,15 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 			Why: "no such task on this connection"}
 	}
 	if t.state != stateReceive || t.verdict != nil && !t.due {
-		// More than it needs, or of a task that is lost: nothing is stored.
+		// The data is surplus or belongs to a failed task, so discard it.
 		s.mu.Unlock()
 		return c.r.DiscardData()
 	}
 
 	i, code, why := t.place(&p, n)
 	if why != "" {
-		// A sequence that is wrong ends the task at once, and what still comes for it
-		// is dropped: it must never be GOOD and never hang.
+		// A bad sequence fails the task immediately, and further data for it is discarded. The task
+		// must neither complete with GOOD nor hang.
 		c.bury(t.itt)
 		t.final = true
 		t.verdict = &outcome{status: scsi.StatusCheckCondition, sense: scsi.Check(scsi.AbortedCommand, code)}
@@ -147,7 +146,7 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 	}
 	if lost != nil {
 		s.countProtocol(lost)
-		c.reject(b, iscsi.RejectDataDigest) // before the R2T that asks again
+		c.reject(b, iscsi.RejectDataDigest) // must precede the recovery R2T
 		t.lose(int(p.Offset), n)
 		if t.recoveries > maxRecoveries && t.verdict == nil {
 			c.bury(t.itt)
@@ -181,8 +180,8 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 	return nil
 }
 
-// place says where a Data-Out of n bytes belongs: to the R2T with index i, or to the
-// unsolicited data where i is -1; or why it is wrong. s.mu is held.
+// place validates a Data-Out of n bytes. It returns the index of the matching R2T, -1 for
+// unsolicited data, or the reason why the PDU is invalid. s.mu is held.
 func (t *task) place(p *iscsi.DataOut, n int) (i int, code scsi.ASC, why string) {
 	wrong := func(code scsi.ASC, why string) (int, scsi.ASC, string) { return 0, code, why }
 	if p.TTT == iscsi.ReservedTag {

@@ -8,9 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// handlers is the device server: which commands there are, and what runs them.
-// It is filled by init because the handlers of REPORT SUPPORTED OPERATION CODES
-// look at it.
+// handlers is the device server's table of supported commands. It is filled by init because the
+// handlers of REPORT SUPPORTED OPERATION CODES refer to it.
 var handlers = map[*scsi.Command]*handler{}
 
 func handle(op scsi.Opcode, sa int, h handler) {
@@ -51,7 +50,7 @@ func init() {
 
 func runNothing(*exec) error { return nil }
 
-// checkProtect refuses protection information: the medium has none.
+// checkProtect rejects protection information, because the medium has none.
 func checkProtect(t *task) *scsi.Sense {
 	if t.cdb.Get(scsi.FProtect) != 0 {
 		return scsi.InvalidField(&t.cdb, scsi.FProtect)
@@ -85,7 +84,7 @@ func runCapacity16(x *exec) error {
 	return nil
 }
 
-// runRead reads what the initiator has room for.
+// runRead reads as much as the initiator's expected transfer length allows.
 func runRead(x *exec) error {
 	if !x.room() {
 		return nil
@@ -96,7 +95,7 @@ func runRead(x *exec) error {
 	return nil
 }
 
-// startRead is runRead that does not wait.
+// startRead is the asynchronous form of runRead.
 func startRead(x *exec, d block.Starter) {
 	if !x.room() {
 		x.Ended(nil, x.lu.gate.Now())
@@ -106,7 +105,7 @@ func startRead(x *exec, d block.Starter) {
 	d.(block.ReadStarter).StartRead(x.data, x.offset(), x.task)
 }
 
-// room makes room for what a read gives the initiator, and tells whether there is anything to read.
+// room allocates the buffer for a read and reports whether there is anything to read.
 func (x *exec) room() bool {
 	bs := uint64(x.lu.blockSize())
 	x.moved = x.cdb.Blocks() * bs
@@ -136,9 +135,9 @@ func runWrite(x *exec) error {
 
 func startWrite(x *exec, d block.Starter) { d.StartWrite(x.written(), x.offset(), x.flags(), x.task) }
 
-// runFlush makes the whole store durable; a range is no cheaper. With IMMED the
-// status comes at once and a failure is told to the next flush, which the store
-// keeps failing.
+// runFlush flushes the whole backing store, because flushing a range is no cheaper. With IMMED, the
+// status is sent immediately. A failure is then reported by the next flush, because the backing
+// store keeps failing flushes.
 func runFlush(x *exec) error {
 	if x.cdb.Is(scsi.FImmed) {
 		x.lu.background(func(ctx context.Context) { _ = x.lu.dev.Flush(ctx) })

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// drainingVolume stands for the commands of a volume that a configuration has ended, and that may still be
-// in its backend.
+// drainingVolume tracks the commands of a volume that a reconfiguration aborted and that may still
+// be in its backend.
 type drainingVolume struct {
 	waits  int
 	done   chan struct{}
 	ranges *rangeQueue
 }
 
-// beginDrain counts one wait for the unit's volume and in all, until done is called.
+// beginDrain marks the unit's volume as draining and adds one to all, until done is called.
 func (s *Server) beginDrain(u *logicalUnit, all *sync.WaitGroup) (done func()) {
 	all.Add(1)
 	s.mu.Lock()
@@ -37,8 +37,8 @@ func (s *Server) beginDrain(u *logicalUnit, all *sync.WaitGroup) (done func()) {
 	}
 }
 
-// Draining returns the volumes, sorted, whose backends may still have commands that a configuration
-// has ended.
+// Draining returns the sorted volumes whose backends may still have commands that a reconfiguration
+// aborted.
 func (s *Server) Draining() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,25 +11,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// EventKind is what happened.
+// EventKind is the type of an event.
 type EventKind string
 
 // The events of a server.
 const (
 	EventLogin       EventKind = "session.login"     // a session began
-	EventLogout      EventKind = "session.logout"    // its initiator ended it
-	EventDrop        EventKind = "session.dropped"   // it ended otherwise; Cause says why
+	EventLogout      EventKind = "session.logout"    // the initiator logged out
+	EventDrop        EventKind = "session.dropped"   // it ended without a logout; see Cause
 	EventAuthFailure EventKind = "login.auth-failed" // CHAP; Cause has the CHAP name
 	EventRefused     EventKind = "login.refused"     // any other login that failed
 	EventStoreError  EventKind = "lun.store-error"   // the store under a LUN failed a command
 )
 
-// Event is told to Options.OnEvent. What does not apply is zero.
+// Event is passed to Options.OnEvent. Fields that do not apply are zero.
 type Event struct {
 	Time              time.Time
 	Kind              EventKind
 	Target, Initiator string
-	User              string // CHAP name that was proven
+	User              string // authenticated CHAP name
 	Remote            netip.AddrPort
 	ISID              iscsi.ISID
 	TSIH              uint16
@@ -37,14 +37,14 @@ type Event struct {
 	LUN               scsi.LUN
 	Volume            string
 	Cause             string
-	// Suppressed is the number of events of this kind and source (address, or
-	// volume) that were not told since the last one that was. With Kind, Time and
-	// source alone filled in and Cause "suppressed", it closes such a series.
+	// Suppressed is the number of events of this kind and source (address or volume) that were
+	// suppressed since the last reported one. An event with only Kind, Time and the source set, and
+	// with Cause "suppressed", closes such a series.
 	Suppressed uint64
 }
 
-// Limits of what is told, in a window of eventWindow: nobody who floods the portal
-// may push what matters out of the log. Numbers in Stats count everything.
+// Rate limits for events, per eventWindow. They keep a flood of connections from pushing important
+// events out of the log. The counters in Stats include suppressed events.
 const (
 	eventWindow       = time.Minute
 	eventsPerSource   = 60  // logins, logouts and drops of an address
@@ -64,7 +64,7 @@ type eventCount struct {
 	told, suppressed uint64
 }
 
-// eventLimit decides what is told.
+// eventLimit rate-limits events.
 type eventLimit struct {
 	mu  sync.Mutex
 	src map[eventSource]*eventCount
@@ -79,7 +79,7 @@ func (e *Event) source() eventSource {
 	return s
 }
 
-// take tells whether e may be told, and fills in what was not told before it.
+// take reports whether e may be emitted, and fills in the number of events suppressed before it.
 func (l *eventLimit) take(e *Event) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,7 +94,7 @@ func (l *eventLimit) take(e *Event) bool {
 	k := e.source()
 	c := l.src[k]
 	if c == nil {
-		if len(l.src) >= eventSources { // more sources than a site has: they share one
+		if len(l.src) >= eventSources { // implausibly many sources; the rest share one counter
 			k = eventSource{kind: e.Kind}
 			if c = l.src[k]; c == nil {
 				c = &eventCount{since: e.Time}
@@ -123,8 +123,8 @@ func (l *eventLimit) take(e *Event) bool {
 	return true
 }
 
-// sweep forgets sources whose window is over and returns what is to be told of
-// them. At most failuresInAll series are closed by name.
+// sweep forgets sources whose window has expired and returns summary events for them, at most
+// failuresInAll.
 func (l *eventLimit) sweep(now time.Time) (out []Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,8 +141,8 @@ func (l *eventLimit) sweep(now time.Time) (out []Event) {
 	return out
 }
 
-// tell counts an event and passes it on, within the limits. It tells whether it
-// did: what is not told is not logged either.
+// tell counts an event and emits it, subject to the rate limits. It reports whether the event was
+// emitted, because suppressed events are not logged either.
 func (s *Server) tell(e Event) bool {
 	switch t := &s.totals; e.Kind {
 	case EventLogin:
@@ -171,7 +171,7 @@ func (s *Server) tell(e Event) bool {
 	return true
 }
 
-// tellSuppressed closes series that are over.
+// tellSuppressed emits the summaries of suppressed events whose window has expired.
 func (s *Server) tellSuppressed() {
 	for _, e := range s.limit.sweep(time.Now()) {
 		if s.opt.OnEvent != nil {
@@ -192,7 +192,7 @@ func (s *session) event(k EventKind, cause error) Event {
 	return e
 }
 
-// over tells how a session ended.
+// over emits the event for the end of a session, and reports whether to log it.
 func (s *session) over(why error) bool {
 	if s.loggedOut.Load() {
 		return s.srv.tell(s.event(EventLogout, nil))
@@ -200,15 +200,15 @@ func (s *session) over(why error) bool {
 	return s.srv.tell(s.event(EventDrop, why))
 }
 
-// loginFailed tells of a login that failed, and whether to log it. A connection
-// that ends before it has said who it is is no event: port scans and probes of
-// load balancers do that.
+// loginFailed emits the event for a failed login and reports whether to log it. A connection that
+// closes before identifying itself causes no event, because port scans and load balancer probes do
+// that.
 func (c *conn) loginFailed(err error, id *iscsi.LoginIdentity) bool {
 	e := Event{Kind: EventRefused, Target: id.TargetName, Initiator: id.InitiatorName, Remote: c.remote, ISID: id.ISID,
 		Discovery: id.Discovery, Cause: err.Error()}
 	var le *iscsi.LoginError
 	switch {
-	case errors.As(err, &le) && le.Status.Class() == 1: // sent elsewhere, as configured
+	case errors.As(err, &le) && le.Status.Class() == 1: // redirected, as configured
 		return false
 	case errors.As(err, &le) && le.Status == iscsi.StatusAuthFailure:
 		e.Kind = EventAuthFailure
@@ -216,7 +216,7 @@ func (c *conn) loginFailed(err error, id *iscsi.LoginIdentity) bool {
 	return c.srv.tell(e)
 }
 
-// storeFailed tells of a command that the store failed.
+// storeFailed emits the event for a command that failed in the backing store.
 func (t *task) storeFailed(err error) {
 	t.c.srv.tell(Event{Kind: EventStoreError, Target: t.s.tgt.iqn, Initiator: t.s.name, LUN: t.ent.num,
 		Volume: t.lu.volume, Cause: err.Error()})

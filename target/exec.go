@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// exec is a command at work.
+// exec is the state of a running command.
 type exec struct {
 	*task
 	ctx    context.Context
@@ -21,30 +21,30 @@ type exec struct {
 	in     Incarnation
 }
 
-// handler runs one command of the table. What has no handler is not supported
-// and is not reported as supported.
+// handler implements one command of the table. A command without a handler is neither supported nor
+// advertised.
 type handler struct {
-	// check judges the CDB before any data are asked for; nil = nothing to check.
+	// check validates the CDB before any data is requested. It may be nil.
 	check func(*task) *scsi.Sense
 	run   func(*exec) error
-	// start begins the command on a device that tells later how it ended (task.Ended).
+	// start starts the command on a device that reports completion asynchronously (task.Ended).
 	start func(*exec, block.Starter)
-	// memory: never touches the backend, so it runs on the reader and takes no
-	// range. slow: always handed off. whole: locks all blocks.
+	// memory marks a command that never touches the backend, so it runs on the reader and locks no
+	// range. slow marks a command that is always handed off. whole locks all blocks.
 	memory, slow, whole bool
-	// unlocked: takes its ranges itself.
+	// unlocked marks a command that locks its ranges itself.
 	unlocked bool
-	// noLUN: answers also where there is no logical unit.
+	// noLUN marks a command that is handled even if the logical unit does not exist.
 	noLUN bool
-	// exact: the expected length must be the CDB's; a cut write is not what the
-	// command is for.
+	// exact requires the expected transfer length to equal the CDB's, because a truncated write
+	// would defeat the purpose of the command.
 	exact bool
 }
 
 var errConflict = errors.New("reservation conflict")
 
-// check runs the checks of a command in their common order. nil means
-// that the command may have its data.
+// check runs a command's checks in the standard order. A nil result means that the data transfer
+// may proceed.
 func (t *task) check() *outcome {
 	bad := func(s *scsi.Sense) *outcome { return &outcome{status: scsi.StatusCheckCondition, sense: s} }
 	if t.lu == nil && (t.bad != nil || t.h == nil || !t.h.noLUN) {
@@ -81,8 +81,8 @@ func (t *task) check() *outcome {
 			}
 		}
 		if t.lu.res.Conflicts(t.s.nexus, t.cdb.Conflict()) {
-			// A port that is not active says that first: to initiators a conflict means that
-			// the path works.
+			// A port that is not active reports its access state first, because initiators take a
+			// conflict to mean that the path works.
 			if err := t.admitted(); errors.Is(err, ErrStandby) || errors.Is(err, ErrUnavailable) {
 				return bad(senseOf(err, cmd.Effect))
 			}
@@ -115,18 +115,18 @@ func (t *task) check() *outcome {
 	if t.h.exact && uint64(t.edtl) != t.transferLength() {
 		return bad(scsi.Check(scsi.IllegalRequest, scsi.ASCParamListLength))
 	}
-	// A write whose data phase has the wrong direction has no data and cannot be
-	// GOOD; a read moves nothing then, which the residual tells.
+	// A write whose data phase has the wrong direction has no data and cannot be GOOD. A read with
+	// the wrong direction transfers nothing, and the residual reports that.
 	if t.edtl > 0 && t.cdb.Direction() == scsi.DirOut && !t.write {
 		return bad(scsi.Check(scsi.IllegalRequest, scsi.ASCInvalidFieldCDB))
 	}
 	if t.full {
 		return &outcome{status: scsi.StatusTaskSetFull}
 	}
-	// Data are asked for only from a unit that would take them; run asks again.
+	// Request data only if the unit would accept it. run checks the gate again.
 	if t.missing {
 		err := t.admitted()
-		if err != nil && !errors.Is(err, ErrUnsure) && !errors.Is(err, ErrReset) { // run decides on those
+		if err != nil && !errors.Is(err, ErrUnsure) && !errors.Is(err, ErrReset) { // run handles these
 			o := (&exec{task: t}).outcome(err)
 			return &o
 		}
@@ -134,23 +134,24 @@ func (t *task) check() *outcome {
 	return nil
 }
 
-// invalidBit says where in the CDB the fault is; bit -1: the whole field from byte on.
+// invalidBit returns sense data that points to the error in the CDB. A bit of -1 means the whole
+// field that starts at that byte.
 func invalidBit(code scsi.ASC, at int, bit int8) *scsi.Sense {
 	return &scsi.Sense{Key: scsi.IllegalRequest, Code: code,
 		Pointer: &scsi.FieldPointer{InCDB: true, Byte: uint16(at), Bit: bit}}
 }
 
-// counted tells whether a field of the CDB says how much is moved.
+// counted reports whether a CDB field specifies the transfer length.
 func counted(x scsi.Xfer) bool {
 	return x == scsi.XferBlocks || x == scsi.XferTwice || x == scsi.XferByteCheck || x == scsi.XferParam
 }
 
-// progress is the answer while the medium is worked on.
+// progress returns the sense data for a SANITIZE or FORMAT UNIT in progress.
 func (m *mediumState) progress(p int64) *scsi.Sense {
 	return &scsi.Sense{Key: scsi.NotReady, Code: scsi.ASC(m.busy.Load()), HasProgress: true, Progress: uint16(p)}
 }
 
-// admitted asks the gate whether the command might run now.
+// admitted checks whether the gate would let the command run now.
 func (t *task) admitted() error {
 	op, in := gateOp(t.cdb.Cmd), t.s.incarnation(t.lu)
 	now := t.lu.gate.Now()
@@ -205,7 +206,7 @@ func (t *task) checkRange() *scsi.Sense {
 	return nil
 }
 
-// drop gives back what the command read.
+// drop frees the command's read buffer.
 func (x *exec) drop() {
 	if x.dbuf != x.buf {
 		x.dbuf.Free()
@@ -213,7 +214,7 @@ func (x *exec) drop() {
 	x.dbuf, x.data = nil, nil
 }
 
-// outcome makes status and sense of what a handler returned.
+// outcome converts a handler's result into a status and sense data.
 func (x *exec) outcome(err error) outcome {
 	if err == nil {
 		return outcome{status: x.status, data: x.data, buf: x.dbuf, moved: x.moved}
@@ -225,7 +226,7 @@ func (x *exec) outcome(err error) outcome {
 	return outcome{status: scsi.StatusCheckCondition, sense: senseOf(err, x.cdb.Cmd.Effect)}
 }
 
-// senseOf maps the errors of gates and devices (block/device.go).
+// senseOf maps gate and device errors (block/device.go) to sense data.
 func senseOf(err error, e scsi.Effect) *scsi.Sense {
 	var s *scsi.Sense
 	if errors.As(err, &s) {
@@ -254,7 +255,7 @@ func senseOf(err error, e scsi.Effect) *scsi.Sense {
 	return code(scsi.HardwareError, scsi.ASCInternalFailure)
 }
 
-// reply sets the data-in, cut to the allocation length.
+// reply sets the data-in, truncated to the allocation length.
 func (x *exec) reply(b []byte) {
 	if x.cdb.Cmd.Xfer == scsi.XferAlloc {
 		if n := x.cdb.Get(scsi.FAlloc); uint64(len(b)) > n {
@@ -264,8 +265,8 @@ func (x *exec) reply(b []byte) {
 	x.data = b
 }
 
-// params is the parameter list of a data-out command. A list that the initiator
-// did not send whole is 05/1A/00.
+// params returns the parameter list of a data-out command. An incomplete list yields sense
+// 05/1A/00.
 func (x *exec) params() ([]byte, error) {
 	n := x.cdb.TransferLength(x.lu.blockSize())
 	if n == 0 {
@@ -277,8 +278,8 @@ func (x *exec) params() ([]byte, error) {
 	return x.buf.B[:n], nil
 }
 
-// written is the whole blocks of a write's data-out. An expected length below
-// the CDB's cuts the write, and the residual tells so (RFC 7143 11.4.5).
+// written returns the whole blocks of a write's data-out. An expected length below the CDB's
+// truncates the write, and the residual reports that (RFC 7143 11.4.5).
 func (x *exec) written() []byte {
 	if x.buf == nil {
 		return nil
@@ -289,7 +290,7 @@ func (x *exec) written() []byte {
 
 func (x *exec) offset() int64 { return int64(x.cdb.LBA()) * int64(x.lu.blockSize()) }
 
-// flags of a write: FUA when asked for, or when the write cache is off.
+// flags returns the flags of a write. FUA is set if requested or if the write cache is off.
 func (x *exec) flags() (f block.Flags) {
 	if x.cdb.Is(scsi.FFUA) || !x.lu.mode.writeCache() {
 		f |= block.FUA

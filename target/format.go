@@ -13,8 +13,7 @@ func init() {
 	handle(scsi.OpFormatUnit, scsi.NoSA, handler{check: checkFormat, run: runFormat, slow: true, unlocked: true})
 }
 
-// checkFormat: no protection information, and no defect lists of any format but
-// the empty one.
+// checkFormat rejects protection information and any nonzero defect list format.
 func checkFormat(t *task) *scsi.Sense {
 	for _, f := range []scsi.FieldID{scsi.FFmtPInfo, scsi.FDefectFormat} {
 		if t.cdb.Get(f) != 0 {
@@ -24,10 +23,10 @@ func checkFormat(t *task) *scsi.Sense {
 	return nil
 }
 
-// runFormat makes every block read as zeroes; a thin unit lets go of them (SBC-3
-// 5.4). The parameter list has a header only:
+// runFormat makes every block read as zeroes, and deallocates the blocks of a thin unit (SBC-3
+// 5.4). The parameter list has only a header:
 //
-//	byte 0  0   1  FOV DPRY DCRT STPF IP 0 IMMED 0   2  defect list length(2), or with LONGLIST 4(4)
+//	byte 0  0     1  FOV DPRY DCRT STPF IP 0 IMMED 0     2  defect list length(2), or with LONGLIST 4(4)
 func runFormat(x *exec) error {
 	immed := false
 	if x.cdb.Is(scsi.FFmtData) {

@@ -11,34 +11,34 @@ import (
 // under one incarnation never runs under a later one.
 type Incarnation uint64
 
-// Op is what a command wants to do to a logical unit. The numbers are only ever
+// Op is the class of operation that a command performs on a logical unit. New values must only be
 // appended.
 type Op uint8
 
-// The classes the gate tells apart.
+// The operation classes.
 const (
-	OpInquire Op = iota // answers from memory: INQUIRY, REPORT LUNS, REQUEST SENSE, RTPG
+	OpInquire Op = iota // served from memory: INQUIRY, REPORT LUNS, REQUEST SENSE, RTPG
 	OpRead              // returns medium data; must not be stale
 	OpWrite             // changes the medium or its allocation
 	OpFlush             // SYNCHRONIZE CACHE and FUA barriers
 	OpReserve           // PERSISTENT RESERVE OUT, RESERVE, RELEASE
-	OpLogin             // a new session; refused while only the orphan time holds
+	OpLogin             // a new session; refused during the orphan time
 	OpConfig            // MODE SELECT, FORMAT, SANITIZE
 )
 
-// Gate says whether a command may run now. It is asked on entry of every command
-// (role, lease, epoch in one place), again before status is sent, and it counts
-// who is inside, so that a cut can drain. The cluster implements it (node/storage);
-// a stand-alone target uses Open.
+// Gate decides whether a command may run now. It checks role, lease and epoch in one place when a
+// command starts, and again before the status is sent. It also counts the commands inside, so that
+// fencing can drain them. The cluster implements it in node/storage, and a standalone target uses
+// Open.
 //
-// Enter returns nil or one of the errors below; after nil the caller calls Leave
-// exactly once, with the same Op, when its backend I/O has ended and before it
-// sends status: a nil error of Leave says that status may be sent. ErrReset from
-// either means: no status, the session is reset (SAFETY §1.2). So does ErrUnsure from
-// Leave, for a command that may have had an effect.
+// Enter returns nil or one of the errors below. After nil, the caller must call Leave exactly once
+// with the same Op, after the backend I/O has ended and before it sends the status. A nil result
+// from Leave permits sending the status. ErrReset from either method means that no status is sent
+// and the session is reset (SAFETY §1.2). So does ErrUnsure from Leave, if the command may have had
+// an effect.
 //
-// Both are given the time from Now, which is a system call: commands that come or go
-// together share one.
+// Both methods take the time from Now as an argument. Now is a system call, so commands that start
+// or end together share one call.
 type Gate interface {
 	Incarnation() Incarnation
 	Now() Boot
@@ -46,29 +46,29 @@ type Gate interface {
 	Leave(in Incarnation, op Op, now Boot) error
 }
 
-// Boot is a time, counted from when the kernel booted.
+// Boot is a time, measured from kernel boot.
 type Boot = env.Boot
 
-// Verdicts of a gate.
+// Errors returned by a gate.
 var (
 	ErrReset       = errors.New("lease ended: session is reset without status")
 	ErrNotReady    = errors.New("logical unit not ready, in transition")         // 02/04/0A
 	ErrStandby     = errors.New("target port is in standby state")               // 02/04/0B
 	ErrUnavailable = errors.New("target port is in unavailable state")           // 02/04/0C
-	ErrUnsure      = errors.New("no quorum: command is held until there is one") // not answered yet
+	ErrUnsure      = errors.New("no quorum: command is held until there is one") // no response is sent yet
 )
 
-// Open is the gate of a target that stands alone: everything may run.
+// Open is the gate of a standalone target. It admits everything.
 type Open struct{}
 
-// Incarnation is always 1.
+// Incarnation always returns 1.
 func (Open) Incarnation() Incarnation { return 1 }
 
-// Now is always 0: nothing here ends.
+// Now always returns 0, because nothing expires.
 func (Open) Now() env.Boot { return 0 }
 
-// Enter lets everything in.
+// Enter admits every command.
 func (Open) Enter(Incarnation, Op, env.Boot) error { return nil }
 
-// Leave lets every status out.
+// Leave permits every status.
 func (Open) Leave(Incarnation, Op, env.Boot) error { return nil }

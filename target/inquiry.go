@@ -7,7 +7,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// vpdPages are what INQUIRY with EVPD answers, besides 00h.
+// vpdPages are the supported VPD pages other than 00h.
 var vpdPages = map[uint8]func(*exec) []byte{
 	scsi.VPDSerial:        func(x *exec) []byte { return scsi.VPD(scsi.VPDSerial, []byte(x.serial())) },
 	scsi.VPDDeviceID:      vpdDeviceID,
@@ -102,7 +102,7 @@ func vpdExtended(x *exec) []byte {
 	return e.Bytes()
 }
 
-// Limits that VPD page B0 advertises and the handlers hold.
+// Limits that VPD page B0 advertises and the handlers enforce.
 const (
 	maxCompareAndWrite  = 255
 	maxUnmapDescriptors = 256

@@ -9,37 +9,38 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Limits are how much initiators may do with a volume; 0 is as much as it can.
+// Limits are the I/O rate limits of a volume. 0 means unlimited.
 type Limits struct {
-	IOPS  int64 // reads and writes a second
-	Bytes int64 // a second
-	// Burst is how much of it a volume that was idle may make up for at once.
+	IOPS  int64 // reads and writes per second
+	Bytes int64 // per second
+	// Burst is how much idle time a volume may save up and then use at once.
 	Burst time.Duration
 }
 
-// limiter spreads the commands of a logical unit. Each begins when those before it have had their
-// time; who finds that in the future waits, and nobody overtakes. A command is booked only when it
-// begins, so what waits follows a new limit, and what is aborted has cost nothing. Hosts give up
-// what waits for long and send it again: if that were behind what they have given up, nothing would
-// ever be done.
+// limiter paces the commands of a logical unit. A command starts when the time slots of earlier
+// commands have elapsed, and waiting commands start in FIFO order.
+//
+// A command is charged only when it starts, so waiting commands follow a changed limit and aborted
+// commands cost nothing. That matters because hosts abort and resend commands that wait too long.
+// If the retries had to wait behind the aborted commands, nothing would ever complete.
 type limiter struct {
 	l atomic.Pointer[Limits] // nil: none; changed with mu held
 
 	// mu guards what follows. Lock order: session.mu → limiter.mu → pool.mu.
 	mu      sync.Mutex
-	next    [2]int64    // when the next one may begin, by number and by bytes
+	next    [2]int64    // earliest next start, by IOPS and by bytes
 	waiting []waiter    // in order of arrival
-	timer   *time.Timer // runs while any waits
+	timer   *time.Timer // runs while commands are waiting
 }
 
-// waiter is a command of n bytes that waits since a time, in ns since the server's start.
+// waiter is a waiting command of n bytes. since is its arrival time in ns since the server's start.
 type waiter struct {
 	t        *task
 	n, since int64
-	turn     chan struct{} // of a command that is running: it is closed instead of submitting t
+	turn     chan struct{} // for a running command: closed instead of submitting t
 }
 
-// set changes the limits, also for the commands that wait.
+// set changes the limits, including for waiting commands.
 func (r *limiter) set(l Limits) {
 	to := &l
 	if l.IOPS == 0 && l.Bytes == 0 {
@@ -51,29 +52,30 @@ func (r *limiter) set(l Limits) {
 		return
 	}
 
-	r.next = [2]int64{} // the old limit holds nobody up any more
+	r.next = [2]int64{} // the old limit no longer delays commands
 	for i := range r.waiting {
 		w := &r.waiting[i]
-		w.since = w.t.c.srv.now() // nor is the time under it saved up
+		w.since = w.t.c.srv.now() // time under the old limit earns no credit
 	}
 	r.release(&l)
-	r.l.Store(to) // last: who finds none does not look for others that wait
+	r.l.Store(to) // last, because a command that sees no limit skips the queue
 }
 
-// wait is how long the next command has to wait at a time now, in ns.
+// wait returns how long the next command must wait. now is in ns.
 func (r *limiter) wait(now int64) time.Duration {
 	return time.Duration(max(r.next[0], r.next[1], now) - now)
 }
 
-// book gives a command of n bytes its time. That counts from when it came, so that a timer which
-// is late does not lower the rate.
+// book charges a command of n bytes. The time counts from its arrival, so that a late timer does
+// not lower the rate.
 func (r *limiter) book(l *Limits, n, since int64) {
 	for i, cost := range l.costs(n) {
 		r.next[i] = max(r.next[i], since-int64(l.Burst)) + cost
 	}
 }
 
-// hold tells whether a command of n bytes has to wait. Then it goes to the pool in its turn.
+// hold reports whether a command of n bytes must wait. If so, the command is submitted to the pool
+// when its turn comes.
 func (r *limiter) hold(t *task, n int64) bool { return r.holdWaiter(waiter{t: t, n: n}) }
 
 func (r *limiter) holdWaiter(w waiter) bool {
@@ -96,7 +98,7 @@ func (r *limiter) holdWaiter(w waiter) bool {
 	return true
 }
 
-// release lets the commands begin whose time has come under l. mu is held.
+// release starts the commands that are due under l. mu is held.
 func (r *limiter) release(l *Limits) {
 	for len(r.waiting) > 0 {
 		w := r.waiting[0]
@@ -109,7 +111,7 @@ func (r *limiter) release(l *Limits) {
 	}
 }
 
-// cancel ends the wait of a command that was aborted, if it still waits.
+// cancel ends the wait of an aborted command, if it is still waiting.
 func (r *limiter) cancel(t *task) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,10 +120,10 @@ func (r *limiter) cancel(t *task) {
 	}
 }
 
-// dismiss hands a waiter to the pool. mu is held, which keeps their order.
+// dismiss hands a waiter to the pool. mu is held, which preserves the order.
 func (r *limiter) dismiss(i int) {
 	w := r.waiting[i]
-	if i == 0 { // as a rule: the others need not be moved
+	if i == 0 { // common case; avoids moving the others
 		r.waiting[0] = waiter{}
 		r.waiting = r.waiting[1:]
 	} else {
@@ -137,7 +139,7 @@ func (r *limiter) dismiss(i int) {
 	}
 }
 
-// wakeIn has those that wait looked at in a while. mu is held.
+// wakeIn schedules a check of the waiting commands after d. mu is held.
 func (r *limiter) wakeIn(d time.Duration) {
 	if r.timer != nil {
 		r.timer.Reset(d)
@@ -146,16 +148,16 @@ func (r *limiter) wakeIn(d time.Duration) {
 	r.timer = time.AfterFunc(d, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.release(r.l.Load()) // without limits nobody waits
+		r.release(r.l.Load()) // without limits, no command is waiting
 	})
 }
 
-// costs is the time in ns that a command of n bytes has, by number and by bytes.
+// costs returns the time in ns charged for a command of n bytes, by IOPS and by bytes.
 func (l *Limits) costs(n int64) [2]int64 {
 	return [2]int64{int64(share(1, l.IOPS)), int64(share(n, l.Bytes))}
 }
 
-// share is the time in ns that n has at a rate a second.
+// share returns the time in ns that n units take at the given rate per second.
 func share(n, rate int64) float64 {
 	if rate == 0 {
 		return 0
@@ -186,7 +188,7 @@ func (x *exec) piece(u *logicalUnit, n int64) error {
 	return nil
 }
 
-// pacedPieces is pieces within the limits of the command's volume.
+// pacedPieces is like pieces but applies the rate limits of the command's volume.
 func (x *exec) pacedPieces(off, n int64, do func(off, n int64) error) error {
 	return pieces(off, n, func(off, n int64) error {
 		if err := x.piece(x.lu, n); err != nil {
@@ -196,8 +198,8 @@ func (x *exec) pacedPieces(off, n int64, do func(off, n int64) error) error {
 	})
 }
 
-// delayed has a command wait as the limits of its volume say, and tells whether it does. It has its
-// range: what overlaps it waits with it. An abort ends the wait.
+// delayed applies the volume's rate limits and reports whether the command must wait. The command
+// keeps its range lock, so overlapping commands wait with it. An abort ends the wait.
 func (t *task) delayed() bool {
 	if t.counted || t.lu == nil || t.lu.limit.l.Load() == nil || !t.cdb.Cmd.Has(scsi.FLBA) ||
 		t.cdb.Cmd.Effect != scsi.EffectRead && t.cdb.Cmd.Effect != scsi.EffectWrite {

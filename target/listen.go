@@ -34,16 +34,16 @@ func (s *Server) wanted(c *Config) (out []netip.AddrPort) {
 	return out
 }
 
-// Unopened is why optional portals of the configuration are not open. The key is
-// as in the configuration.
+// Unopened returns the errors of the optional portals that could not be opened, keyed by the
+// configured address.
 func (s *Server) Unopened() map[netip.AddrPort]error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.unopened)
 }
 
-// listen opens the portals that are not open yet, and says which of the optional
-// ones it could not.
+// listen opens the portals that are not open yet. It also returns the errors of the optional
+// portals that it could not open.
 func (s *Server) listen(c *Config) (map[netip.AddrPort]*listener, map[netip.AddrPort]error, error) {
 	opened, unopened := map[netip.AddrPort]*listener{}, map[netip.AddrPort]error{}
 	for _, p := range s.wanted(c) {
@@ -75,7 +75,7 @@ func (s *Server) listen(c *Config) (map[netip.AddrPort]*listener, map[netip.Addr
 	return opened, unopened, nil
 }
 
-// listenAt opens a portal; free says that its address need not be there yet.
+// listenAt opens a portal. If free is set, its address need not be present yet.
 func listenAt(p netip.AddrPort, free bool) (net.Listener, error) {
 	var lc net.ListenConfig
 	if free {
@@ -90,8 +90,8 @@ func listenAt(p netip.AddrPort, free bool) (net.Listener, error) {
 	return lc.Listen(context.Background(), "tcp", p.String())
 }
 
-// Addr is where a portal of the configuration is really bound: it tells the port
-// when the configuration says 0.
+// Addr returns the address to which a configured portal is bound, including the actual port if the
+// configured port is 0.
 func (s *Server) Addr(p netip.AddrPort) (netip.AddrPort, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +112,8 @@ func (s *Server) accept(l *listener) {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of file descriptors and the like: try again, not in a spin.
+			// The error may be temporary, such as running out of file descriptors. Retry with
+			// backoff.
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
 			s.log.Warn("accept failed", zap.Stringer("portal", l.addr), zap.Error(err))
 			select {

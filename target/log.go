@@ -12,12 +12,12 @@ func init() {
 	handle(scsi.OpLogSense, scsi.NoSA, handler{check: checkLogSense, run: runLogSense, slow: true})
 }
 
-// thresholdExponent: resource counts of the provisioning log page are in units of
-// 2^11 blocks, 1 MiB of 512 bytes (SBC-3 6.6.4).
+// thresholdExponent sets the unit of resource counts in the provisioning log page to 2^11 blocks,
+// which is 1 MiB with 512-byte blocks (SBC-3 6.6.4).
 const thresholdExponent = 11
 
-// logPages are the pages of a unit. There is no temperature, no motor and no
-// background scan here, so there are no pages that would invent them.
+// logPages returns the log pages of a unit. Pages for temperature, motor and background scan are
+// omitted, because their values would be invented.
 func (u *logicalUnit) logPages() (ps []uint8) {
 	ps = append(ps, scsi.LogSupported)
 	if u.dev.Info().Caps.Thin {
@@ -40,7 +40,7 @@ func checkLogSense(t *task) *scsi.Sense {
 		return scsi.InvalidField(c, scsi.FPage)
 	case sub != 0 && !(page == scsi.LogSupported && sub == scsi.LogAllSubpages):
 		return scsi.InvalidField(c, scsi.FSubpage)
-	case c.Get(scsi.FPC) > 1: // threshold and default values: there are none
+	case c.Get(scsi.FPC) > 1: // there are no threshold or default values
 		return scsi.InvalidField(c, scsi.FPC)
 	case c.Get(scsi.FParamPointer) > 2 || page != scsi.LogProvisioning && c.Get(scsi.FParamPointer) > 0:
 		return scsi.InvalidField(c, scsi.FParamPointer)
@@ -68,8 +68,8 @@ func runLogSense(x *exec) error {
 		if err != nil {
 			return err
 		}
-		// Parameter 2, used LBA mapping resources, of this logical unit alone. What is
-		// available is the file system's, shared and not known here.
+		// Report only parameter 2, the used LBA mapping resources of this logical unit. The
+		// available resources belong to the filesystem, are shared and are not known here.
 		v := make([]byte, 8)
 		binary.BigEndian.PutUint32(v, used)
 		v[4] = 1
@@ -82,7 +82,7 @@ func runLogSense(x *exec) error {
 	return nil
 }
 
-// used counts what is mapped, in threshold units rounded up.
+// used returns the mapped space in threshold units, rounded up.
 func (u *logicalUnit) used(ctx context.Context) (uint32, error) {
 	i := u.dev.Info()
 	var sum int64

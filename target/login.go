@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// admit decides on a login.
+// admit decides whether a login may proceed.
 func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 	no := func(st iscsi.LoginStatus) iscsi.Admission { return iscsi.Admission{Status: st} }
 	s.mu.Lock()
@@ -71,7 +71,7 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 		now := u.gate.Now()
 		if err := u.gate.Enter(u.gate.Incarnation(), OpLogin, now); err != nil {
 			if errors.Is(err, ErrStandby) || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNotReady) {
-				continue // such a port takes logins and answers for its state
+				continue // such a port accepts logins and reports its state
 			}
 			return no(iscsi.StatusServiceUnavailable)
 		}
@@ -92,8 +92,8 @@ func (s *Server) admit(c *conn, id *iscsi.LoginIdentity) iscsi.Admission {
 	return a
 }
 
-// redirectsTo tells whether a connection is where Redirect sends initiators: to send
-// it there again would be a loop.
+// redirectsTo reports whether local is the portal that Redirect names. Redirecting such a
+// connection would loop.
 func (t *Target) redirectsTo(local netip.AddrPort) bool {
 	p, err := iscsi.ParsePortal(t.Redirect)
 	if err != nil || p.Port != local.Port() {
@@ -103,7 +103,7 @@ func (t *Target) redirectsTo(local netip.AddrPort) bool {
 	return err == nil && a.Unmap() == local.Addr()
 }
 
-// reachable tells whether the connection came through a portal of the target.
+// reachable reports whether the connection came through a portal of the target.
 func (s *Server) reachable(t *Target, c *conn) bool {
 	for _, p := range t.Portals {
 		l := s.listeners[p]
@@ -115,7 +115,7 @@ func (s *Server) reachable(t *Target, c *conn) bool {
 	return false
 }
 
-// allowed tells whether all connections of a session pass an access list.
+// allowed reports whether all connections of a session pass an access list.
 func (s *session) allowed(a *ACL) bool {
 	for _, c := range s.connections() {
 		if !a.Allows(s.name, c.remote.Addr()) {
@@ -141,7 +141,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 		s.mu.Unlock()
 		return 0, iscsi.StatusNoSession
 	}
-	if x.user != id.User { // a session is one identity's (RFC 7143 12.1)
+	if x.user != id.User { // a session belongs to one identity (RFC 7143 12.1)
 		s.mu.Unlock()
 		c.refusal = fmt.Sprintf("the session was opened with %s, this connection came with %s", accountText(x.user),
 			accountText(id.User))
@@ -164,7 +164,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 	if old != nil {
 		ended := make(chan struct{})
 		old.s.detach(old, errConnReinstated, func() { close(ended) })
-		select { // not for a disk that hangs
+		select { // do not wait indefinitely for a hung disk
 		case <-ended:
 		case <-time.After(reinstateWait):
 		}
@@ -176,7 +176,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 
 var errConnReinstated = errors.New("the initiator logged the connection in again")
 
-// start makes the session of a login that succeeded, or finds it.
+// start creates the session of a successful login, or joins an existing session.
 func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16, iscsi.LoginStatus) {
 	if id.TSIH != 0 {
 		return s.join(c, id, &p)
@@ -233,7 +233,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 				return s.contest(c, id, p, o)
 			case o.nexus == x.nexus:
 				olds, again = append(olds, o), true
-			case o.hungUp(): // its nexus is lost before this one begins
+			case o.hungUp(): // end its nexus before this one begins
 				olds = append(olds, o)
 			}
 		}
@@ -281,7 +281,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	return tsih, iscsi.StatusSuccess
 }
 
-// freeTSIH is a handle that no session has. Server.mu is held.
+// freeTSIH returns an unused session handle. Server.mu is held.
 func (s *Server) freeTSIH() (tsih uint16, ok bool) {
 	tsih = s.nextTSIH
 	for range 1 << 16 {
@@ -292,12 +292,12 @@ func (s *Server) freeTSIH() (tsih uint16, ok bool) {
 	return 0, false
 }
 
-// reinstate ends the sessions whose place x takes (RFC 7143 6.3.5). Writes of theirs that still
-// run keep their place in the range queues in front of the new one's.
+// reinstate ends the sessions that x replaces (RFC 7143 6.3.5). Their writes that are still running
+// stay ahead of the new session's commands in the range queues.
 func (s *Server) reinstate(x *session, olds []*session) {
 	for _, old := range olds {
 		old.end(errReinstated)
-		select { // not for a disk that hangs
+		select { // do not wait indefinitely for a hung disk
 		case <-old.drained:
 		case <-time.After(reinstateWait):
 		}

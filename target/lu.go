@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// logicalUnit is a volume as SCSI sees it. Entries of several targets share it.
+// logicalUnit is the SCSI view of a volume. LUN entries of several targets share it.
 type logicalUnit struct {
 	volume    string
 	dev       block.Device
@@ -21,9 +21,9 @@ type logicalUnit struct {
 	res       Reservations
 	id        Identity
 	removable bool
-	block     int // bytes of a block, which never changes
+	block     int // block size in bytes; never changes
 
-	size      atomic.Int64 // as last told to initiators
+	size      atomic.Int64 // as last reported to initiators
 	mode      modeState
 	ranges    *rangeQueue // shared with an earlier unit of the volume that still has commands
 	order     taskOrder
@@ -35,15 +35,16 @@ type logicalUnit struct {
 	groups    atomic.Pointer[[]scsi.PortGroup]
 	serving   Serving // guarded by Server.mu
 
-	// wait is that of backend calls, for the choice between running a command on the
-	// reader and handing it off.
+	// wait tracks how long backend calls block. It decides between running a command on the reader
+	// and handing it off.
 	wait latency.Wait
 	// knowsLoss has the nexuses that have received 29/00 in this serving incarnation.
 	knowsLoss sync.Map
-	powerLost atomic.Bool // serving.PowerLost, for who does not hold Server.mu
+	powerLost atomic.Bool // serving.PowerLost, readable without Server.mu
 	// buffered is how many bytes of Options.MaxBuffered its commands hold.
 	buffered atomic.Int64
-	// begun is how many commands are under way that the device starts, or could.
+	// begun is the number of running commands that the device started asynchronously, or could
+	// have.
 	begun atomic.Int64
 }
 
@@ -65,8 +66,8 @@ func newLogicalUnit(l *LUN, wg *sync.WaitGroup) *logicalUnit {
 	return u
 }
 
-// access takes over where the volume can be reached, and returns what every nexus is to
-// be told of it, 0: nothing. Server.mu is held.
+// access applies the port groups, serving state and limits of l. It returns the unit attention for
+// every nexus, or 0 for none. Server.mu is held.
 func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 	if !slices.EqualFunc(*u.groups.Swap(&l.Groups), l.Groups, func(a, b scsi.PortGroup) bool {
 		return a.State == b.State && a.Group == b.Group && a.Preferred == b.Preferred && slices.Equal(a.Ports, b.Ports)
@@ -85,7 +86,7 @@ func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 	return code
 }
 
-// loginAttention returns what a new nexus is told first. Server.mu is held.
+// loginAttention returns the first unit attention for a new nexus. Server.mu is held.
 func (u *logicalUnit) loginAttention(n pr.Nexus, knownNexus bool) scsi.ASC {
 	if _, told := u.knowsLoss.Load(n); told && u.serving.PowerLost || u.serving.Intact || knownNexus && !u.serving.PowerLost {
 		return scsi.ASCNexusLoss
@@ -105,7 +106,7 @@ func (u *logicalUnit) same(l *LUN) bool {
 
 func (u *logicalUnit) blockSize() int { return u.block }
 
-// blocks is the capacity in logical blocks.
+// blocks returns the capacity in logical blocks.
 func (u *logicalUnit) blocks() uint64 {
 	i := u.dev.Info()
 	return uint64(i.Size / int64(i.BlockSize))
@@ -125,8 +126,9 @@ type mediumState struct {
 	mu      sync.Mutex
 	ejected bool
 	prevent map[pr.Nexus]bool
-	// sanitizing is the progress of a SANITIZE or FORMAT UNIT under way, -1 = none;
-	// sanitizeKO tells that the last one failed. busy and ko are the codes of both.
+	// sanitizing is the progress of a running SANITIZE or FORMAT UNIT, or -1 if there is none.
+	// sanitizeKO is set if the last one failed. busy and ko are the sense codes for these two
+	// states.
 	sanitizing atomic.Int64
 	sanitizeKO atomic.Bool
 	busy, ko   atomic.Uint32
@@ -137,7 +139,7 @@ func (m *mediumState) init() {
 	m.sanitizing.Store(-1)
 }
 
-// forget ends what a nexus prevents.
+// forget clears a nexus's prevention of medium removal.
 func (m *mediumState) forget(n pr.Nexus) {
 	m.mu.Lock()
 	delete(m.prevent, n)
@@ -150,29 +152,29 @@ func (m *mediumState) reset() {
 	m.mu.Unlock()
 }
 
-// rangeQueue orders overlapping commands of a logical unit by their complete
-// arrival (SAFETY §4). A command runs when no earlier one overlaps it, unless
-// both only read.
+// rangeQueue orders the overlapping commands of a logical unit by the time at which they were fully
+// received (SAFETY §4). A command runs when no earlier command overlaps it. Reads may overlap each
+// other.
 type rangeQueue struct {
 	mu   sync.Mutex
 	list []*rangeLock // in order of arrival, granted and waiting
 }
 
-// rangeLock is a place in the queue: blocks [lo, hi).
+// rangeLock is a queue entry for the blocks [lo, hi).
 type rangeLock struct {
 	lo, hi  uint64
 	excl    bool
 	granted bool
 	gone    bool
-	t       *task         // runs when granted,
-	wake    chan struct{} // or this is closed
+	t       *task         // runs when granted, unless wake is set
+	wake    chan struct{} // if set, closed when granted
 }
 
 func (a *rangeLock) overlaps(b *rangeLock) bool {
 	return (a.excl || b.excl) && a.lo < b.hi && b.lo < a.hi
 }
 
-// add puts l at the end and tells whether it may run at once.
+// add appends l and reports whether it is granted immediately.
 func (q *rangeQueue) add(l *rangeLock) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -187,8 +189,8 @@ func (q *rangeQueue) add(l *rangeLock) bool {
 	return l.granted
 }
 
-// cancel removes l if it still waits, and tells so. Whoever waits for l comes
-// back in ready.
+// cancel removes l if it is still waiting, and reports whether it did. ready lists the tasks that
+// may run as a result.
 func (q *rangeQueue) cancel(l *rangeLock) (ok bool, ready []*task) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -246,15 +248,15 @@ next:
 	return ready
 }
 
-// wholeUnit as the end of a range.
+// wholeUnit is the end of a range that extends to the end of the unit.
 const wholeUnit = math.MaxUint64
 
 // maxWorkers bounds the commands of one logical unit that are in the backend at
 // the same time.
 const maxWorkers = 64
 
-// pool runs what can block. Workers start on demand and end when there is
-// nothing to do, so an idle logical unit costs nothing.
+// pool runs commands that can block. Workers start on demand and exit when idle, so an idle logical
+// unit costs nothing.
 type pool struct {
 	wg      *sync.WaitGroup
 	mu      sync.Mutex

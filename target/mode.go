@@ -19,28 +19,28 @@ import (
 type modePage struct {
 	page, sub               uint8
 	current, mask, defaults []byte
-	by                      pr.Nexus // who selected current
+	by                      pr.Nexus // nexus that selected current
 }
 
-// modeState is the mode pages of a logical unit, shared by all initiators. What hosts
-// select is kept with the reservations where those belong to a cluster, else here.
+// modeState holds the mode pages of a logical unit, shared by all initiators. In a cluster, the
+// values that hosts select are stored with the reservations. Otherwise they are stored here.
 type modeState struct {
 	cache   bool // the store has a write cache
-	noCache bool // an administrator wants none
+	noCache bool // the administrator disabled the cache
 	thin    bool
 	res     Reservations
-	keeper  modeKeeper // res, nil: it keeps none
+	keeper  modeKeeper // res, or nil if res cannot store mode pages
 
 	now atomic.Pointer[modeView]
 
 	mu   sync.Mutex
-	own  []pr.ModePage // selected here while nobody keeps them
-	told []modePage    // what initiators know
+	own  []pr.ModePage // selected values that no keeper stores
+	told []modePage    // values that initiators were notified of
 }
 
-// modeView is what the pages say; it is never changed.
+// modeView is an immutable snapshot of the mode pages.
 type modeView struct {
-	from  *pr.State // of the keeper
+	from  *pr.State // the keeper's state that it was built from
 	kept  bool
 	pages []modePage
 
@@ -68,7 +68,7 @@ func (m *modeState) init(writeCache, noCache, thin bool, res Reservations) {
 	m.told = m.look().pages
 }
 
-// forbidCache turns the write cache off for good, and reports whether that is a change.
+// forbidCache turns the write cache off permanently, and reports whether that is a change.
 func (m *modeState) forbidCache() (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -78,8 +78,8 @@ func (m *modeState) forbidCache() (changed bool) {
 	return changed
 }
 
-// announceCache tells initiators that the write cache is off. They send no more flushes, so the earlier
-// writes are flushed here.
+// announceCache notifies initiators that the write cache is off. They then stop sending flushes, so
+// it flushes the earlier writes.
 func (s *Server) announceCache(u *logicalUnit) {
 	s.tellModes(u)
 	u.passWrites()
@@ -89,8 +89,8 @@ func (s *Server) announceCache(u *logicalUnit) {
 	}
 }
 
-// reset restores the defaults at a logical unit reset, or the saved values: those that are
-// kept are saved, all of them.
+// reset restores the default or saved values on a logical unit reset. All values that the keeper
+// stores count as saved.
 func (m *modeState) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +98,7 @@ func (m *modeState) reset() {
 	m.told = m.look().pages
 }
 
-// defaultPages are the pages as they are before any MODE SELECT.
+// defaultPages returns the pages as they are before any MODE SELECT.
 func (m *modeState) defaultPages(kept bool) []modePage {
 	caching, cmask := make([]byte, 18), make([]byte, 18)
 	cmask[0] = cachingWCE
@@ -107,8 +107,8 @@ func (m *modeState) defaultPages(kept bool) []modePage {
 		cmask[0] = 0
 	case m.cache:
 		caching[0] = cachingWCE
-		// What another node will not know must not be promised: hosts do not flush when they
-		// have switched the cache off.
+		// Do not let hosts change WCE if other nodes would not learn of it, because hosts stop
+		// flushing once they have turned the cache off.
 		if m.keeper != nil && !kept {
 			cmask[0] = 0
 		}
@@ -138,8 +138,8 @@ func (m *modeState) defaultPages(kept bool) []modePage {
 	return pages
 }
 
-// view is what every command is judged by: the newest that the keeper has, so that a node
-// which takes over knows it before its first command.
+// view returns the mode pages that apply to commands. It follows the keeper's newest state, so that
+// a node that takes over has the current values before its first command.
 func (m *modeState) view() *modeView {
 	v := m.now.Load()
 	if m.keeper == nil || v.from == m.res.Snapshot() && v.kept == m.keeper.KeepsModes() {
@@ -150,7 +150,7 @@ func (m *modeState) view() *modeView {
 	return m.look()
 }
 
-// look makes the view anew; mu is held.
+// look rebuilds the view. mu is held.
 func (m *modeState) look() *modeView {
 	v := &modeView{}
 	selected := [][]pr.ModePage{m.own}
@@ -193,7 +193,7 @@ func (m *modeState) descriptorSense() bool { return m.view().descriptorSense }
 func (m *modeState) writeProtected() bool  { return m.view().writeProtected }
 func (m *modeState) queueErrors() int      { return m.view().queueErrors }
 
-// take selects pages that nobody else keeps.
+// take stores selected pages locally, for when no keeper stores them.
 func (m *modeState) take(by pr.Nexus, ps []pr.ModePage) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -206,7 +206,7 @@ func (m *modeState) take(by pr.Nexus, ps []pr.ModePage) {
 	m.look()
 }
 
-// news is who has changed pages since the last call, one for each page.
+// news returns, for each page changed since the last call, the nexus that changed it.
 func (m *modeState) news() (by []pr.Nexus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -220,7 +220,7 @@ func (m *modeState) news() (by []pr.Nexus) {
 	return by
 }
 
-// tellModes tells every nexus of a unit what another one has changed of its mode pages.
+// tellModes queues a unit attention for every nexus whose mode pages another nexus has changed.
 func (s *Server) tellModes(u *logicalUnit) {
 	by := u.mode.news()
 	if len(by) == 0 {
@@ -255,7 +255,7 @@ func (m *modeState) knows(page uint8) bool {
 	return page == scsi.ModeAllPages
 }
 
-// sense selects pages; none means that page or subpage is unknown.
+// sense returns the requested pages. An empty result means that the page or subpage is unknown.
 func (m *modeState) sense(page, sub uint8, pc uint64) (out []scsi.ModePage) {
 	v := m.view()
 	for _, p := range v.pages {
@@ -349,7 +349,7 @@ func runModeSelect(x *exec) error {
 		}
 	}
 
-	// What was let in before is judged by the old pages.
+	// Commands admitted earlier were checked against the old pages.
 	v := x.lu.mode.view()
 	if !v.writeCache || v.writeProtected {
 		x.lu.passWrites()
@@ -363,7 +363,7 @@ func runModeSelect(x *exec) error {
 	return nil
 }
 
-// selectModes puts pages in force, for every initiator, and tells the others.
+// selectModes applies pages for all initiators and notifies the other initiators.
 func (x *exec) selectModes(ps []pr.ModePage) error {
 	if x.lu.mode.view().kept {
 		return x.reserve(pr.Request{Kind: pr.KindModes, Nexus: x.s.nexus, Modes: ps})
@@ -373,7 +373,7 @@ func (x *exec) selectModes(ps []pr.ModePage) error {
 	return nil
 }
 
-// passWrites returns when no command that was let in before is at work on the medium.
+// passWrites returns when no previously admitted command is still accessing the medium.
 func (u *logicalUnit) passWrites() {
 	l := &rangeLock{hi: wholeUnit, excl: true, wake: make(chan struct{})}
 	if !u.ranges.add(l) {
@@ -384,7 +384,8 @@ func (u *logicalUnit) passWrites() {
 	}
 }
 
-// choose returns the pages that are to change: all of them or, on an error, none.
+// choose validates the pages of a MODE SELECT and returns those that change. On an error it returns
+// none.
 func (m *modeState) choose(ps []scsi.ModePage, at []int) (next []pr.ModePage, err error) {
 	pages := m.view().pages
 	for k, p := range ps {

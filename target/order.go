@@ -8,18 +8,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// taskOrder obeys the task attributes in the task set of a logical unit, which all
-// nexuses share (TST 000b; SAM-5 8.6). Tasks come in waves: SIMPLE tasks join the
-// newest, an ORDERED task is a wave of its own and begins another behind it. A
-// wave runs when every wave before it is over, so an ORDERED task waits for all
-// earlier ones and holds all later ones. A HEAD OF QUEUE task waits for none.
+// taskOrder enforces task attributes in the task set of a logical unit, which all nexuses share
+// (TST 000b; SAM-5 8.6). Tasks are grouped in waves. SIMPLE tasks join the newest wave. An ORDERED
+// task forms a wave of its own and starts another behind it. A wave runs when all earlier waves
+// have finished, so an ORDERED task waits for all earlier tasks and blocks all later ones. A HEAD
+// OF QUEUE task never waits.
 //
-// The place of a task is taken at its turn, not when its data are complete: an
-// earlier write that still waits for its Data-Out is earlier.
+// A task takes its position when it is delivered, not when its data is complete. An earlier write
+// that still waits for its Data-Out therefore stays earlier.
 type taskOrder struct {
 	mu    sync.Mutex
-	first *wave // runs
-	last  *wave // is joined
+	first *wave // the running wave
+	last  *wave // the wave that new tasks join
 }
 
 type wave struct {
@@ -35,8 +35,8 @@ func (o *taskOrder) init() {
 	o.last = o.first
 }
 
-// join gives a task its place. What the head of the queue may always answer takes
-// none (SAM-5 8.6.3 and the commands that never meet a unit attention).
+// join assigns a task to a wave. Commands that may always be treated as HEAD OF QUEUE join none
+// (SAM-5 8.6.3; they are the commands that never report a unit attention).
 func (o *taskOrder) join(t *task) {
 	switch t.cdb.Cmd.Op {
 	case scsi.OpInquiry, scsi.OpReportLuns, scsi.OpRequestSense:
@@ -61,7 +61,7 @@ func (o *taskOrder) join(t *task) {
 	}
 }
 
-// enter tells whether a complete task may run; if not, leave returns it later.
+// enter reports whether a fully received task may run. If not, leave returns it later.
 func (o *taskOrder) enter(t *task) bool {
 	if t.wave == nil {
 		return true
@@ -75,17 +75,17 @@ func (o *taskOrder) enter(t *task) bool {
 	return t.wave.runs
 }
 
-// taskTurn is whether a task is held for its turn; guarded by taskOrder.mu.
+// taskTurn records whether a task is held for its turn. It is guarded by taskOrder.mu.
 type taskTurn uint8
 
 const (
 	turnNone  taskTurn = iota
 	turnHeld           // in wave.held
-	turnComes          // taken out of it, on its way to resume
+	turnComes          // removed from wave.held, about to be resumed
 )
 
-// cancel takes a task that was aborted from among those held: ok then. Otherwise
-// comes says that resume will see to it.
+// cancel removes an aborted task from the held tasks and reports in ok whether it did. Otherwise,
+// comes reports that resume will handle the task.
 func (o *taskOrder) cancel(t *task) (ok, comes bool) {
 	if t.wave == nil {
 		return false, false
@@ -100,7 +100,7 @@ func (o *taskOrder) cancel(t *task) (ok, comes bool) {
 	return false, t.turn == turnComes
 }
 
-// leave takes a task that has ended out and returns those whose turn it is now.
+// leave removes an ended task from its wave and returns the tasks that may now run.
 func (o *taskOrder) leave(w *wave) []*task {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -108,8 +108,8 @@ func (o *taskOrder) leave(w *wave) []*task {
 	return o.move()
 }
 
-// move lets the waves run whose turn it is: one of SIMPLE tasks when no ORDERED
-// task stands before it, an ORDERED one when nothing does.
+// move starts the waves that may run. A wave of SIMPLE tasks runs when no ORDERED task precedes it,
+// and an ORDERED task runs when no task precedes it.
 func (o *taskOrder) move() (ready []*task) {
 	for o.first.n == 0 && o.first.next != nil {
 		o.first = o.first.next
@@ -136,7 +136,7 @@ func (o *taskOrder) move() (ready []*task) {
 	return ready
 }
 
-// resume goes on with a task that was held.
+// resume continues a task that was held.
 func (t *task) resume() {
 	t.s.mu.Lock()
 	o := &t.lu.order
@@ -151,8 +151,8 @@ func (t *task) resume() {
 	t.lockRange(false)
 }
 
-// queueError aborts what QERR of the control mode page says after a CHECK
-// CONDITION (SPC-4 7.5.8): 01b the whole task set, 11b the tasks of the nexus.
+// queueError aborts tasks after a CHECK CONDITION according to QERR in the control mode page (SPC-4
+// 7.5.8): 01b aborts the whole task set, and 11b the tasks of the nexus.
 func (t *task) queueError() {
 	switch t.lu.mode.queueErrors() {
 	case 1:

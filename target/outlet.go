@@ -10,22 +10,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/kernelwait"
 )
 
-// outlet is the way out of a TCP connection, also for who must not wait for the initiator. The
-// kernel may take less than conn.takes says: under tcp_notsent_lowat, when it is short of memory,
-// in segments for a tiny window. It is guarded by conn.flushing.
+// outlet writes to a TCP connection, and supports callers that must not block on the initiator. The
+// kernel may accept less than conn.takes estimates: under tcp_notsent_lowat, under memory pressure,
+// or when a tiny window forces small segments. outlet is guarded by conn.flushing.
 type outlet struct {
 	tcp     *kernelwait.Conn
-	hurried bool   // a write does not wait
-	rest    []byte // what hurried writes have left; it goes out before anything else
+	hurried bool   // writes must not block
+	rest    []byte // unsent data of hurried writes; sent before anything else
 
-	// Of offer, and kept here so that a write allocates nothing.
+	// The following fields belong to offer. They are stored here so that a write does not allocate.
 	call func(fd uintptr) // sendmsg
 	iov  []unix.Iovec
 	took int
 	err  error
 }
 
-// mostPieces is how many the kernel takes at a time (IOV_MAX).
+// mostPieces is the maximum number of buffers per system call (IOV_MAX).
 const mostPieces = 1024
 
 func (o *outlet) init(tcp *kernelwait.Conn) { o.tcp, o.call = tcp, o.sendmsg }
@@ -36,8 +36,8 @@ func (o *outlet) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// WriteBuffers implements iscsi.BuffersWriter. What a hurried write leaves is copied, for the
-// buffers are given back behind it.
+// WriteBuffers implements iscsi.BuffersWriter. It copies the data that a hurried write leaves
+// unsent, because the buffers are freed afterward.
 func (o *outlet) WriteBuffers(b *net.Buffers) (n int64, err error) {
 	if !o.hurried {
 		return o.tcp.WriteBuffers(b)
@@ -58,7 +58,7 @@ func (o *outlet) WriteBuffers(b *net.Buffers) (n int64, err error) {
 	return n, nil
 }
 
-// catchUp writes the rest, unless it may not wait.
+// catchUp writes the unsent data, unless writes must not block.
 func (o *outlet) catchUp() error {
 	if o.hurried || len(o.rest) == 0 {
 		return nil
@@ -68,7 +68,7 @@ func (o *outlet) catchUp() error {
 	return err
 }
 
-// offer writes as much of b as the kernel takes at once, and tells how many bytes that were.
+// offer writes as much of b as the kernel accepts without blocking, and returns the byte count.
 func (o *outlet) offer(b net.Buffers) (int, error) {
 	for _, p := range b {
 		v := unix.Iovec{Base: unsafe.SliceData(p)}
@@ -77,7 +77,7 @@ func (o *outlet) offer(b net.Buffers) (int, error) {
 	}
 	o.took, o.err = 0, nil
 	err := o.tcp.Control(o.call)
-	clear(o.iov) // lets go of the data
+	clear(o.iov) // drop the references to the data
 	o.iov = o.iov[:0]
 	if err != nil {
 		return 0, err

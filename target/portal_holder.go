@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// portHolder names the process that listens where p would, from /proc; empty when
-// it is not to be seen, as in another user's process.
+// portHolder uses /proc to describe the process whose listener conflicts with p. It returns "" if
+// the process is not visible, for example because it belongs to another user.
 func portHolder(p netip.AddrPort) string {
 	inodes := map[string]bool{}
 	for _, f := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
@@ -41,13 +41,13 @@ func portHolder(p netip.AddrPort) string {
 	return ""
 }
 
-// overlap tells whether two listeners on one port exclude each other.
+// overlap reports whether listeners at two addresses on the same port conflict.
 func overlap(a, b netip.Addr) bool {
 	a, b = a.Unmap(), b.Unmap()
 	return a == b || a.IsUnspecified() && (a.Is6() || b.Is4()) || b.IsUnspecified() && (b.Is6() || a.Is4())
 }
 
-// procAddr reads an address of /proc/net/tcp and tcp6: 32-bit words in host order.
+// procAddr parses an address from /proc/net/tcp or tcp6, which uses 32-bit words in host order.
 func procAddr(s string) (netip.AddrPort, bool) {
 	h, port, ok := strings.Cut(s, ":")
 	b, err := hex.DecodeString(h)

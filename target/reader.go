@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// read is the loop of the reader. It ends with the connection, or when a command
-// that it ran in place blocked and the role went to another goroutine.
+// read is the reader's loop. It returns when the connection closes, or when an inline command
+// blocked and another goroutine became the reader.
 func (c *conn) read() {
 	for {
 		err := c.step()
@@ -46,7 +46,7 @@ var errRoleGone = errors.New("another goroutine reads on")
 // step handles one PDU.
 func (c *conn) step() error {
 	if d := c.started; d != nil && (c.crowded() || !c.follows()) {
-		c.started = nil // what follows may wait
+		c.started = nil // the next steps may block
 		if err := c.inline(d.Push); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func (c *conn) step() error {
 		c.flush()
 	}
 	if !c.src.Whole(c.r.HeaderDigest, c.r.DataDigest) {
-		c.began = 0 // what follows may be long in coming
+		c.began = 0 // the next PDU may take long to arrive
 	}
 	if err := c.waitRoom(); err != nil {
 		return err
@@ -71,13 +71,15 @@ func (c *conn) step() error {
 	return c.judge(b, c.dispatch(b))
 }
 
-// mostStarted is how many commands are begun together at most: the store works on some of them while
-// the reader takes the next ones apart. Beside 64, 8 does a tenth more reads and a quarter more
-// writes of 4 KiB at depth 32 (make bench-volumes); 4 costs more processor.
+// mostStarted is the maximum number of commands started in one batch. The backing store works on
+// one batch while the reader parses the next. Compared with 64, a value of 8 gives a tenth more
+// reads and a quarter more writes of 4 KiB at depth 32 (make bench-volumes). A value of 4 costs
+// more CPU.
 const mostStarted = 8
 
-// follows tells whether another PDU has arrived that belongs to what was started. An initiator that
-// sends each command alone has it looked for: to begin them one by one costs more.
+// follows reports whether another PDU has arrived that can join the current batch. It polls the
+// socket for initiators that send each command separately, because starting commands one by one
+// costs more.
 func (c *conn) follows() bool {
 	if c.inBatch >= mostStarted {
 		return false
@@ -90,22 +92,22 @@ func (c *conn) follows() bool {
 	return true
 }
 
-// judge turns a protocol error into a Reject where the stream can be followed,
-// and leaves every other error as the end of the connection.
+// judge turns a protocol error into a Reject if the stream can still be parsed. It returns every
+// other error, which closes the connection.
 func (c *conn) judge(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil
 	}
 	var pe *iscsi.ProtocolError // on the heap
 	c.s.countProtocol(err)
-	if c.dataLost(err) && b != nil { // it was read to its end, and its CmdSN is not used up
+	if c.dataLost(err) && b != nil { // fully read, and its CmdSN is not consumed
 		c.reject(b, iscsi.RejectDataDigest)
 		return nil
 	}
 	if !errors.As(err, &pe) || pe.Fatal || b == nil {
 		return err
 	}
-	h := *b // reading on overwrites it
+	h := *b // the next read overwrites it
 	if err := c.r.DiscardData(); c.dataLost(err) {
 		c.s.countProtocol(err)
 	} else if err != nil {
@@ -116,8 +118,8 @@ func (c *conn) judge(b *iscsi.BHS, err error) error {
 	return nil
 }
 
-// consume takes the CmdSN of a rejected PDU that may not be sent again (the table
-// of §11.17.1), or what comes after it would wait for its turn for ever.
+// consume consumes the CmdSN of a rejected PDU that must not be resent (the table in §11.17.1).
+// Otherwise later commands would wait for it indefinitely.
 func (c *conn) consume(h *iscsi.BHS, why iscsi.RejectReason) {
 	switch why {
 	case iscsi.RejectProtocolError, iscsi.RejectUnsupported, iscsi.RejectInvalidField:
@@ -134,7 +136,7 @@ func (c *conn) consume(h *iscsi.BHS, why iscsi.RejectReason) {
 
 func (c *conn) reject(b *iscsi.BHS, why iscsi.RejectReason) { c.rejectPDU(b, c.r.AHS(), why) }
 
-// rejectPDU is reject of a PDU that the reader has left behind.
+// rejectPDU is like reject, for a PDU that is no longer the reader's current one.
 func (c *conn) rejectPDU(b *iscsi.BHS, ahs []byte, why iscsi.RejectReason) {
 	c.s.stats.rejects.Add(1)
 	h := make([]byte, iscsi.BHSLen, iscsi.BHSLen+iscsi.MaxAHS)
@@ -144,7 +146,7 @@ func (c *conn) rejectPDU(b *iscsi.BHS, ahs []byte, why iscsi.RejectReason) {
 	c.queue(response{pdu: &iscsi.Reject{Reason: why}, data: h})
 }
 
-// waitRoom waits while the peer takes nothing of what it asked for.
+// waitRoom blocks while too many responses are queued for a peer that does not read them.
 func (c *conn) waitRoom() error {
 	for c.crowded() {
 		c.began = 0 // this may take long
@@ -230,12 +232,12 @@ func (c *conn) onNop(b *iscsi.BHS) error {
 	return nil
 }
 
-// inlineLimit is how long a command that runs on the reader may take before the
-// reading goes on elsewhere; behind others it may take twice that.
+// inlineLimit is how long a command may run on the reader before another goroutine takes over
+// reading. A command that follows other inline commands may take twice as long.
 const inlineLimit = 2 * time.Millisecond
 
-// carryOut runs a task on the reader. Writes to a device that can start them follow each
-// other without a pause; step pushes them.
+// carryOut runs a task on the reader. On a device with asynchronous I/O, consecutive commands are
+// batched, and step pushes the batch.
 func (c *conn) carryOut(t *task) error {
 	before := c.started
 	if before == nil || before == t.starter() {
@@ -265,9 +267,9 @@ func (c *conn) carryOut(t *task) error {
 	return err
 }
 
-// inline calls f on the reader. If it takes long, another goroutine takes the reader's
-// role over, so that a stalled disk never delays a NOP answer; this one finishes its
-// command and ends.
+// inline calls f on the reader. If f takes long, another goroutine becomes the reader, so that a
+// stalled disk never delays a NOP response. The original goroutine then finishes its command and
+// exits.
 func (c *conn) inline(f func()) error {
 	r := &c.role
 	r.Lock()
@@ -283,7 +285,7 @@ func (c *conn) inline(f func()) error {
 	f()
 
 	r.Lock()
-	mine := r.inline && r.turns == turn // else it is the command of who reads on
+	mine := r.inline && r.turns == turn // otherwise the flag belongs to the new reader
 	if mine {
 		r.inline = false
 	}
@@ -295,9 +297,8 @@ func (c *conn) inline(f func()) error {
 	return errRoleGone
 }
 
-// watchAgain has watch look at the reader in a while. One timer serves many commands: to set it
-// wakes a thread that waits with it, which for every command costs more than its own work. The
-// role is held.
+// watchAgain schedules watch. One timer covers many commands, because setting a timer wakes a
+// thread, which would cost more than the command itself. The role mutex is held.
 func (c *conn) watchAgain() {
 	r := &c.role
 	r.seen = r.turns
@@ -308,7 +309,7 @@ func (c *conn) watchAgain() {
 	}
 }
 
-// unwatch ends that with the reader.
+// unwatch stops the timer when the reader exits.
 func (c *conn) unwatch() {
 	c.role.Lock()
 	defer c.role.Unlock()
@@ -317,8 +318,8 @@ func (c *conn) unwatch() {
 	}
 }
 
-// watch reads on in place of a reader that is held up in the command that it was at when watch
-// looked last. The count of goroutines is raised while that one still holds its own.
+// watch takes over reading if the reader is still in the same command as at the previous check. It
+// increments the WaitGroup while the blocked reader still holds its own count.
 func (c *conn) watch() {
 	r := &c.role
 	r.Lock()
@@ -336,7 +337,7 @@ func (c *conn) watch() {
 
 	if take {
 		defer c.srv.wg.Done()
-		c.began = 0 // that was a while ago
+		c.began = 0 // the cached time is stale
 		c.read()
 	}
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// Error recovery level 1 (RFC 7143 section 7): a PDU whose data digest is wrong is
-// rejected and asked for again, and what the initiator lost is sent again when it
-// asks with a SNACK. A header digest error leaves no way to find the next PDU, so it
-// ends the connection at every level.
+// This file implements error recovery level 1 (RFC 7143 section 7). A PDU with a bad data digest is
+// rejected and requested again, and PDUs that the initiator lost are resent when it sends a SNACK.
+// After a header digest error the next PDU cannot be located, so the connection is closed at every
+// level.
 //
-// What may be asked for is kept until ExpStatSN acknowledges its status. At level 0
-// nothing is kept.
+// Responses are retained until ExpStatSN acknowledges their status. At level 0, nothing is
+// retained.
 
 const (
-	// maxKept bounds the Data-In that a session keeps, in bytes. Above it a read's data
-	// are not kept, and a SNACK for them gets Reject 03h.
+	// maxKept limits the Data-In that a session retains, in bytes. Above it, a read's data is not
+	// retained, and a SNACK for it gets Reject 03h.
 	maxKept = 64 << 20
-	// maxKeptResponses bounds the responses that a connection keeps; above it the oldest
-	// one is let go.
+	// maxKeptResponses limits the responses that a connection retains. Above it, the oldest is
+	// dropped.
 	maxKeptResponses = 4096
-	// maxRecoveries bounds the data of one command that are asked for again.
+	// maxRecoveries limits how often lost data of one command is requested again.
 	maxRecoveries = 256
 )
 
@@ -33,8 +33,8 @@ type kept struct {
 	sn    iscsi.Serial // its StatSN
 	o     response
 	segs  []segment // its Data-In
-	acked int       // segs up to which a DataACK came
-	ttt   uint32    // of the Data-In that ask for a DataACK
+	acked int       // number of segs acknowledged by a DataACK
+	ttt   uint32    // of the Data-In PDUs that request a DataACK
 	tag   uint32    // SNACK tag of the last R-Data SNACK
 	data  bool      // o.in was kept
 }
@@ -71,8 +71,8 @@ func (k *kept) free(s *session) {
 	k.o = response{}
 }
 
-// keep takes a response that was just encoded with StatSN sn. Of Data-In it takes the
-// buffer over where there is room. flushing is held.
+// keep retains a response that was just encoded with StatSN sn. It takes ownership of the Data-In
+// buffer if maxKept allows. flushing is held.
 func (c *conn) keep(sn iscsi.Serial, o *response, k kept) {
 	k.sn, k.o = sn, *o
 	k.o.buf, k.o.in = nil, nil
@@ -98,8 +98,8 @@ func (c *conn) letGo(n int) {
 	c.kept = slices.Delete(c.kept, 0, n)
 }
 
-// trim lets go of what is acknowledged. It is called when nothing is with the codec's
-// writer; flushing is held.
+// trim frees acknowledged responses. It must be called only when the codec's writer has nothing
+// pending. flushing is held.
 func (c *conn) trim() {
 	acked := iscsi.Serial(c.acked.Load())
 	n := 0
@@ -111,8 +111,8 @@ func (c *conn) trim() {
 	}
 }
 
-// encodeKept is encodeSCSI where responses are kept: the status has a PDU of its own,
-// so that a lost one is told from lost data.
+// encodeKept replaces encodeSCSI when responses are retained. It sends the status in a separate
+// PDU, so that a lost status can be distinguished from lost data.
 func (c *conn) encodeKept(o *response, exp, mx iscsi.Serial) error {
 	k := kept{segs: segments(nil, 0, len(o.in), c.w.MaxData, c.s.params.MaxBurstLength)}
 	if slices.ContainsFunc(k.segs, func(s segment) bool { return s.ack }) {
@@ -173,13 +173,13 @@ func (c *conn) onSNACK(b *iscsi.BHS) error {
 		}
 	}
 	h := *b
-	// What was sent is known to who encodes: it answers in its turn.
+	// Only the encoder knows what was sent, so queue the SNACK for it.
 	c.queue(response{snack: p, pdu: nil, header: &h})
 	return nil
 }
 
-// snackR2T sends R2Ts of a command again that are outstanding. mine tells that the
-// SNACK is of a command that still waits for its data.
+// snackR2T resends the outstanding R2Ts of a command. mine reports whether the SNACK refers to a
+// command that is still in progress.
 func (c *conn) snackR2T(p *iscsi.SNACK) (why iscsi.RejectReason, mine bool) {
 	s := c.s
 	s.mu.Lock()
@@ -189,7 +189,7 @@ func (c *conn) snackR2T(p *iscsi.SNACK) (why iscsi.RejectReason, mine bool) {
 		return 0, false
 	}
 	if !t.write || p.BegRun == 0 && p.RunLength == 0 && len(t.r2ts) == 0 {
-		// A command at work has sent nothing that could be lost.
+		// A running command has sent nothing that could be lost.
 		if p.BegRun != 0 || p.RunLength != 0 {
 			return iscsi.RejectProtocolError, true
 		}
@@ -217,7 +217,7 @@ func (r *r2t) pdu(t *task) *iscsi.R2T {
 
 var errSegment = errors.New("the initiator takes shorter segments now")
 
-// resend answers a SNACK out of what is kept. flushing is held.
+// resend responds to a SNACK from the retained responses. flushing is held.
 func (c *conn) resend(o *response, exp, mx iscsi.Serial) error {
 	p := o.snack
 	why, err := c.resendRun(p, exp, mx)
@@ -275,7 +275,7 @@ func (c *conn) resendRun(p *iscsi.SNACK, exp, mx iscsi.Serial) (iscsi.RejectReas
 		if p.BegRun != 0 || p.RunLength != 0 || p.TTT == 0 || p.TTT == iscsi.ReservedTag {
 			return iscsi.RejectProtocolError, nil
 		}
-		// Cut anew for what the initiator takes now, from what it has acknowledged on.
+		// Split the unacknowledged data again, using the initiator's current segment size.
 		first = k.acked
 		off := 0
 		if first > 0 {
@@ -296,7 +296,7 @@ func (c *conn) resendRun(p *iscsi.SNACK, exp, mx iscsi.Serial) (iscsi.RejectReas
 	}
 	for n := first; n < last; n++ {
 		if k.segs[n].n > c.w.MaxData {
-			return 0, errSegment // it has to ask with R-Data
+			return 0, errSegment // the initiator must use an R-Data SNACK
 		}
 		if err := c.encodeSegment(&k.o, k, n, exp, mx); err != nil {
 			return 0, err
@@ -327,7 +327,7 @@ func (c *conn) resendStatus(p *iscsi.SNACK, exp, mx iscsi.Serial) (iscsi.RejectR
 		return 0, nil
 	}
 	if len(c.kept) == 0 || first.Less(c.kept[0].sn) {
-		return iscsi.RejectSNACK, nil // was let go
+		return iscsi.RejectSNACK, nil // no longer retained
 	}
 	for i := range c.kept {
 		k := &c.kept[i]
@@ -351,7 +351,7 @@ func (c *conn) resendStatus(p *iscsi.SNACK, exp, mx iscsi.Serial) (iscsi.RejectR
 	return 0, nil
 }
 
-// renumber gives a PDU of a target its numbers.
+// renumber sets the sequence numbers of a target PDU.
 func renumber(p iscsi.PDU, stat, exp, mx iscsi.Serial) {
 	switch p := p.(type) {
 	case *iscsi.R2T:
@@ -371,10 +371,11 @@ func renumber(p iscsi.PDU, stat, exp, mx iscsi.Serial) {
 	}
 }
 
-// dataLost tells whether an error is a data digest error that the level can recover.
+// dataLost reports whether err is a data digest error that the session's error recovery level can
+// recover from.
 func (c *conn) dataLost(err error) bool { return c.keeps && errors.Is(err, iscsi.ErrDataDigest) }
 
-// lose notes data of the command that have to be asked for again. s.mu is held.
+// lose records data of the command that must be requested again. s.mu is held.
 func (t *task) lose(off, n int) {
 	if off < t.want {
 		t.holes = append(t.holes, r2t{off: uint32(off), length: uint32(min(n, t.want-off))})

@@ -8,26 +8,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// Reservations of one logical unit. The stand-alone implementation is Local; the
-// cluster's writes to its FSM and reads a copy of it.
+// Reservations holds the reservations of one logical unit. The standalone implementation is Local.
+// The cluster's implementation writes to the replicated state machine and reads from a local copy.
 //
-// Conflicts is on the path of every command and must not block. Apply answers
-// only when the change is in force for every command that is checked afterwards
-// (SAFETY §4); the caller then does what the result says: queue attentions,
-// abort and drain tasks, and only after that send status. An implementation whose
-// state also changes by others does that itself, by Server.Enforce, and gives
-// results that ask for nothing.
+// Conflicts is called for every command and must not block. Apply returns only when the change is
+// in force for every command checked afterward (SAFETY §4). The caller then acts on the result: it
+// queues unit attentions, aborts and drains tasks, and only then sends the status. An
+// implementation whose state can also be changed elsewhere does this itself through Server.Enforce,
+// and returns results that require no action.
 type Reservations interface {
-	// Conflicts tells whether a command of class c from n has to be answered with
-	// RESERVATION CONFLICT.
+	// Conflicts reports whether a command of class c from n must fail with RESERVATION CONFLICT.
 	Conflicts(n pr.Nexus, c scsi.Conflict) bool
-	// Snapshot is the state that PERSISTENT RESERVE IN reports. It is not changed
-	// afterwards by anyone.
+	// Snapshot returns the state that PERSISTENT RESERVE IN reports. The result is immutable.
 	Snapshot() *pr.State
-	// Apply runs a request. ErrNotReady, ErrStandby and ErrUnavailable say that it
-	// did not and will not take effect; the command ends with their sense. Any other
-	// error means that it is not known, or may not be said, whether it took effect:
-	// the command gets no status and the session is reset.
+	// Apply runs a request. ErrNotReady, ErrStandby and ErrUnavailable mean that the request did
+	// not and will not take effect, and the command fails with the matching sense data. Any other
+	// error means that the outcome is unknown or must not be reported. The command then gets no
+	// status, and the session is reset.
 	Apply(ctx context.Context, q pr.Request) (pr.Result, error)
 }
 

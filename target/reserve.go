@@ -23,16 +23,16 @@ func init() {
 	}
 }
 
-// modeKeeper is what Reservations implement that belong to a cluster. Their Snapshot gives
-// the same pointer until the state changes: every command looks at it.
+// modeKeeper is implemented by the Reservations of a cluster. Their Snapshot must return the same
+// pointer until the state changes, because every command checks it.
 type modeKeeper interface {
-	// KeepsModes tells whether pr.KindModes is taken: what hosts select of mode pages is
-	// then the same through every node, and outlives them all. It never ceases to be.
+	// KeepsModes reports whether pr.KindModes is accepted. Selected mode page values are then the
+	// same on every node and survive restarts of all nodes. Once true, it stays true.
 	KeepsModes() bool
 }
 
-// persister is what Reservations implement whose registrations survive a loss of
-// power; only then is APTPL taken.
+// persister is implemented by Reservations whose registrations survive a power loss. Only those
+// accept APTPL.
 type persister interface{ Persistent() bool }
 
 func persistent(r Reservations) bool {
@@ -91,15 +91,15 @@ func runReserveOut(x *exec) error {
 	return x.reserve(pr.Request{Kind: pr.KindOut, Nexus: x.s.nexus, SA: sa, Type: scsi.PRType(x.cdb.Get(scsi.FType)), Param: p})
 }
 
-// reserve runs a request and does what its result says, before status.
+// reserve runs a request and acts on its result before the status is sent.
 func (x *exec) reserve(q pr.Request) error {
 	r, err := x.lu.res.Apply(x.ctx, q)
 	switch {
 	case err == nil:
 	case errors.Is(err, ErrNotReady), errors.Is(err, ErrStandby), errors.Is(err, ErrUnavailable):
-		return err // it did not take effect, and says so
+		return err // no effect; the sense data reports that
 	default:
-		// In force or not, nobody knows: the initiator has to ask again.
+		// The outcome is unknown, so the initiator must retry.
 		return fmt.Errorf("%w: %s: %w", ErrReset, x.cdb.Cmd, err)
 	}
 	if err := x.s.srv.enforce(x.ctx, x.lu.volume, r); err != nil {
@@ -117,11 +117,11 @@ func (x *exec) reserve(q pr.Request) error {
 	return r.Sense
 }
 
-// Enforce does what a change of a volume's reservations asks for besides what
-// Reservations.Conflicts already answers by: it queues the attentions, aborts the
-// tasks of victims, and returns nil when none of those is in the backend any more,
-// nor any command that was let in before and would conflict now (SAFETY §4). For
-// Reservations whose changes do not all come from this server. The error is ctx's.
+// Enforce applies the effects of a reservation change that Reservations.Conflicts does not cover.
+// It queues the unit attentions and aborts the victims' tasks. It returns nil once the backend
+// holds none of those tasks and no previously admitted command that would now conflict (SAFETY §4).
+// The only possible error is that of ctx. Enforce is for Reservations whose changes do not all come
+// from this server.
 func (s *Server) Enforce(ctx context.Context, volume string, r pr.Result) error {
 	return s.enforce(ctx, volume, r)
 }
@@ -140,7 +140,7 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 		if x.tgt == nil {
 			continue
 		}
-		// By volume: a unit that Apply has just replaced may still have commands.
+		// Match by volume, because a unit that Apply has just replaced may still have commands.
 		if slices.ContainsFunc(r.Abort, func(v pr.Victim) bool { return v.Is(x.nexus) }) {
 			x.abortInto(g, func(t *task) bool {
 				return t.lu != nil && t.lu.volume == volume && !t.decides()
@@ -157,8 +157,8 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 	}
 }
 
-// trespasses tells whether a task is in the backend of a volume, or may get there
-// without asking again, though it would conflict now. Its session's mu is held.
+// trespasses reports whether a task that would now conflict is in the volume's backend, or may
+// reach it without another check. Its session's mu is held.
 func (t *task) trespasses(volume string, u *logicalUnit) bool {
 	if t.state != stateRun || t.lu == nil {
 		return false
@@ -176,8 +176,8 @@ func (t *task) trespasses(volume string, u *logicalUnit) bool {
 	return false
 }
 
-// decides tells whether the command is one of those that Reservations.Apply orders among
-// themselves: it may be waiting for who waits for the others.
+// decides reports whether the command is one that Reservations.Apply serializes. Such a command may
+// be waiting for the enforcer, so the enforcer must not wait for it.
 func (t *task) decides() bool {
 	cmd := t.cdb.Cmd
 	return cmd.Effect == scsi.EffectReserve || cmd.Op == scsi.OpModeSelect6 || cmd.Op == scsi.OpModeSelect10

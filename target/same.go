@@ -9,10 +9,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// One of a thousand targets changes at a time, so Apply passes over those that are configured as
-// before.
+// Usually only one of possibly a thousand targets changes at a time, so Apply skips unchanged
+// targets.
 
-// same tells whether two configurations of a target say the same.
+// same reports whether two target configurations are equal.
 func (t *Target) same(o *Target) bool {
 	return t.IQN == o.IQN && t.Alias == o.Alias && t.TPGT == o.TPGT && t.RelPort == o.RelPort && t.Offline == o.Offline &&
 		t.MaxSend == o.MaxSend && t.QueueDepth == o.QueueDepth && t.NopInterval == o.NopInterval && t.NopTimeout == o.NopTimeout &&
@@ -49,7 +49,7 @@ func sameGroups(a, b []scsi.PortGroup) bool {
 	})
 }
 
-// clone is a copy of all that a caller could write to.
+// clone returns a copy that shares nothing that a caller could modify.
 func (t *Target) clone() *Target {
 	c := *t
 	c.Portals, c.LUNs = slices.Clone(t.Portals), slices.Clone(t.LUNs)

@@ -19,15 +19,15 @@ func init() {
 	}
 }
 
-// canCryptoErase: CRYPTOGRAPHIC ERASE promises that a key is destroyed, so only a
-// store that encrypts can do it.
+// canCryptoErase reports whether the unit supports CRYPTOGRAPHIC ERASE. The command promises that a
+// key is destroyed, so it requires an encrypting backing store.
 func (u *logicalUnit) canCryptoErase() bool {
 	c, ok := u.dev.(block.CryptoEraser)
 	return ok && c.CanCryptoErase()
 }
 
-// sanitizer is the SANITIZE of a logical unit (SBC-3 4.11): it outlives the
-// command, its session and resets.
+// sanitizer tracks the SANITIZE operation of a logical unit (SBC-3 4.11). The operation outlives
+// its command, its session and resets.
 type sanitizer struct {
 	mu     sync.Mutex
 	cancel context.CancelFunc // nil = none is running
@@ -38,7 +38,7 @@ type sanitizer struct {
 
 func checkSanitize(t *task) *scsi.Sense {
 	raw, n := t.cdb.Bytes(), t.cdb.Get(scsi.FParamLen)
-	// The reserved bytes are judged, unlike other commands': nothing can be undone.
+	// Unlike other commands, SANITIZE validates the reserved bytes, because it cannot be undone.
 	for i, b := range raw[2:7] {
 		if b != 0 {
 			return &scsi.Sense{Key: scsi.IllegalRequest, Code: scsi.ASCInvalidFieldCDB, Pointer: &scsi.FieldPointer{InCDB: true, Byte: uint16(2 + i), Bit: 7}}
@@ -107,8 +107,8 @@ func runSanitize(x *exec) error {
 // job is an operation on the whole medium that outlives its command: SANITIZE or
 // FORMAT UNIT.
 type job struct {
-	busy, ko scsi.ASC // told while it runs, and after it failed
-	immed    bool     // status comes at once
+	busy, ko scsi.ASC // reported while it runs, and after it failed
+	immed    bool     // send the status immediately
 	run      func(context.Context, *progress) error
 }
 
@@ -133,8 +133,8 @@ func (x *exec) start(j job) error {
 	in := x.s.incarnation(u)
 	log.Warn("operation begins: all data of the volume will be destroyed")
 	u.background(func(context.Context) {
-		// Commands that were accepted before wait no more for anything but the
-		// medium: the lock comes after the last of them.
+		// Previously accepted commands are waiting only for the medium, so this lock is granted
+		// after the last of them.
 		l := &rangeLock{hi: wholeUnit, excl: true, wake: make(chan struct{})}
 		if !u.ranges.add(l) {
 			<-l.wake
@@ -173,7 +173,7 @@ func (x *exec) start(j job) error {
 	return nil
 }
 
-// cut is closed when the task is aborted.
+// cut returns a channel that is closed when the task is aborted.
 func (t *task) cut() <-chan struct{} {
 	ch := make(chan struct{})
 	t.s.mu.Lock()
@@ -186,8 +186,8 @@ func (t *task) cut() <-chan struct{} {
 	return ch
 }
 
-// progress passes the gate for each piece, so that a lease that ends stops the
-// operation, and tells how far it is.
+// progress records how far an operation has come. It enters the gate for each piece, so that the
+// operation stops when the lease expires.
 type progress struct {
 	u  *logicalUnit
 	in Incarnation
@@ -205,8 +205,8 @@ func (p *progress) step(done, all int64, f func() error) error {
 	return err
 }
 
-// overwrite writes the pattern over every block, so many times; with invert each
-// further pass writes its complement.
+// overwrite writes the pattern over every block, passes times. With invert, each further pass
+// writes the complement of the previous one.
 func (u *logicalUnit) overwrite(ctx context.Context, passes int, invert bool, pattern []byte, pr *progress) error {
 	size, bs := u.dev.Info().Size, u.blockSize()
 	b := block.Get(1 << 20)
@@ -216,7 +216,7 @@ func (u *logicalUnit) overwrite(ctx context.Context, passes int, invert bool, pa
 		if invert && pass%2 == 1 {
 			flip = 0xFF
 		}
-		for i := range b.B { // the pattern begins anew in each block
+		for i := range b.B { // the pattern restarts in each block
 			b.B[i] = pattern[i%bs%len(pattern)] ^ flip
 		}
 		err := pieces(0, size, func(off, n int64) error {
@@ -235,8 +235,8 @@ func (u *logicalUnit) overwrite(ctx context.Context, passes int, invert bool, pa
 	return nil
 }
 
-// erase overwrites what holds data with zeroes before it lets go of it: a hole
-// alone would leave the data in the file system's free space.
+// erase overwrites mapped blocks with zeroes before it deallocates them. Punching a hole alone
+// would leave the data in the filesystem's free space.
 func (u *logicalUnit) erase(ctx context.Context, pr *progress) error {
 	size := u.dev.Info().Size
 	b := block.Get(1 << 20)
@@ -271,8 +271,8 @@ func (u *logicalUnit) erase(ctx context.Context, pr *progress) error {
 	})
 }
 
-// cryptoErase destroys the key. What the blocks hold afterwards is noise, which
-// reads tell as data (WACEREQ 01b).
+// cryptoErase destroys the key. Afterward the blocks contain noise, which reads return as data
+// (WACEREQ 01b).
 func (u *logicalUnit) cryptoErase(ctx context.Context, pr *progress) error {
 	c, ok := u.dev.(block.CryptoEraser)
 	if !ok {
@@ -281,9 +281,8 @@ func (u *logicalUnit) cryptoErase(ctx context.Context, pr *progress) error {
 	return pr.step(1, 1, func() error { return c.CryptoErase(ctx) })
 }
 
-// stopSanitize ends a SANITIZE that match picks by the name of its initiator, and
-// waits until it has left the backend, or for ctx. The unit is in failure mode
-// afterwards.
+// stopSanitize cancels a SANITIZE if match accepts its initiator's name. It waits until the
+// operation has left the backend or ctx is canceled. The unit is in failure mode afterward.
 func (u *logicalUnit) stopSanitize(ctx context.Context, match func(initiator string) bool) error {
 	z := &u.sanitizer
 	z.mu.Lock()

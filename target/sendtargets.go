@@ -28,8 +28,8 @@ func (s *Server) sendTargets(c *conn, what string) (out []iscsi.Pair) {
 	return out
 }
 
-// shownTo are the targets that SendTargets names, with their portals on this machine; ok is false if that may not
-// be asked for in such a session.
+// shownTo returns the targets that SendTargets lists, with their local portals. ok is false if the
+// query is not allowed in this type of session.
 func (s *Server) shownTo(c *conn, what string) (names []string, here [][]iscsi.Portal, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,12 +1,11 @@
-// Package target is the iSCSI target: portals, sessions and the SCSI device
-// server in front of block devices. It is configured level-triggered by Apply
-// and asks small interfaces of its own, Gate and Reservations, what a cluster
-// would know; it imports nothing of the cluster.
+// Package target implements the iSCSI target: portals, sessions and the SCSI device server on top
+// of block devices. It is configured declaratively with Apply. It does not depend on the cluster,
+// and gets cluster decisions through two small interfaces, Gate and Reservations.
 //
-// A command's way: conn reads and frames it, session orders it by CmdSN, task
-// collects its Data-Out, check runs the checks of SPC-4 in their common order,
-// rangeQueue puts it behind what it overlaps, exec runs it between Gate.Enter
-// and Gate.Leave, conn writes the response.
+// A command passes through these stages: conn reads and frames it, session orders it by CmdSN, task
+// collects its Data-Out, check runs the SPC-4 checks in their standard order, rangeQueue queues it
+// behind overlapping commands, exec runs it between Gate.Enter and Gate.Leave, and conn writes the
+// response.
 //
 // Lock order:
 //
@@ -35,11 +34,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// Server serves targets. All methods may be called at the same time.
+// Server serves targets. Its methods are safe for concurrent use.
 type Server struct {
 	opt   Options
 	log   *zap.Logger
-	epoch time.Time // start, for now
+	epoch time.Time // start time; the base of now
 	stop  chan struct{}
 	wg    sync.WaitGroup
 
@@ -54,11 +53,11 @@ type Server struct {
 	closed    bool
 	targets   map[string]*servedTarget // by normalized IQN
 	listeners map[netip.AddrPort]*listener
-	unopened  map[netip.AddrPort]error // optional portals, why
+	unopened  map[netip.AddrPort]error // errors of optional portals
 	sessions  map[uint16]*session
 	conns     map[*conn]struct{}
 	lus       map[string]*logicalUnit    // by volume
-	local     map[string]*Local          // reservations kept over a removal, by volume
+	local     map[string]*Local          // reservations that survive a LUN removal, by volume
 	draining  map[string]*drainingVolume // by volume
 	stats     map[lunKey]*lunStats
 	cut       map[string]uint64
@@ -74,13 +73,13 @@ type Server struct {
 	loggedIn            crowd.Known        // loggedIn has the sources that have logged in to a target.
 }
 
-// servedTarget is a target with what its sessions see.
+// servedTarget is a target's current configuration and LUN map, as its sessions see them.
 type servedTarget struct {
 	iqn  string
 	conf atomic.Pointer[Target]
 	luns atomic.Pointer[map[scsi.LUN]*entry]
-	// removed is the login sequence at which a number lost its volume: older
-	// sessions must not see it under another one. Guarded by Server.mu.
+	// removed holds the login sequence number at which each LUN was removed. Older sessions must
+	// not see that LUN mapped to another volume. Guarded by Server.mu.
 	removed map[scsi.LUN]uint64
 	list    []*entry // luns; guarded by Server.mu
 }
@@ -123,7 +122,7 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// now is a monotonic clock in ns.
+// now returns the monotonic time since the server's start, in ns.
 func (s *Server) now() int64 { return int64(time.Since(s.epoch)) }
 
 // forget takes an ended session off the list.
@@ -183,12 +182,12 @@ func (s *Server) notify(u *logicalUnit, as []pr.Attention) {
 	}
 }
 
-// Nexus tells whether there is a session of a nexus, also one that is ending.
+// Nexus reports whether a nexus has a session, including one that is closing.
 func (s *Server) Nexus(n pr.Nexus) bool {
 	return slices.ContainsFunc(s.list(), func(x *session) bool { return x.tgt != nil && x.nexus == n })
 }
 
-// Sessions is a snapshot of all sessions, in order of login.
+// Sessions returns a snapshot of all sessions, in order of login.
 func (s *Server) Sessions() []SessionInfo {
 	var out []SessionInfo
 	for _, x := range s.list() {
@@ -197,10 +196,10 @@ func (s *Server) Sessions() []SessionInfo {
 	return out
 }
 
-// watch pings silent connections and notices when it did not run itself.
+// watch pings silent connections and detects stalls of the server itself.
 func (s *Server) watch() {
 	defer s.wg.Done()
-	tick := 250 * time.Millisecond // of targets with an interval of their own, in whole seconds as a rule
+	tick := 250 * time.Millisecond // suits per-target intervals, usually whole seconds
 	for _, d := range []time.Duration{s.opt.NopInterval, s.opt.StallLimit} {
 		if d > 0 {
 			tick = min(tick, d/4)
@@ -239,8 +238,8 @@ func (s *Server) watch() {
 	}
 }
 
-// Close refuses new logins, ends all sessions and returns when every command has
-// left its backend and every goroutine is gone. Devices are the caller's.
+// Close refuses new logins, closes all sessions and returns when every command has left its backend
+// and every goroutine has exited. The caller closes the devices.
 func (s *Server) Close() error {
 	s.applyMu.Lock()
 	defer s.applyMu.Unlock()

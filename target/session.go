@@ -28,7 +28,7 @@ type session struct {
 	name   string // normalized initiator name
 	alias  string
 	user   string
-	proof  string // the initiator's own secret with which it was opened (Config.Own)
+	proof  string // the initiator's Config.Own secret at login
 	nexus  pr.Nexus
 	params iscsi.Params
 	limits limits
@@ -36,13 +36,13 @@ type session struct {
 	in     map[*logicalUnit]Incarnation // of each gate when the session was admitted; guarded by mu
 	log    *zap.Logger
 	stats  sessionStats // its map is guarded by mu
-	lost   sync.Once    // nexus loss was done
+	lost   sync.Once    // nexus loss is handled once
 
 	readOnly bool           // ACL.ReadOnly named the initiator at its login
 	remote   netip.AddrPort // of the first connection
-	// loggedOut: its initiator has ended it.
+	// loggedOut is set when the initiator has logged out.
 	loggedOut atomic.Bool
-	asked     atomic.Int64 // when a discovery session last asked something, ns since the server's start
+	asked     atomic.Int64 // last query of a discovery session, in ns since the server's start
 	copies    copyResults
 	kept      atomic.Int64 // bytes of Data-In kept for a SNACK, of all connections
 
@@ -54,31 +54,30 @@ type session struct {
 	// session's tasks. Lock order: Server.mu → session.mu → rangeQueue.mu.
 	mu        sync.Mutex
 	conns     []*conn          // in order of login, replaced and never changed in place
-	leaving   bool             // the session was logged out: it ends with the connection that says so
+	leaving   bool             // logged out; ends with the connection that sends the response
 	tasks     map[uint32]*task // by initiator task tag
 	immediate int              // tasks among them that came with the I bit
 	expCmdSN  iscsi.Serial
 	maxCmdSN  iscsi.Serial
-	early     map[iscsi.Serial]turn // what came before its turn
-	// delivering: somebody runs turns in order. Whoever comes in between leaves his
-	// with early and goes on reading.
+	early     map[iscsi.Serial]turn // requests that arrived before their turn
+	// delivering is set while a reader runs turns in order. Other readers then add their turns to
+	// early and continue reading.
 	delivering bool
 	held       []heldTurn // task management that waits for commands sent before it
 	ua         map[*logicalUnit][]scsi.ASC
 	ended      bool
-	running    int           // tasks not ended; after ended only falls
+	running    int           // tasks not ended; only decreases once ended is set
 	drained    chan struct{} // closed when ended and no task is left
 }
 
-// limits are what the target of a session, or the server, says beside what was
-// negotiated.
+// limits holds a session's non-negotiated settings, from its target or from the server.
 type limits struct {
 	depth             int // command window
 	maxSend           int // bytes of a data segment, 0 = what the initiator declares
 	interval, timeout time.Duration
 }
 
-// limits of sessions with t, nil for discovery.
+// limits returns the limits of sessions with t. t is nil for discovery.
 func (o *Options) limits(t *Target) limits {
 	l := limits{depth: o.QueueDepth, interval: o.NopInterval, timeout: o.NopTimeout}
 	if t == nil {
@@ -97,7 +96,7 @@ func (o *Options) limits(t *Target) limits {
 	return l
 }
 
-// sendLimit is the longest data segment for an initiator that declared n.
+// sendLimit returns the maximum data segment length for an initiator that declared n.
 func (l *limits) sendLimit(n int) int {
 	if l.maxSend != 0 {
 		return min(n, l.maxSend)
@@ -161,15 +160,15 @@ func (s *session) info() SessionInfo {
 	return i
 }
 
-// connections are those of the session now.
+// connections returns the session's current connections.
 func (s *session) connections() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.conns
 }
 
-// hungUp tells whether the initiator has closed every connection, which their
-// readers may not have noticed yet.
+// hungUp reports whether the initiator has closed every connection, even if the readers have not
+// noticed yet.
 func (s *session) hungUp() bool {
 	for _, c := range s.connections() {
 		if !c.hungUp() {
@@ -186,7 +185,7 @@ func (s *session) announce(sense *scsi.Sense) {
 	}
 }
 
-// incarnation is the gate's value when the session first met the logical unit.
+// incarnation returns the gate's incarnation from when the session first saw the logical unit.
 func (s *session) incarnation(u *logicalUnit) Incarnation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -213,10 +212,10 @@ func (s *session) window() (exp, mx iscsi.Serial) {
 	return s.expCmdSN, s.maxCmdSN
 }
 
-// turn is what a numbered request does when its CmdSN is due: the delivery of a
-// command, or f.
+// turn is the action of a numbered request when its CmdSN is due: either delivering a command or
+// calling f.
 type turn struct {
-	c *conn // that it came on; nil: it outlives every connection
+	c *conn // where it arrived; nil: it outlives every connection
 	t *task
 	f func()
 }
@@ -227,8 +226,8 @@ type heldTurn struct {
 	sn iscsi.Serial
 }
 
-// do runs the turn. own says that the caller is the reader of its connection and
-// that nothing waits behind it: then a task is returned that should run in place.
+// do runs the turn. own means that the caller is the reader of the turn's connection and that no
+// other turn is waiting. do may then return a task for the caller to run inline.
 func (u *turn) do(own bool) (run *task) {
 	if u.t != nil {
 		return u.t.deliver(own)
@@ -237,11 +236,10 @@ func (u *turn) do(own bool) (run *task) {
 	return nil
 }
 
-// order takes a request to the device server when CmdSN sn is due, at once if it is
-// now. It tells whether the number was inside the window; outside, the PDU is dropped
-// silently. What is due is run by one reader at a time in the order of the numbers,
-// whatever connections they came on; a command that should run on the reader is
-// returned, so that it holds up nobody's turn.
+// order delivers a request to the device server when CmdSN sn is due. It reports whether sn was
+// inside the window; a PDU outside the window is dropped silently. Due requests are run by one
+// reader at a time in CmdSN order, across all connections. A command that should run on the reader
+// is returned instead of being run, so that it does not delay other turns.
 func (s *session) order(u turn, sn iscsi.Serial, immediate bool) (taken bool, run *task) {
 	if immediate {
 		return true, u.do(true)
@@ -260,7 +258,7 @@ func (s *session) order(u turn, sn iscsi.Serial, immediate bool) (taken bool, ru
 		return true, nil
 	}
 	s.delivering = true
-	// With others behind it a command is better off in the pool, beside them.
+	// If other commands are waiting, this one is better run concurrently with them in the pool.
 	own := len(s.early) == 0
 	at := u
 	for {
@@ -291,15 +289,15 @@ func (s *session) order(u turn, sn iscsi.Serial, immediate bool) (taken bool, ru
 	}
 }
 
-// spend takes a CmdSN as received that nothing comes for any more, whatever connections
-// are lost. It tells whether the number was still to come.
+// spend marks a CmdSN as received although no request will arrive for it. The mark survives the
+// loss of any connection. spend reports whether the number was still expected.
 func (s *session) spend(sn iscsi.Serial) bool {
 	taken, _ := s.order(turn{f: func() {}}, sn, false)
 	return taken
 }
 
-// settle runs a turn once every command with a number below sn has arrived on
-// whatever connection: at once where there is only one (RFC 7143 4.2.3.3 c).
+// settle runs a turn once every command with a number below sn has arrived on any connection. With
+// a single connection it runs the turn immediately (RFC 7143 4.2.3.3 c).
 func (s *session) settle(u turn, sn iscsi.Serial) {
 	s.mu.Lock()
 	if len(s.conns) > 1 && s.expCmdSN.Less(sn) && !s.ended {
@@ -311,7 +309,7 @@ func (s *session) settle(u turn, sn iscsi.Serial) {
 	u.do(true)
 }
 
-// runHeld runs what was held and is due. It is called and returns with mu held.
+// runHeld runs the held turns that are due. mu is held on entry and on return.
 func (s *session) runHeld() {
 	for i := 0; i < len(s.held); {
 		h := s.held[i]
@@ -328,7 +326,7 @@ func (s *session) runHeld() {
 	}
 }
 
-// wants tells whether a number is in the window and still to come. mu is held.
+// wants reports whether a CmdSN is in the window and not yet received. mu is held.
 func (s *session) wants(sn iscsi.Serial) bool {
 	if !sn.InWindow(s.expCmdSN, s.maxCmdSN) {
 		return false
@@ -340,7 +338,7 @@ func (s *session) wants(sn iscsi.Serial) bool {
 	return !have
 }
 
-// inWindow tells whether a non-immediate PDU would be taken.
+// inWindow reports whether a non-immediate PDU would be accepted.
 func (s *session) inWindow(sn iscsi.Serial) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -357,7 +355,7 @@ func (s *session) attend(u *logicalUnit, code scsi.ASC) {
 	if s.ua == nil {
 		s.ua = map[*logicalUnit][]scsi.ASC{}
 	}
-	// A reset says everything that was queued before it (SAM-5 5.14.2).
+	// A reset supersedes all unit attentions queued before it (SAM-5 5.14.2).
 	if code>>8 == scsi.ASCPowerOn>>8 {
 		s.attentions.Add(-int32(len(s.ua[u])))
 		s.ua[u] = nil
@@ -385,7 +383,7 @@ func (s *session) attention(u *logicalUnit) (scsi.ASC, bool) {
 	return q[0], true
 }
 
-// unattend drops one kind of unit attention: REPORT LUNS answers 3F/0E.
+// unattend drops one kind of unit attention. REPORT LUNS uses it to clear 3F/0E.
 func (s *session) unattend(code scsi.ASC) {
 	if s.attentions.Load() == 0 {
 		return
@@ -399,7 +397,8 @@ func (s *session) unattend(code scsi.ASC) {
 	}
 }
 
-// add enters a task; false means that its tag is in use.
+// add registers a task. ok is false if its tag is in use, the session has ended, or there are too
+// many immediate commands.
 func (s *session) add(t *task) (ok, tooMany bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -485,9 +484,9 @@ func (s *session) abortInto(g *group, match func(*task) bool) (n int) {
 	return n
 }
 
-// attach adds a connection. With the number of one that the session has it takes that
-// one's place (connection reinstatement, RFC 7143 6.3.4), whose tasks are ended: old
-// is to be waited for.
+// attach adds a connection. If the session already has a connection with the same CID, the new one
+// replaces it (connection reinstatement, RFC 7143 6.3.4). The caller must then end the tasks of old
+// and wait for them.
 func (s *session) attach(c *conn) (old *conn, st iscsi.LoginStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -508,8 +507,8 @@ func (s *session) attach(c *conn) (old *conn, st iscsi.LoginStatus) {
 	return old, iscsi.StatusSuccess
 }
 
-// unlink forgets what came on a connection and was not due yet: the initiator sends
-// it again elsewhere (RFC 7143 7.2.1), unless it has aborted it. mu is held.
+// unlink discards the requests from a connection that were not yet due. The initiator resends them
+// on another connection (RFC 7143 7.2.1), unless it has aborted them. mu is held.
 func (s *session) unlink(c *conn) {
 	for sn, u := range s.early {
 		switch {
@@ -523,9 +522,9 @@ func (s *session) unlink(c *conn) {
 	s.held = slices.DeleteFunc(s.held, func(h heldTurn) bool { return h.c == c })
 }
 
-// detach takes a connection away. Below error recovery level 2 its tasks are ended;
-// the others go on, and with the last connection the session ends. done, if not nil,
-// is called when the tasks have left the backend.
+// detach removes a connection and aborts its tasks, as required below error recovery level 2. Other
+// tasks continue, and the session ends with its last connection. done, if not nil, is called when
+// the tasks have left the backend.
 func (s *session) detach(c *conn, why error, done func()) {
 	c.shut(why)
 	c.releaseBarriers()
@@ -535,7 +534,7 @@ func (s *session) detach(c *conn, why error, done func()) {
 	s.mu.Lock()
 	i := slices.Index(s.conns, c)
 	switch {
-	case s.ended || i < 0: // whoever ended the session, or took the connection's place, sees to its tasks
+	case s.ended || i < 0: // the session has ended or the connection was replaced
 		s.mu.Unlock()
 		s.abort(func(t *task) bool { return t.c == c }, done)
 		return
@@ -591,7 +590,7 @@ func (s *session) end(why error) {
 	s.abort(func(*task) bool { return true }, func() {
 		s.lose()
 		s.retireStats()
-		s.srv.forget(s) // on the list until then: a new login of the nexus waits for it
+		s.srv.forget(s) // listed until now, so that a new login of the nexus waits
 		if s.over(why) {
 			s.log.Info("session ended", zap.NamedError("cause", why))
 		}
@@ -599,9 +598,9 @@ func (s *session) end(why error) {
 	})
 }
 
-// afterAcks calls done when every connection but c has told that it got all that was sent
-// on it before (RFC 7143 4.2.3.3 d): a response of task management must not overtake
-// those of the tasks that it affects.
+// afterAcks calls done when every connection except c has acknowledged everything sent on it so far
+// (RFC 7143 4.2.3.3 d). A task management response must not overtake the responses of the tasks
+// that it affects.
 func (s *session) afterAcks(c *conn, done func()) {
 	g := &group{done: done}
 	for _, o := range s.connections() {
@@ -613,8 +612,8 @@ func (s *session) afterAcks(c *conn, done func()) {
 	g.release()
 }
 
-// lose ends what an I_T nexus loss ends, once: RESERVE, PREVENT. A logout does it
-// before its response, so that the initiator's next login finds it done.
+// lose handles I_T nexus loss once, by releasing RESERVE and PREVENT. A logout calls it before
+// responding, so that it is complete before the initiator's next login.
 func (s *session) lose() {
 	s.lost.Do(func() {
 		if s.tgt == nil {

@@ -13,15 +13,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// Counting costs a command one reading of the clock and four atomic additions on
-// memory that belongs to its I_T nexus and its LUN alone: what a LUN did is added
-// up over its sessions when somebody asks.
+// Statistics cost each command one clock read and four atomic additions on memory that is private
+// to its I_T nexus and LUN. A LUN's totals are summed over its sessions on demand.
 
-// IOClass groups commands by what they move.
+// IOClass groups commands by the kind of data transfer.
 type IOClass uint8
 
-// The classes. A write is a command that carries blocks out: WRITE, WRITE AND
-// VERIFY, WRITE SAME, COMPARE AND WRITE, …; UNMAP and parameter lists are other.
+// The I/O classes. A write is a command that sends blocks to the target, such as WRITE, WRITE AND
+// VERIFY, WRITE SAME or COMPARE AND WRITE. UNMAP and commands with parameter lists count as other.
 const (
 	IORead IOClass = iota
 	IOWrite
@@ -60,7 +59,7 @@ const (
 	errKinds
 )
 
-// ErrorKinds names what IOStats.Errors is indexed by: sense keys and statuses.
+// ErrorKinds names the indexes of IOStats.Errors, which are sense keys and statuses.
 var ErrorKinds = [errKinds]string{"not_ready", "medium_error", "hardware_error", "illegal_request", "unit_attention", "data_protect",
 	"aborted_command", "miscompare", "reservation_conflict", "task_set_full", "other"}
 
@@ -97,13 +96,13 @@ func kindOf(o *outcome) (errKind, bool) {
 	return errOther, true
 }
 
-// IOStats is what was done so far. All numbers but InProgress only rise, as long
-// as the process lives and the LUN or session exists.
+// IOStats holds cumulative I/O counters. All except InProgress only increase for the lifetime of
+// the process and of the LUN or session.
 type IOStats struct {
 	Commands   uint64 // received
 	InProgress uint64 // received and not ended: the queue depth
 	ReadBytes  uint64 // sent to initiators by reads
-	WriteBytes uint64 // taken from initiators for writes
+	WriteBytes uint64 // received from initiators for writes
 	Unmaps     uint64 // UNMAP commands
 	Aborted    uint64 // ended without a status: task management, a lost session
 	Errors     [errKinds]uint64
@@ -114,13 +113,13 @@ type IOStats struct {
 	Latency [ioClasses]latency.Histogram
 }
 
-// Reads is the number of reads that ended with a status; likewise Writes, Others.
+// Reads returns the number of reads that ended with a status.
 func (i *IOStats) Reads() uint64 { return i.Latency[IORead].Count() }
 
-// Writes is the number of writes that ended with a status.
+// Writes returns the number of writes that ended with a status.
 func (i *IOStats) Writes() uint64 { return i.Latency[IOWrite].Count() }
 
-// Failed is the number of commands that ended with another status than GOOD.
+// Failed returns the number of commands that ended with a status other than GOOD.
 func (i *IOStats) Failed() (n uint64) {
 	for _, e := range i.Errors {
 		n += e
@@ -128,7 +127,7 @@ func (i *IOStats) Failed() (n uint64) {
 	return n
 }
 
-// add adds o but InProgress, which follows from the rest.
+// add adds the counters of o, except InProgress, which is derived from the others.
 func (i *IOStats) add(o *IOStats) {
 	i.Commands += o.Commands
 	i.ReadBytes += o.ReadBytes
@@ -148,7 +147,7 @@ func (i *IOStats) settle() {
 	for k := range i.Latency {
 		done += i.Latency[k].Count()
 	}
-	// The parts are not read at one moment.
+	// The counters are not read atomically as a group.
 	i.InProgress = i.Commands - min(done, i.Commands)
 }
 
@@ -159,7 +158,8 @@ type ioStats struct {
 	latency                                          [ioClasses]latency.Recorder
 }
 
-// snapshot reads. Commands come last: none is seen to end that did not begin.
+// snapshot reads the counters. It reads Commands last, so that no command appears to have ended
+// without having started.
 func (c *ioStats) snapshot() (out IOStats) {
 	for i := range c.latency {
 		c.latency[i].AddTo(&out.Latency[i])
@@ -172,19 +172,19 @@ func (c *ioStats) snapshot() (out IOStats) {
 	return out
 }
 
-// lunKey names a LUN for as long as it means the same bytes.
+// lunKey identifies a LUN for as long as it maps to the same volume.
 type lunKey struct {
 	target string
 	number scsi.LUN
 	volume string
 }
 
-// lunStats adds up a LUN.
+// lunStats aggregates the counters of a LUN.
 type lunStats struct {
 	lunKey
 	mu    sync.Mutex
 	live  map[*ioStats]bool // of sessions that exist
-	ended IOStats           // of those that do not
+	ended IOStats           // of ended sessions
 }
 
 func (l *lunStats) snapshot() IOStats {
@@ -200,7 +200,7 @@ func (l *lunStats) snapshot() IOStats {
 	return out
 }
 
-// open gives the counters of a new pair of session and LUN.
+// open returns the counters for a new pair of session and LUN.
 func (l *lunStats) open() *ioStats {
 	c := &ioStats{}
 	l.mu.Lock()
@@ -209,7 +209,7 @@ func (l *lunStats) open() *ioStats {
 	return c
 }
 
-// retire keeps the sum of a pair whose session has ended.
+// retire adds the counters of an ended session to the LUN's totals.
 func (l *lunStats) retire(c *ioStats) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -220,8 +220,8 @@ func (l *lunStats) retire(c *ioStats) {
 	}
 }
 
-// statsOf gives the counters of a LUN, the same ones over any change of its
-// entry. The caller holds Server.mu.
+// statsOf returns the counters of a LUN, which persist across changes of its entry. The caller
+// holds Server.mu.
 func (s *Server) statsOf(target string, number scsi.LUN, volume string) *lunStats {
 	k := lunKey{target, number, volume}
 	l := s.stats[k]
@@ -246,7 +246,7 @@ func (s *Server) dropStats() {
 	}
 }
 
-// sessionStats is what a session counts: per LUN, and of its connections.
+// sessionStats holds a session's per-LUN and connection counters.
 type sessionStats struct {
 	none        ioStats // commands to a LUN that does not exist
 	io          map[*lunStats]*ioStats
@@ -255,7 +255,7 @@ type sessionStats struct {
 	rejects     atomic.Uint64 // PDUs that were rejected
 }
 
-// of gives the counters of the pair with e. The caller holds session.mu.
+// of returns the session's counters for e. The caller holds session.mu.
 func (s *sessionStats) of(e *entry) *ioStats {
 	if e == nil {
 		return &s.none
@@ -324,7 +324,7 @@ func (t *task) account(o *outcome, now int64) {
 	c.latency[class].Record(now - t.since)
 }
 
-// totals are of the whole server, over sessions that ended.
+// totals holds server-wide counters. The PDU counters cover only ended sessions.
 type totals struct {
 	digests, retransmits, rejects                        atomic.Uint64
 	logins, discoveries, logouts, drops, refused, authKO atomic.Uint64
@@ -337,30 +337,30 @@ func (s *session) countProtocol(err error) {
 	}
 }
 
-// LUNStats are the numbers of a LUN.
+// LUNStats holds the statistics of a LUN.
 type LUNStats struct {
 	Target   string
 	Number   scsi.LUN
-	Volume   string // identity of the bytes
-	Sessions int    // that have sent it a command and exist
+	Volume   string // volume UUID
+	Sessions int    // open sessions that have sent it a command
 	IOStats
 }
 
-// ServerStats are the numbers of a server since it started.
+// ServerStats holds the statistics of a server since it started.
 type ServerStats struct {
 	LUNs     []LUNStats    // by target and number
 	Sessions []SessionInfo // in order of login
-	// Logins that succeeded, of normal and of discovery sessions; Logouts; Drops:
-	// sessions that ended otherwise; Refused: logins that failed for any reason,
-	// AuthFailures among them.
+	// Logins and Discoveries count successful logins of normal and discovery sessions. Drops counts
+	// sessions that ended without a logout. Refused counts all failed logins, including
+	// AuthFailures.
 	Logins, Discoveries, Logouts, Drops, Refused, AuthFailures uint64
-	// Over all connections, also those that ended.
+	// These counters cover all connections, including closed ones.
 	DigestErrors, Retransmits, Rejects uint64
 	PendingBytes                       int64 // memory held by data phases
 }
 
-// Stats is a snapshot. It takes no lock that a command waits for longer than a
-// map is copied.
+// Stats returns a snapshot of the statistics. It blocks commands for no longer than it takes to
+// copy a map.
 func (s *Server) Stats() ServerStats {
 	t := &s.totals
 	out := ServerStats{Sessions: s.Sessions(), Logins: t.logins.Load(), Discoveries: t.discoveries.Load(), Logouts: t.logouts.Load(), Drops: t.drops.Load(),

@@ -7,13 +7,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// A session belongs to the account that opened it. Under another one a login neither adds
-// a connection to it (join) nor takes its place, with its reservations. An initiator that
-// has changed its account is not kept out by a session that it has lost: whoever holds the
-// place is asked for a sign of life first.
+// A session belongs to the account that opened it. A login with another account can neither add a
+// connection to it (join) nor replace it and inherit its reservations. So that a stale session does
+// not lock out an initiator that changed its account, the existing session is pinged first.
 
-// holds tells whether a session keeps a login of the same nexus out. An initiator's own
-// secret (Config.Own) proves that the name is its own, whoever used it before. Server.mu is held.
+// holds reports whether a session blocks a login of the same nexus. An initiator's own secret
+// (Config.Own) proves that it owns the name, regardless of who used the name before. Server.mu is
+// held.
 func (x *session) holds(c *conn, user string) bool {
 	if x.user == user || c.proof != "" || x.hungUp() {
 		return false
@@ -23,7 +23,8 @@ func (x *session) holds(c *conn, user string) bool {
 	return !x.ended
 }
 
-// contest decides between a login and the session whose place it would take.
+// contest refuses the login if the session that it would replace still responds. Otherwise it
+// replaces that session.
 func (s *Server) contest(c *conn, id *iscsi.LoginIdentity, p iscsi.Params, old *session) (uint16, iscsi.LoginStatus) {
 	if old.answers() {
 		c.refusal = fmt.Sprintf("a session under this initiator name and ISID is open from %s, with %s; "+
@@ -41,8 +42,8 @@ func accountText(user string) string {
 	return fmt.Sprintf("CHAP account %q", user)
 }
 
-// answers pings the initiator of a session and tells whether anything comes from it within
-// the session's time for that.
+// answers pings a session's initiator and reports whether anything arrives within the session's
+// ping timeout.
 func (x *session) answers() bool {
 	asked := x.srv.now()
 	conns := x.connections()

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// taskState is where a task is. It only grows.
+// taskState is the stage of a task. It only increases.
 type taskState uint8
 
 const (
@@ -36,7 +36,7 @@ type task struct {
 	edtl      uint32
 	wireLUN   iscsi.LUN
 	attr      iscsi.Attr
-	wave      *wave // its place in the task set, nil = none; set once, at its turn
+	wave      *wave // position in the task set, nil = none; set once, on delivery
 	turn      taskTurn
 
 	ent *entry       // nil: no such LUN
@@ -45,26 +45,26 @@ type task struct {
 	bad error // of CDB decoding
 	h   *handler
 
-	st    *ioStats // counts it
+	st    *ioStats // its counters
 	since int64    // ns since the server's start, when it was read off the connection
 
 	// Data-Out. buf holds the first want bytes of what the initiator sends; the
 	// rest up to edtl is received and dropped.
 	buf     *block.Buf
 	want    int
-	full    bool         // there was no room for its data: TASK SET FULL
+	full    bool         // no buffer was available: TASK SET FULL
 	held    int64        // bytes of the server's budget
-	heldBy  *logicalUnit // whose share they count against
+	heldBy  *logicalUnit // unit whose share they count against
 	arrived int          // bytes of [0, edtl) received in order, lost ones included
 	next    int          // where the next unsolicited data belong
 	unsolSN uint32
 	r2ts    []r2t // outstanding
-	holes   []r2t // lost to a digest error and not asked for again yet
-	again   int   // R2Ts outstanding that ask again
+	holes   []r2t // lost to a digest error and not yet requested again
+	again   int   // outstanding recovery R2Ts
 	r2tSN   uint32
 	asked   int  // bytes up to which R2Ts were sent
 	due     bool // the command has had its turn (deliver ran)
-	missing bool // at its turn there were data to come
+	missing bool // data was still outstanding on delivery
 	// recoveries counts the losses.
 	recoveries int
 	verdict    *outcome
@@ -72,21 +72,21 @@ type task struct {
 	x       exec // of run
 	lock    rangeLock
 	locked  bool
-	counted bool          // by the limits of its volume
+	counted bool          // charged to its volume's rate limits
 	pooled  bool          // runs on a worker of the pool
-	alone   bool          // is not started although it could be, see lonely
-	begun   block.Starter // tells how it ends; else nil
-	now     env.Boot      // when it enters the gate; 0: when it runs
+	alone   bool          // runs synchronously although it could be started; see lonely
+	begun   block.Starter // device that reports its completion, or nil
+	now     env.Boot      // time for Gate.Enter; 0: read the clock in run
 	left    env.Boot      // when it left the gate, if the reader did it
 
-	// Guarded by s.mu, and so are the data phase above from full to verdict: the turn
-	// of a command may come on the reader of another connection.
+	// The following fields are guarded by s.mu. So are the Data-Out fields from full to verdict
+	// above, because another connection's reader may deliver the command.
 	state    taskState
 	seen     int64        // when Server.Oldest first found it running, in ns since the start; 0: not yet
 	inPieces bool         // it reports its calls to a backend with waitFor
 	calling  *logicalUnit // whose backend it is in, if inPieces
 	aborted  bool
-	forgone  bool // its initiator has aborted it, and does not send it again
+	forgone  bool // aborted by its initiator, which will not resend it
 	reading  bool // the connection's reader copies into buf
 	ends     []func()
 	onAbort  func()
@@ -97,12 +97,11 @@ type outcome struct {
 	status scsi.Status
 	sense  *scsi.Sense
 	data   []byte     // data-in
-	buf    *block.Buf // that data lies in, or nil
+	buf    *block.Buf // buffer that holds data, or nil
 	moved  uint64     // bytes that the CDB asks for, when more than data holds
 }
 
-// maxTransfer is the largest data phase of one command in bytes, as VPD page B0
-// says it.
+// maxTransfer is the maximum transfer size of one command in bytes, as advertised in VPD page B0.
 const maxTransfer = 32 << 20
 
 func (c *conn) onCommand(b *iscsi.BHS) error {
@@ -157,16 +156,16 @@ func (c *conn) onCommand(b *iscsi.BHS) error {
 			Why: "initiator task tag is in use"}
 	}
 
-	// The map may have changed since prepare looked. From here on a change finds the
-	// task in its session and aborts it.
+	// The LUN map may have changed since prepare read it. Any later change finds the task in its
+	// session and aborts it.
 	if t.ent != nil && s.tgt.entry(t.ent.num) != t.ent {
 		t.ent, t.lu, t.want = nil, nil, 0
 	}
 	if imm > 0 {
 		s.mu.Lock()
 		if err := t.receive(0, imm); err != nil {
-			// The initiator sends the whole command again (RFC 7143 7.8); what follows
-			// this one is of no use.
+			// The initiator resends the whole command (RFC 7143 7.8), so further data for this task
+			// is useless.
 			if c.dataLost(err) {
 				c.bury(t.itt)
 			}
@@ -190,9 +189,8 @@ func (c *conn) onCommand(b *iscsi.BHS) error {
 	return nil
 }
 
-// newTask returns a zero task. Tasks are allocated by the dozen and left to the
-// collector: who may still look at one that has ended (a reader in its data, an abort)
-// would make reuse a risk.
+// newTask returns a zero task. Tasks are allocated in batches and left to the garbage collector.
+// Reuse would be risky, because a reader or an abort may still access an ended task.
 func (c *conn) newTask() *task {
 	if len(c.tasks) == 0 {
 		c.tasks = make([]task, 16)
@@ -202,8 +200,8 @@ func (c *conn) newTask() *task {
 	return t
 }
 
-// prepare finds the logical unit and decodes the CDB: what does not depend on
-// the order of commands.
+// prepare looks up the logical unit and decodes the CDB. These steps do not depend on command
+// order.
 func (t *task) prepare(p *iscsi.ScsiCommand) {
 	if n, ok := p.LUN.Number(); ok {
 		if t.ent = t.s.tgt.entry(scsi.LUN(n)); t.ent != nil {
@@ -236,15 +234,15 @@ func (t *task) prepare(p *iscsi.ScsiCommand) {
 	}
 }
 
-// gone tells whether the task was aborted or has ended.
+// gone reports whether the task was aborted or has ended.
 func (t *task) gone() bool {
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	return t.aborted || t.state == stateDone
 }
 
-// deliver gives the command to the device server, in order of CmdSN. own says that
-// the caller is the reader of its connection and may run it: then it is returned.
+// deliver passes the command to the device server, in CmdSN order. own means that the caller is the
+// reader of the command's connection. deliver may then return the task for the caller to run.
 func (t *task) deliver(own bool) (run *task) {
 	s := t.s
 	s.mu.Lock()
@@ -266,7 +264,7 @@ func (t *task) deliver(own bool) (run *task) {
 	} else if t.lu != nil && !t.aborted && t.state != stateDone {
 		t.lu.order.join(t)
 	}
-	if t.reading { // by the reader, which goes on with it
+	if t.reading { // the reader will advance the task
 		s.mu.Unlock()
 		return nil
 	}
@@ -284,7 +282,7 @@ func (t *task) ready(own bool) (run *task) {
 	return t.lockRange(own)
 }
 
-// lockRange is ready behind the order of tasks.
+// lockRange is the part of ready that follows task attribute ordering.
 func (t *task) lockRange(own bool) (run *task) {
 	s := t.s
 	granted := true
@@ -305,8 +303,8 @@ func (t *task) lockRange(own bool) (run *task) {
 		return nil
 	}
 	if t.h.unlocked {
-		// It waits for ranges while it runs: on a worker it could wait for a command
-		// that waits for the worker.
+		// This command waits for ranges while it runs. On a pool worker, it could deadlock with a
+		// command that waits for a free worker.
 		t.pooled = true
 		t.lu.background(t.run)
 		return nil
@@ -319,10 +317,10 @@ func (t *task) lockRange(own bool) (run *task) {
 		return t
 	}
 
-	// In place when the backend does not wait, or hardly and nothing else waits for
-	// this goroutine; else the pool keeps the reader free and the disk busy.
+	// Run inline if the backend does not block, or blocks only briefly and nothing else is waiting
+	// for this goroutine. Otherwise use the pool, which keeps the reader free and the disk busy.
 	wait := t.lu.wait.Load()
-	if t.h.memory && own { // only its gate can hold it up
+	if t.h.memory && own { // only the gate can delay it
 		return t
 	}
 	if !t.h.slow && !t.h.memory && own && (wait < latency.Quick ||
@@ -334,7 +332,7 @@ func (t *task) lockRange(own bool) (run *task) {
 	return nil
 }
 
-// span is the range of blocks that the command locks.
+// span returns the range of blocks that the command locks.
 func (t *task) span() (lo, hi uint64, excl, need bool) {
 	if t.lu == nil || t.h.memory || t.h.unlocked {
 		return 0, 0, false, false
@@ -352,20 +350,20 @@ func (t *task) span() (lo, hi uint64, excl, need bool) {
 	lo = t.cdb.LBA()
 	n := t.cdb.Blocks()
 	if n == 0 {
-		return lo, wholeUnit, excl, true // to the end, where 0 means that
+		return lo, wholeUnit, excl, true // for some commands, 0 means to the end
 	}
 	return lo, lo + n, excl, true
 }
 
 var errAborted = errors.New("task was aborted")
 
-// gateOp is the class of a command at the gate.
+// gateOp returns the gate class of a command.
 func gateOp(c *scsi.Command) Op {
 	switch {
 	case c.Op == scsi.OpReadCapacity10, c.Op == scsi.OpServiceActionIn16 && c.SA == scsi.SAReadCapacity16:
 		return OpInquire // answered in every access state
 	case c.Op == scsi.OpPreventAllow:
-		return OpRead // what it prevents is done where the volume is served
+		return OpRead // the ejection that it prevents runs on the serving node
 	}
 	switch c.Effect {
 	case scsi.EffectRead, scsi.EffectState:
@@ -382,11 +380,11 @@ func gateOp(c *scsi.Command) Op {
 	return OpInquire
 }
 
-// holdLimit is how long a command is held by a gate without a verdict before it
-// is told to come back (hold 500 ms, then in transition).
+// holdLimit is how long a command is held while the gate returns ErrUnsure. After that, the command
+// fails with "in transition", so that the initiator retries.
 const holdLimit = 500 * time.Millisecond
 
-// enterUnit asks the gate, holding the command while it is unsure.
+// enterUnit enters the gate, and holds the command while the gate returns ErrUnsure.
 func (t *task) enterUnit(u *logicalUnit, in Incarnation, op Op, now env.Boot) error {
 	err := u.gate.Enter(in, op, now)
 	for end := time.Now().Add(holdLimit); errors.Is(err, ErrUnsure); {
@@ -402,8 +400,7 @@ func (t *task) enterUnit(u *logicalUnit, in Incarnation, op Op, now env.Boot) er
 	return err
 }
 
-// run executes the command and answers. It is called once, after the range was
-// granted.
+// run executes the command and responds. It is called once, after the range was granted.
 func (t *task) run(ctx context.Context) {
 	s := t.s
 	s.mu.Lock()
@@ -431,8 +428,8 @@ func (t *task) run(ctx context.Context) {
 		return
 	}
 
-	// Again, because a reservation or the write protection may have changed while the
-	// command waited for its data or its range (SAFETY §4).
+	// Check again, because a reservation or the write protection may have changed while the command
+	// waited for its data or its range (SAFETY §4).
 	var err error
 	if t.lu.res.Conflicts(s.nexus, t.cdb.Conflict()) {
 		err = errConflict
@@ -451,7 +448,7 @@ func (t *task) run(ctx context.Context) {
 		return
 	} else {
 		begin := t.c.srv.now()
-		if t.alone { // what comes meanwhile is not
+		if t.alone { // commands that arrive meanwhile are not alone
 			t.lu.begun.Add(1)
 		}
 		err = t.h.run(x)
@@ -470,7 +467,7 @@ func (t *task) run(ctx context.Context) {
 	t.conclude(t.exit(err, t.left))
 }
 
-// starter is the device if it can start the command and tell later how it ended.
+// starter returns the device if it can run the command asynchronously, or else nil.
 func (t *task) starter() block.Starter {
 	if t.lu == nil || t.h == nil || t.h.start == nil || t.alone {
 		return nil
@@ -487,16 +484,17 @@ func (t *task) starter() block.Starter {
 	return nil
 }
 
-// lonely tells whether the reader is better off waiting for the command itself: it needs nobody but
-// the store, nothing else of the unit is under way and nothing more has arrived.
+// lonely reports whether the reader should run the command synchronously. That is the case if the
+// command depends only on the backing store, no other command of the unit is running, and no
+// further PDU has arrived.
 func (t *task) lonely() bool {
 	d, ok := t.lu.dev.(block.ReadStarter)
 	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil && t.lu.begun.Load() == 0 &&
 		!t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
 }
 
-// Ended goes on with a command that was started (block.Ender). What may take long is
-// left to another goroutine.
+// Ended completes an asynchronous command (block.Ender). Work that may take long is left to another
+// goroutine.
 func (t *task) Ended(err error, now env.Boot) {
 	t.lu.begun.Add(-1)
 	op := "read"
@@ -517,10 +515,10 @@ func (t *task) Ended(err error, now env.Boot) {
 	})
 }
 
-// Told sends the responses of what has ended.
+// Told sends the responses of the completed commands.
 func (t *task) Told() { t.c.flushNow() }
 
-// exit leaves the gate after a command that ended with err, and tells what becomes of it.
+// exit leaves the gate after a command that ended with err, and returns the command's final result.
 func (t *task) exit(err error, now env.Boot) error {
 	if e := t.lu.gate.Leave(t.x.in, gateOp(t.cdb.Cmd), now); e != nil {
 		return unsaid(err, e)
@@ -528,7 +526,7 @@ func (t *task) exit(err error, now env.Boot) error {
 	return err
 }
 
-// conclude answers a command that has run, or resets its session.
+// conclude responds to a command that has run, or resets its session.
 func (t *task) conclude(err error) {
 	x, s := &t.x, t.s
 	switch {
@@ -548,9 +546,9 @@ func (t *task) conclude(err error) {
 	}
 }
 
-// unsaid is what becomes of a command that ended with err when the gate says with e
-// that its status may not be sent. What had no effect keeps its reason, unless the
-// session is reset anyway; what may have had one is never "not ready".
+// unsaid returns the result of a command that ended with err when the gate forbids its status with
+// e. A command that had no effect keeps its error, unless the session is reset anyway. A command
+// that may have had an effect is never reported as "not ready".
 func unsaid(err, e error) error {
 	switch {
 	case errors.Is(err, ErrReset):
@@ -563,8 +561,9 @@ func unsaid(err, e error) error {
 	return fmt.Errorf("%w: its outcome may not be told: %w", ErrReset, e)
 }
 
-// finish takes the task out of its session once, with its response if that may be sent;
-// it tells whether it may, and what to call afterwards.
+// finish removes the task from its session once, and queues its response if that may be sent. It
+// returns whether this was the first call, whether the response was queued, and the callbacks to
+// run afterward.
 //
 // With a nil outcome the task ends without a status.
 func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func()) {
@@ -587,9 +586,9 @@ func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func(
 	s.running--
 	t.unreserve(t.held)
 	answer = o != nil && !t.aborted && !s.ended
-	// Before the session can end: what it counted is added up then.
+	// Count the command before the session can end, because its counters are summed then.
 	if answer {
-		t.c.queue(*r) // now: who finds the task gone may answer that it has ended, which must come behind
+		t.c.queue(*r) // under the lock, so that it precedes any reply that reports the task as ended
 		t.account(o, now)
 	} else if t.st != nil {
 		t.st.aborted.Add(1)
@@ -597,7 +596,7 @@ func (t *task) finish(o *outcome, r *response) (first, answer bool, ends []func(
 	return true, answer, t.ends
 }
 
-// unlock lets go on what waits for the task's range.
+// unlock releases the task's range and submits the tasks that waited for it.
 func (t *task) unlock() {
 	if t.locked {
 		if ready := t.lu.ranges.release(&t.lock); len(ready) > 0 {
@@ -606,9 +605,8 @@ func (t *task) unlock() {
 	}
 }
 
-// leave lets go on what waits for the task to end (taskOrder). A task has ended when
-// its response is on the way: the initiator must not see a later one first (SAM-5
-// 8.6.2).
+// leave resumes the tasks that wait for this one in taskOrder. It is called after the response is
+// queued, because the initiator must not see a later response first (SAM-5 8.6.2).
 func (t *task) leave() {
 	if t.wave == nil {
 		return
@@ -631,7 +629,7 @@ func (t *task) end() {
 	t.call(ends)
 }
 
-// call calls who waited for the task to end.
+// call runs the callbacks that waited for the task to end.
 func (t *task) call(ends []func()) {
 	for _, f := range ends {
 		if t.begun != nil { // the device must not wait for it
@@ -658,7 +656,7 @@ func (t *task) respond(o outcome) {
 		o.buf.Free()
 	}
 	if answer {
-		if t.pooled { // the reader flushes by itself when its input is drained, a device with Told
+		if t.pooled { // otherwise the reader flushes when idle, or the device calls Told
 			t.c.kick()
 		}
 		if o.status == scsi.StatusCheckCondition && t.lu != nil {
@@ -669,7 +667,7 @@ func (t *task) respond(o outcome) {
 	t.call(ends)
 }
 
-// response is what tells the initiator of o.
+// response builds the iSCSI response for o.
 func (t *task) response(o *outcome) response {
 	r := response{scsi: true, itt: t.itt, lun: t.wireLUN, status: uint8(o.status), dataSN: t.r2tSN}
 	if o.sense != nil {
@@ -677,8 +675,8 @@ func (t *task) response(o *outcome) response {
 		r.data = iscsi.AppendSense(nil, o.sense.Bytes(desc), nil)
 	}
 
-	// Residual (§11.4.5): what the command would move against what the initiator
-	// expects to move in that direction.
+	// The residual (§11.4.5) compares what the command would transfer with what the initiator
+	// expects to transfer in that direction.
 	var moved uint64
 	switch t.dataDirection() {
 	case scsi.DirIn:
@@ -686,7 +684,7 @@ func (t *task) response(o *outcome) response {
 		moved = max(uint64(len(o.data)), o.moved)
 		if !t.read {
 			n = 0
-			if t.edtl > 0 { // then it is about the other direction, in which nothing moves
+			if t.edtl > 0 { // the length refers to the other, unused direction
 				moved = 0
 			}
 		}

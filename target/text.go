@@ -28,7 +28,7 @@ func (c *conn) onText(b *iscsi.BHS) error {
 	return nil
 }
 
-// textStep answers a text request, or says why it is to be rejected.
+// textStep handles a text request, or returns the reason to reject it.
 func (c *conn) textStep(p *iscsi.TextRequest, data []byte) iscsi.RejectReason {
 	c.text.Lock()
 	defer c.text.Unlock()
@@ -91,7 +91,7 @@ func (c *conn) textStep(p *iscsi.TextRequest, data []byte) iscsi.RejectReason {
 	return 0
 }
 
-// ttt makes a target transfer tag.
+// ttt returns a new target transfer tag.
 func (c *conn) ttt() uint32 {
 	n := c.nextTTT.Add(1)
 	if n >= pingTTT {

@@ -17,7 +17,7 @@ import (
 //	byte 0  SITUA(1)   12  enabled(1) type(3)=0 arming(3)=010b, increasing   13  resource=02h   16  count(4)
 const (
 	thresholdLen       = 20
-	thresholdSITUA     = 0x01 // byte 0: tell the nexus alone whose command it was
+	thresholdSITUA     = 0x01 // byte 0: notify only the nexus that sent the command
 	thresholdAt        = 12
 	thresholdEnabled   = 0x80
 	thresholdRising    = 0x02
@@ -33,7 +33,7 @@ func thresholdPage() modePage {
 	return modePage{page: scsi.ModeInfoExceptions, sub: scsi.SubpageProvisioning, mask: mask, defaults: def}
 }
 
-// threshold returns what is set: ok is false when nothing is to be told.
+// threshold returns the configured threshold. ok is false if none is enabled.
 func (m *modeState) threshold() (count uint32, single, ok bool) {
 	v := m.view()
 	if !v.armed {
@@ -50,14 +50,14 @@ func (m *modeState) threshold() (count uint32, single, ok bool) {
 // usage watches the used resources of a thin unit while a threshold is enabled.
 type usage struct {
 	dirty, busy, reached atomic.Bool
-	by                   atomic.Pointer[session] // wrote last
+	by                   atomic.Pointer[session] // session that wrote last
 }
 
-// watchPause is the least time between two counts: counting asks the file system
-// for every extent.
+// watchPause is the minimum time between two counts, because counting queries the filesystem for
+// every extent.
 const watchPause = time.Second
 
-// wrote tells that a command changed what is allocated.
+// wrote records that a command may have changed the allocation.
 func (u *logicalUnit) wrote(s *session) {
 	if !u.mode.view().armed {
 		return
@@ -85,7 +85,7 @@ func (u *logicalUnit) wrote(s *session) {
 	})
 }
 
-// count tells 38/07 once each time the used resources rise to the threshold.
+// count raises unit attention 38/07 once each time the used resources reach the threshold.
 func (u *logicalUnit) count(ctx context.Context) {
 	limit, single, ok := u.mode.threshold()
 	by := u.usage.by.Load()

@@ -62,8 +62,8 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 		s.mu.Unlock()
 		switch {
 		case t != nil && t.wireLUN == p.LUN:
-			// A command that has not all arrived, or waited for its turn on a connection that
-			// was lost a moment ago, would leave a gap.
+			// Consume the CmdSN. A command that has not fully arrived, or that was waiting for its
+			// turn on a connection that was just lost, would otherwise leave a gap.
 			if !t.immediate {
 				s.spend(t.cmdSN)
 			}
@@ -107,9 +107,9 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 
 var errColdReset = errors.New("target cold reset")
 
-// precedes tells whether the task was sent before task management of its session with
-// CmdSN sn: what comes after that is not affected, and has its answer (RFC 7143 4.2.3.3).
-// On a single connection everything that has arrived was sent before.
+// precedes reports whether the task was sent before its session's task management request with
+// CmdSN sn. Later commands are not affected and get their responses (RFC 7143 4.2.3.3). On a single
+// connection, everything that has arrived was sent before.
 func (t *task) precedes(sn iscsi.Serial) bool {
 	return t.immediate || t.s.params.MaxConnections <= 1 || t.cmdSN.Less(sn)
 }
@@ -125,9 +125,9 @@ func (s *session) buryAll(match func(*task) bool) {
 	}
 }
 
-// clear aborts every task of some logical units, of every session, but what by has sent
-// after CmdSN sn. It tells the nexuses with code, and calls done when all those tasks have
-// ended. reset ends what a reset ends.
+// clear aborts all sessions' tasks on the given logical units, except those that by sent after
+// CmdSN sn. It queues the unit attention code, and calls done when all aborted tasks have ended. If
+// reset is set, it also resets the units' state.
 func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scsi.ASC, reset bool, done func()) {
 	g := &group{done: done}
 	for _, x := range s.list() {
@@ -141,7 +141,7 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 			match := func(t *task) bool { return t.lu == u && (x != by || t.precedes(sn)) }
 			x.buryAll(match)
 			n := x.abortInto(g, match)
-			if reset || x != by && n > 0 { // a reset is told to its sender too (SAM-5 7.6)
+			if reset || x != by && n > 0 { // a reset also notifies its sender (SAM-5 7.6)
 				x.attend(u, code)
 			}
 		}
@@ -155,7 +155,7 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 			u.mode.reset()
 			g.hold()
 			s.wg.Add(1)
-			go func() { // a cluster takes its time: the reader does not wait
+			go func() { // can be slow in a cluster; do not block the reader
 				defer s.wg.Done()
 				defer g.release()
 				if _, err := u.res.Apply(context.Background(),

@@ -13,18 +13,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// response is something to send. Numbers are given when it is encoded.
+// response is a queued outgoing message. It gets its sequence numbers when it is encoded.
 type response struct {
 	pdu     iscsi.PDU   // anything but the kinds below
 	data    []byte      // its data segment, owned by the response
 	last    bool        // close after it
 	barrier *ackBarrier // armed when this is sent
 
-	// A SNACK that is answered out of what is kept, with its header.
+	// snack is a SNACK to serve from the retained responses, and header is its BHS.
 	snack  *iscsi.SNACK
 	header *iscsi.BHS
 
-	// SCSI response with Data-In in front.
+	// The following fields describe a SCSI response, preceded by its Data-In.
 	scsi        bool
 	itt         uint32
 	lun         iscsi.LUN
@@ -39,11 +39,11 @@ type response struct {
 
 func (o *response) size() int { return iscsi.BHSLen + len(o.data) + len(o.in) }
 
-// slow tells that the response is for who may wait: size does not know how much a SNACK asks for,
-// and the last one has to be written whole before the connection is closed.
+// slow reports whether the response needs a writer that may block. size cannot predict how much a
+// SNACK requests, and the last response must be fully written before the connection is closed.
 func (o *response) slow() bool { return o.snack != nil || o.last }
 
-// queue appends a response. The reader flushes by itself; anyone else calls kick.
+// queue appends a response. The reader flushes automatically, and any other caller must call kick.
 func (c *conn) queue(o response) {
 	c.out.Lock()
 	c.out.q = append(c.out.q, o)
@@ -72,9 +72,9 @@ func (c *conn) writer() {
 	for {
 		select {
 		case <-c.wake:
-			runtime.Gosched() // others that are about to answer go out with it
-			// It waits where the reader would not: a writer that came back to try again
-			// would spin for as long as the other one writes.
+			runtime.Gosched() // lets other imminent responses join this write
+			// Unlike the reader, the writer blocks on the lock. Retrying would spin for as long as
+			// another goroutine is writing.
 			c.flushing.Lock()
 			c.flushLocked()
 			c.flushing.Unlock()
@@ -89,8 +89,8 @@ func (c *conn) writer() {
 	}
 }
 
-// flush writes everything queued, unless someone is at it: then that one, or the
-// writer, does.
+// flush writes everything queued. If another goroutine is already flushing, that goroutine or the
+// writer does it instead.
 func (c *conn) flush() {
 	if !c.flushing.TryLock() {
 		c.kick()
@@ -100,7 +100,8 @@ func (c *conn) flush() {
 	c.flushing.Unlock()
 }
 
-// flushNow is flush for who must not wait for the initiator. What it leaves is the writer's.
+// flushNow is like flush, for callers that must not block on the initiator. The writer sends
+// whatever remains.
 func (c *conn) flushNow() {
 	c.out.Lock()
 	none := len(c.out.q) == 0
@@ -122,8 +123,8 @@ func (c *conn) flushNow() {
 	}
 }
 
-// takes is how many bytes the kernel is likely to take now without waiting for the initiator. It
-// counts a segment with what surrounds it, so that is half of the room which it says it has.
+// takes estimates how many bytes the kernel will accept now without blocking. It returns half of
+// the reported free space, because the kernel also counts the overhead of each segment.
 func (c *conn) takes() (n int) {
 	if c.tcp == nil {
 		return 0
@@ -153,9 +154,9 @@ func (c *conn) flushLocked() {
 	}
 }
 
-// flushSome writes what is queued now and returns how many responses that was, or -1 and
-// does nothing if it is more than most bytes, or too slow for who is hurried. The caller
-// holds flushing.
+// flushSome writes the queued responses and returns their number. It writes nothing and returns -1
+// if they exceed most bytes, or if a hurried write meets a slow response. The caller holds
+// flushing.
 func (c *conn) flushSome(most int) int {
 	if len(c.kept) > 0 {
 		c.trim()
@@ -237,7 +238,7 @@ func (c *conn) release(q []response) {
 	}
 }
 
-// encode gives a response its numbers and queues its PDUs.
+// encode assigns a response's sequence numbers and queues its PDUs.
 func (c *conn) encode(o *response) error {
 	exp, mx := c.s.window()
 	switch {

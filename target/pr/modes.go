@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// ModePage is a mode page as a host selected it last. Which of its bits count is the
-// device server's to say: the others have the values that they have there.
+// ModePage is a mode page as a host last selected it. The device server decides which bits are
+// changeable, and uses its own values for the others.
 type ModePage struct {
 	Page    uint8  `json:"page"`
 	Subpage uint8  `json:"subpage,omitempty"`
 	Body    []byte `json:"body"`        // after the page's header; never changed
-	By      Nexus  `json:"by,omitzero"` // who selected it, and need not be told
+	By      Nexus  `json:"by,omitzero"` // nexus that selected it; needs no unit attention
 }
 
 const (
@@ -42,8 +42,8 @@ func (p ModePage) compare(o ModePage) int {
 	return cmp.Or(cmp.Compare(p.Page, o.Page), cmp.Compare(p.Subpage, o.Subpage))
 }
 
-// selectModes takes pages of a MODE SELECT in the place of those that were there. One that
-// says the same is no change, whoever selects it.
+// selectModes replaces the stored pages with those of a MODE SELECT. An identical page is not a
+// change, regardless of which nexus selects it.
 func (s *State) selectModes(by Nexus, ps []ModePage) {
 	for _, p := range ps {
 		p.By = by

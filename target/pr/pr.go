@@ -1,15 +1,10 @@
-// Package pr is the state machine of a logical unit's reservations: persistent
-// reservations (SPC-4 5.13) with all types and service actions, and RESERVE /
-// RELEASE (SPC-2) beside them; and of what hosts select of its mode pages, which
-// reservations guard.
+// Package pr is the state machine for a logical unit's reservations. It implements persistent
+// reservations (SPC-4 5.13) with all types and service actions, and RESERVE/RELEASE (SPC-2). It
+// also stores the mode page values that hosts select, because reservations guard them.
 //
-// It is pure: Apply takes a request and changes a State, the same on every
-// replica; who must be told (unit attentions) and whose tasks must be aborted is
-// part of the result. The stand-alone target runs it under a mutex; the
-// cluster's FSM runs it as machine `pr`. State is plain data that encodes as
-// JSON.
-//
-// Storage row: it imports scsi only.
+// The package is pure. Apply changes a State in the same way on every node, and its result lists
+// the unit attentions to queue and the tasks to abort. The standalone target runs it under a mutex,
+// and the cluster runs it as the state machine `pr`. State is plain data that encodes as JSON.
 package pr
 
 import (
@@ -26,8 +21,8 @@ type Nexus struct {
 	Port uint16           `json:"port"` // relative target port identifier
 }
 
-// Registration is the key of a nexus. With AllPorts it holds for the initiator
-// port through every target port; Port is then the one it came through.
+// Registration is the key of a nexus. With AllPorts, it applies to the initiator port through every
+// target port, and Port is the port through which it was registered.
 type Registration struct {
 	Nexus
 	Key      uint64 `json:"key"`
@@ -38,21 +33,22 @@ func (r *Registration) is(n Nexus) bool {
 	return r.ID == n.ID && (r.AllPorts || r.Port == n.Port)
 }
 
-// State is everything reserved on one logical unit. The zero value is a logical
-// unit without reservations. Its JSON form stands in the cluster's log and
-// snapshots: the names of its fields, and those of Request, are frozen.
+// State holds all reservations of one logical unit. The zero value has no reservations. Its JSON
+// form is stored in the Raft log and in snapshots, so the field names of State and Request must not
+// change.
 type State struct {
 	Generation    uint32         `json:"generation"`
 	Registrations []Registration `json:"registrations,omitempty"` // in order of registration
-	// Type of the persistent reservation, 0 = none is held.
+	// Type is the type of the persistent reservation, or 0 if none is held.
 	Type   scsi.PRType `json:"type,omitempty"`
 	Holder *Nexus      `json:"holder,omitempty"` // nil with the all-registrants types
 	APTPL  bool        `json:"aptpl,omitempty"`
-	Legacy *Nexus      `json:"legacy,omitempty"` // who holds a RESERVE (6) or (10)
-	Modes  []ModePage  `json:"modes,omitempty"`  // in order of page and subpage; no request ends them
+	Legacy *Nexus      `json:"legacy,omitempty"` // holder of a RESERVE (6) or (10)
+	Modes  []ModePage  `json:"modes,omitempty"`  // sorted by page and subpage; never removed
 }
 
-// Kind of a request. Numbers are only ever appended: they stand in the log.
+// Kind is the type of a request. The values are stored in the Raft log, so new ones must only be
+// appended.
 type Kind uint8
 
 // Requests.
@@ -60,13 +56,13 @@ const (
 	KindOut       Kind = iota + 1 // PERSISTENT RESERVE OUT
 	KindReserve                   // RESERVE
 	KindRelease                   // RELEASE
-	KindNexusLoss                 // the session is gone: RESERVE ends
-	KindReset                     // logical unit or target reset: RESERVE ends
-	KindPurge                     // the initiator was fenced: everything of its name ends
+	KindNexusLoss                 // the session was lost; releases RESERVE
+	KindReset                     // logical unit or target reset; releases RESERVE
+	KindPurge                     // the initiator was fenced; removes all of its state
 	KindModes                     // MODE SELECT
 )
 
-// Request is a change.
+// Request is a requested change to a State.
 type Request struct {
 	Kind  Kind        `json:"kind"`
 	Nexus Nexus       `json:"nexus"`
@@ -77,8 +73,8 @@ type Request struct {
 	Modes []ModePage  `json:"modes,omitempty"` // KindModes
 }
 
-// Validate tells whether Apply can run the request: it checks what a device
-// server has checked before it asks, so that a request from a log never panics.
+// Validate returns an error if Apply cannot run the request. It repeats the device server's checks,
+// so that a request from the Raft log never causes a panic.
 func (q *Request) Validate() error {
 	switch q.Kind {
 	case KindReserve, KindRelease, KindNexusLoss, KindReset:
@@ -115,7 +111,7 @@ type Attention struct {
 	Code     scsi.ASC
 }
 
-// Result of a request.
+// Result is the outcome of a request.
 type Result struct {
 	Status scsi.Status // GOOD, CHECK CONDITION (with Sense), RESERVATION CONFLICT
 	Sense  *scsi.Sense
@@ -123,16 +119,16 @@ type Result struct {
 	Abort  []Victim // PREEMPT AND ABORT: abort and drain before status
 }
 
-// Victim is a registration whose tasks must end.
+// Victim is a registration whose tasks must be aborted.
 type Victim struct {
 	Nexus    Nexus
 	AllPorts bool
 }
 
-// Is tells whether n is the nexus, or one that its registration stood for.
+// Is reports whether n is the victim's nexus or was covered by its registration.
 func (v Victim) Is(n Nexus) bool { return v.Nexus.ID == n.ID && (v.AllPorts || v.Nexus.Port == n.Port) }
 
-// For tells whether n has to see the attention.
+// For reports whether n must receive the unit attention.
 func (a Attention) For(n Nexus) bool { return Victim{a.Nexus, a.AllPorts}.Is(n) }
 
 func good() Result     { return Result{} }
@@ -141,7 +137,7 @@ func check(s *scsi.Sense) Result {
 	return Result{Status: scsi.StatusCheckCondition, Sense: s}
 }
 
-// Clone is a deep copy.
+// Clone returns a deep copy.
 func (s *State) Clone() *State {
 	c := *s
 	c.Registrations = slices.Clone(s.Registrations)
@@ -157,14 +153,14 @@ func (s *State) Clone() *State {
 	return &c
 }
 
-// Equal tells whether two states say the same.
+// Equal reports whether two states are equal.
 func (s *State) Equal(o *State) bool {
 	same := func(a, b *Nexus) bool { return a == b || a != nil && b != nil && *a == *b }
 	return s.Generation == o.Generation && slices.Equal(s.Registrations, o.Registrations) && s.Type == o.Type && same(s.Holder, o.Holder) &&
 		s.APTPL == o.APTPL && same(s.Legacy, o.Legacy) && slices.EqualFunc(s.Modes, o.Modes, ModePage.equal)
 }
 
-// Empty tells whether nothing is reserved and nobody is registered.
+// Empty reports whether there are no reservations and no registrations.
 func (s *State) Empty() bool { return len(s.Registrations) == 0 && s.Type == 0 && s.Legacy == nil }
 
 func (s *State) find(n Nexus) *Registration {
@@ -176,7 +172,7 @@ func (s *State) find(n Nexus) *Registration {
 	return nil
 }
 
-// Holds tells whether n is a holder of the persistent reservation.
+// Holds reports whether n is a holder of the persistent reservation.
 func (s *State) Holds(n Nexus) bool {
 	switch {
 	case s.Type == 0:
@@ -188,8 +184,7 @@ func (s *State) Holds(n Nexus) bool {
 	return r != nil && s.Holder != nil && r.is(*s.Holder)
 }
 
-// Conflicts tells whether a command of class c from n conflicts with what others
-// hold.
+// Conflicts reports whether a command of class c from n conflicts with another nexus's reservation.
 func (s *State) Conflicts(n Nexus, c scsi.Conflict) bool {
 	if c == scsi.ConflictNever {
 		return false
@@ -273,7 +268,7 @@ func (s *State) purge(names []string) Result {
 	return res
 }
 
-// notify makes an attention for every registrant but n.
+// notify returns a unit attention for every registrant except n.
 func (s *State) notify(n Nexus, code scsi.ASC) (out []Attention) {
 	for _, r := range s.Registrations {
 		if !r.is(n) {
@@ -283,8 +278,8 @@ func (s *State) notify(n Nexus, code scsi.ASC) (out []Attention) {
 	return out
 }
 
-// unregister removes n's registration and, when that ends the reservation,
-// tells the others (SPC-4 5.13.11.3).
+// unregister removes n's registration. If that releases the reservation, it returns the unit
+// attentions for the other registrants (SPC-4 5.13.11.3).
 func (s *State) unregister(n Nexus) (out []Attention) {
 	held := s.Holds(n)
 	s.Registrations = slices.DeleteFunc(s.Registrations, func(r Registration) bool { return r.is(n) })
@@ -308,7 +303,7 @@ func (s *State) register(n Nexus, key uint64, all bool) {
 		r.Key, r.AllPorts = key, all
 		return
 	}
-	if all { // one registration stands for the ports that had their own
+	if all { // one registration replaces the per-port ones
 		s.Registrations = slices.DeleteFunc(s.Registrations, func(r Registration) bool { return r.ID == n.ID })
 	}
 	s.Registrations = append(s.Registrations, Registration{n, key, all})
@@ -449,7 +444,7 @@ func (s *State) outPreempt(q Request) Result {
 		return !r.is(n) && slices.ContainsFunc(victims, func(v Registration) bool { return v.Nexus == r.Nexus })
 	})
 	if takes {
-		if old != 0 && old != q.Type { // SPC-4 5.13.11.4.3: the others hear of another type
+		if old != 0 && old != q.Type { // SPC-4 5.13.11.4.3: notify the others of the type change
 			res.Notify = append(res.Notify, s.notify(n, scsi.ASCReservationsReleased)...)
 		}
 		s.hold(n, q.Type)
@@ -492,8 +487,8 @@ func (s *State) Keys() []uint64 {
 	return ks
 }
 
-// HolderKey is the key that READ RESERVATION reports: 0 with the all-registrants
-// types (SPC-4 6.15.3.2).
+// HolderKey returns the key that READ RESERVATION reports. It is 0 for the all-registrants types
+// (SPC-4 6.15.3.2).
 func (s *State) HolderKey() uint64 {
 	if s.Holder == nil {
 		return 0
