@@ -30,9 +30,9 @@ type attack struct {
 	want  func(*client)
 }
 
-// attacks have what RFC 7143 has as the answer.
+// attacks returns the test cases, each with the response that RFC 7143 requires.
 func attacks() []attack {
-	// What a case may expect.
+	// The helpers below check the expected responses.
 	closed := func(c *client) { c.t.Helper(); c.gone() }
 	status := func(want iscsi.LoginStatus) func(*client) {
 		return func(c *client) {
@@ -70,7 +70,7 @@ func attacks() []attack {
 			}
 		}
 	}
-	// refusedKey: the login fails, or goes on with the key answered by Reject.
+	// refusedKey expects the login to fail, or to continue with Reject as the key's value.
 	refusedKey := func(key string) func(*client) {
 		return func(c *client) {
 			c.t.Helper()
@@ -176,7 +176,7 @@ func attacks() []attack {
 		}},
 		{name: "AHS that lies", full: true, send: func(c *client) {
 			p := c.command(0, scsi.TestUnitReady(), nil, 0)
-			h := hdr(p, 0) // may not be sent again, so its CmdSN is taken
+			h := hdr(p, 0) // must not be resent, so its CmdSN is consumed
 			h.SetAHSLen(8)
 			raw(c, h, []byte{0xFF, 0xFF, 1, 0, 0, 0, 0, 0})
 		}, want: rejected(iscsi.RejectInvalidField)},
@@ -194,7 +194,7 @@ func attacks() []attack {
 			p, r := ask(c, 2)
 			c.send(&iscsi.DataOut{Final: true, ITT: p.ITT, TTT: r.TTT, Offset: 0x7FFFFE00}, evil[:512])
 		}, want: check(scsi.AbortedCommand, scsi.ASCDataOffset)},
-		{name: "Data-Out longer than the R2T", full: true, login: solicited, send: func(c *client) { // tgtd dies of it
+		{name: "Data-Out longer than the R2T", full: true, login: solicited, send: func(c *client) { // crashes tgtd
 			p, r := ask(c, 2)
 			c.send(&iscsi.DataOut{ITT: p.ITT, TTT: r.TTT}, evil[:1024])
 		}, want: check(scsi.AbortedCommand, scsi.ASCDataPhase)},
@@ -239,7 +239,7 @@ func attacks() []attack {
 		{name: "task tag in use", full: true, login: solicited, send: func(c *client) {
 			p, _ := ask(c, 1)
 			q := write(c, 1, 512, true)
-			c.cmdSN-- // it was not taken
+			c.cmdSN-- // it was not accepted
 			q.ITT = p.ITT
 			c.send(q)
 		}, want: rejected(iscsi.RejectTaskInProgress)},
@@ -404,7 +404,7 @@ func attacks() []attack {
 				q := c.command(0, scsi.UnmapCDB(0xFFFF), u[:min(len(u), 4096)], 0)
 				_ = c.trySend(q, u[:min(len(u), 4096)])
 				c.tmf(iscsi.FuncAbortTaskSet, 0, iscsi.ReservedTag, 0)
-				for n := 0; n < 2; { // the answers to the two requests; those of commands that were quicker are between
+				for n := 0; n < 2; { // two responses; faster commands may respond in between
 					bh, _, err := c.recv()
 					if err != nil {
 						c.t.Fatal(err)
@@ -440,8 +440,8 @@ func (x *attack) run(t *testing.T, addr, hasty string) {
 	_ = c.nc.Close()
 }
 
-// untouched is the health check behind an attack: another session has answers,
-// and no byte of an attack reached the medium.
+// untouched is the health check after an attack. Another session must still get responses, and no
+// byte of the attack may have reached the medium.
 func untouched(t *testing.T, health *client) {
 	t.Helper()
 	health.do(0, scsi.TestUnitReady(), nil, 0).want(t, "health", scsi.StatusGood, 0, 0)
@@ -450,8 +450,8 @@ func untouched(t *testing.T, health *client) {
 	}
 }
 
-// TestAdversary: each attack gets the right answer and harms nobody. Goroutines
-// and accounted memory are back afterwards.
+// TestAdversary checks that each attack gets the right response and does no harm. Goroutines and
+// accounted memory must return to their previous levels.
 func TestAdversary(t *testing.T) {
 	b, hasty := newBench(t, Options{}, lunOf(t, 0)), newBench(t, Options{LoginTimeout: 500 * time.Millisecond})
 	health := b.ready(loginOpt{name: "iqn.2026-01.net.host:health"})
@@ -469,8 +469,8 @@ func TestAdversary(t *testing.T) {
 	}
 }
 
-// TestAdversaryServer is the victim of TestAdversaryLeaksNothing in a process of
-// its own: at each line of its input it says what it holds.
+// TestAdversaryServer is the server of TestAdversaryLeaksNothing, in a separate process. It prints
+// its resource usage for each input line.
 func TestAdversaryServer(t *testing.T) {
 	testproc.OnlyIf(t, os.Getenv("BLOCKHOUSE_VICTIM") != "", "child process of TestAdversaryLeaksNothing")
 	l := lunOf(t, 0)
@@ -478,8 +478,9 @@ func TestAdversaryServer(t *testing.T) {
 	fmt.Println("portals", b.addr(), hasty.addr())
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
-		time.Sleep(100 * time.Millisecond) // goroutines that have said their last word
-		// The medium lies in this process's memory: an aborted UNMAP must not count.
+		time.Sleep(100 * time.Millisecond) // let finishing goroutines exit
+		// The medium is in this process's memory, so refill it to cancel the effect of an aborted
+		// UNMAP.
 		if err := l.Device.WriteAt(t.Context(), bytes.Repeat([]byte{1}, 1<<20), 0, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -493,9 +494,9 @@ func TestAdversaryServer(t *testing.T) {
 	}
 }
 
-// TestAdversaryLeaksNothing: rounds of all attacks on a server in a process of its
-// own, built without the race detector: its resident memory does not grow by 1 MiB
-// and its goroutines are those of before.
+// TestAdversaryLeaksNothing runs rounds of all attacks against a server in a separate process,
+// built without the race detector. The server's resident memory must grow by less than 1 MiB, and
+// it must not leak goroutines.
 func TestAdversaryLeaksNothing(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Integration) // it compiles the server
@@ -529,10 +530,10 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 			x.run(t, portals[1], portals[2])
 		}
 	}
-	round() // pools and free lists have their size
+	round() // warm up pools and free lists
 	round()
 	g0, kib0 := held()
-	// A leak is there at every look; what a busy machine adds is not.
+	// A leak shows in every sample, but noise from a busy machine does not.
 	g, kib := g0, kib0+1<<30
 	for range 3 {
 		for range testproc.Count(t, 2) {
@@ -549,7 +550,7 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 	}
 }
 
-// TestSlowLoris: one byte now and then neither holds a login nor a session.
+// TestSlowLoris checks that sending an occasional byte keeps neither a login nor a session open.
 func TestSlowLoris(t *testing.T) {
 	t.Parallel()
 	drip := func(c *client, pdu []byte, each func()) {
@@ -580,7 +581,7 @@ func TestSlowLoris(t *testing.T) {
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
-// TestKeySplit: a key=value pair may be cut anywhere by the C bit (RFC 7143 §6.1).
+// TestKeySplit checks that the C bit may split a key=value pair anywhere (RFC 7143 §6.1).
 func TestKeySplit(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -600,8 +601,8 @@ func TestKeySplit(t *testing.T) {
 	}
 }
 
-// TestNexusCollision: an ISID belongs to the initiator that says it, and many
-// logins of one nexus leave one session. It counts the goroutines of the process, so it is not parallel.
+// TestNexusCollision checks that an ISID is scoped to its initiator, and that many logins of one
+// nexus leave one session. It counts the goroutines of the process, so it is not parallel.
 func TestNexusCollision(t *testing.T) {
 	b := newBench(t, Options{}, lunOf(t, 0))
 	isid := iscsi.ISID{0x80, 1, 2, 3, 4, 5}
@@ -618,8 +619,8 @@ func TestNexusCollision(t *testing.T) {
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 1 && runtime.NumGoroutine() <= goroutines })
 }
 
-// TestHalfOpen: connections that never log in are bounded and do not keep a good
-// one out for long.
+// TestHalfOpen checks that connections that never log in are limited and do not block a valid login
+// for long.
 func TestHalfOpen(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{LoginTimeout: 200 * time.Millisecond, MaxLogins: 16}, lunOf(t, 0))
@@ -642,13 +643,14 @@ func TestHalfOpen(t *testing.T) {
 	b.ready(loginOpt{})
 }
 
-// TestPeerThatNeverReads: what it asks for stays bounded, and it is dropped.
+// TestPeerThatNeverReads checks that the data queued for such a peer is limited and that the peer
+// is dropped.
 func TestPeerThatNeverReads(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
 	b := newBench(t, Options{SendTimeout: time.Second}, l)
 	c := b.login(loginOpt{})
-	for range 65 { // a unit attention, then 64 MiB asked for
+	for range 65 { // a unit attention, then 64 MiB of reads
 		if c.trySend(c.command(0, scsi.Read(0, 2048), nil, 1<<20)) != nil {
 			break
 		}
@@ -656,8 +658,8 @@ func TestPeerThatNeverReads(t *testing.T) {
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
-// FuzzConn feeds a connection with bytes, before login and after: nothing may
-// crash or hang, and the server stays of use.
+// FuzzConn sends arbitrary bytes before and after login. The server must not crash or hang, and
+// must remain usable.
 func FuzzConn(f *testing.F) {
 	var cmd, out iscsi.BHS
 	(&iscsi.ScsiCommand{Final: true, Write: true, ITT: 9, EDTL: 512, CmdSN: 7, CDB: [16]byte{0x2A, 8: 1}}).Encode(&cmd)

@@ -16,7 +16,7 @@ func TestAllocationsPerCommand(t *testing.T) {
 	data := make([]byte, 4096)
 	one := func(cdb scsi.CDB, out []byte, in uint32) func() {
 		p := c.command(0, cdb, out, in)
-		c.cmdSN-- // it is only the pattern
+		c.cmdSN-- // it is only a template
 		return func() {
 			c.itt++
 			p.ITT, p.CmdSN = c.itt, c.cmdSN

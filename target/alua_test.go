@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// port is a gate whose port is in one state of access: what a node of a cluster does
-// with the classes of commands (node/storage, VolumeGate).
+// port is a gate with a fixed access state. It treats the command classes as a cluster node does
+// (node/storage, VolumeGate).
 type port struct{ state atomic.Pointer[error] }
 
 func (p *port) Incarnation() Incarnation { return 1 }
@@ -24,9 +24,9 @@ func (p *port) Enter(_ Incarnation, op Op, _ env.Boot) error {
 }
 func (p *port) Leave(Incarnation, Op, env.Boot) error { return nil }
 
-// answersAnywhere are the commands that a port answers though its node does not serve
-// the volume (SPC-4 5.15.2.4.4 and .5). MODE SELECT is not among them: what it sets
-// belongs to the node that serves.
+// answersAnywhere lists the commands that a port handles even if its node does not serve the volume
+// (SPC-4 5.15.2.4.4 and .5). MODE SELECT is excluded, because its settings belong to the serving
+// node.
 var answersAnywhere = map[string]bool{
 	"INQUIRY": true, "REPORT LUNS": true, "REQUEST SENSE": true, "LOG SENSE": true, "MODE SENSE (6)": true, "MODE SENSE (10)": true,
 	"READ CAPACITY (10)": true, "READ CAPACITY (16)": true, "REPORT TARGET PORT GROUPS": true,
@@ -35,9 +35,9 @@ var answersAnywhere = map[string]bool{
 	"RESERVE (6)": true, "RESERVE (10)": true, "RELEASE (6)": true, "RELEASE (10)": true,
 }
 
-// TestAccessStates: every command of the target on a port in every state of access.
-// Initiators tell by the sense whether a path is a ghost, pending or down, and a
-// command that slipped through would write behind the primary's back.
+// TestAccessStates runs every command in every access state. Initiators use the sense data to
+// classify a path as ghost, pending or down, and a command that slipped through would write without
+// the primary's knowledge.
 func TestAccessStates(t *testing.T) {
 	t.Parallel()
 	for _, state := range []struct {
@@ -58,7 +58,7 @@ func TestAccessStates(t *testing.T) {
 			c := b.login(loginOpt{name: "iqn.2026-01.net.host:a"})
 			for _, x := range fenceCases(t, scsi.PRTypes[0], 0) {
 				if state.err == nil && x.cmd.Op == scsi.OpSanitize {
-					continue // it goes on in the background
+					continue // it would continue in the background
 				}
 				r := c.do(0, x.cdb, x.out, x.in)
 				for r.status == scsi.StatusCheckCondition && r.sense.Key == scsi.UnitAttention {
@@ -74,8 +74,9 @@ func TestAccessStates(t *testing.T) {
 	}
 }
 
-// TestStandbyBeforeReservation: a path whose port is no active one says so, also to
-// who meets a reservation: RESERVATION CONFLICT means to initiators that the path works.
+// TestStandbyBeforeReservation checks that an inactive port reports its access state even if the
+// command also conflicts with a reservation. Initiators take RESERVATION CONFLICT to mean that the
+// path works.
 func TestStandbyBeforeReservation(t *testing.T) {
 	t.Parallel()
 	f := newFenced(t)
@@ -97,8 +98,8 @@ func TestStandbyBeforeReservation(t *testing.T) {
 	c.do(0, tur, nil, 0).want(t, "standby", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCStandby)
 }
 
-// TestPortGroups: every nexus is told when the way to a volume changes, once, and what
-// REPORT TARGET PORT GROUPS then says is what the configuration says.
+// TestPortGroups checks that every nexus gets one unit attention when a volume's paths change, and
+// that REPORT TARGET PORT GROUPS then matches the configuration.
 func TestPortGroups(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 1)
@@ -135,7 +136,7 @@ func TestPortGroups(t *testing.T) {
 		t.Helper()
 		change(&b.conf.Targets[0].LUNs[0])
 		b.apply()
-		b.apply() // again changes nothing
+		b.apply() // repeating it changes nothing
 		if code != 0 {
 			c.do(1, tur, nil, 0).want(t, what, scsi.StatusCheckCondition, scsi.UnitAttention, code)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// loginWith runs the initiator's login machine of iscsi against the server.
+// loginWith runs the initiator login state machine of package iscsi against the server.
 func (c *client) loginWith(cfg iscsi.InitiatorLoginConfig) error {
 	c.t.Helper()
 	cfg.ITT, cfg.CmdSN, cfg.Rand = 1, c.cmdSN, rand.Reader
@@ -87,9 +87,9 @@ func TestCHAP(t *testing.T) {
 	bad.Secret = []byte("alice's secret 2")
 	nobody := good
 	nobody.User = "bob"
-	reuse := good // the secret of another account's use
+	reuse := good // an account meant for discovery
 	reuse.User, reuse.Secret = "disco", []byte("discovery secret")
-	liar := good // a target that cannot prove itself is the initiator's to refuse
+	liar := good // the initiator must reject a target that fails mutual CHAP
 	liar.PeerUser, liar.PeerSecret = "target", []byte("something else!!")
 	for name, x := range map[string]struct {
 		cfg  iscsi.InitiatorLoginConfig
@@ -125,7 +125,7 @@ func TestCHAP(t *testing.T) {
 		return len(b.srv.guard.challenges) == 0
 	})
 
-	// The account goes away, and the session with it.
+	// Removing the account closes the session.
 	c := dial(t, b.addr())
 	if err := c.loginWith(iscsi.InitiatorLoginConfig{CHAP: &good}); err != nil {
 		t.Fatal(err)
@@ -135,8 +135,8 @@ func TestCHAP(t *testing.T) {
 	c.gone()
 }
 
-// TestReflection: the challenge of one connection sent back on another as the
-// initiator's own (RFC 7143 9.2.1).
+// TestReflection sends the challenge of one connection back on another as the initiator's own (RFC
+// 7143 9.2.1).
 func TestReflection(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -179,7 +179,7 @@ func TestReflection(t *testing.T) {
 	}
 }
 
-// TestLockOut: guessing gets slow, then impossible for a while, per address.
+// TestLockOut checks that failed guesses are delayed and then locked out for a while, per address.
 func TestLockOut(t *testing.T) {
 	g := newGuard()
 	a, other := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
@@ -214,7 +214,7 @@ func TestLockOut(t *testing.T) {
 	if !g.locked(six(1000), now) || g.locked(netip.MustParseAddr("2001:db8:0:2::1"), now) {
 		t.Error("the lock-out does not count an IPv6 host by its /64")
 	}
-	for i := range 2 * authMaxAddrs { // bounded, whatever comes
+	for i := range 2 * authMaxAddrs { // the table stays bounded
 		g.failed(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), now)
 	}
 	if len(g.addrs) > authMaxAddrs {
@@ -222,7 +222,7 @@ func TestLockOut(t *testing.T) {
 	}
 }
 
-// TestSecretsAreHidden wherever a configuration may be printed.
+// TestSecretsAreHidden checks that secrets are redacted wherever a configuration may be printed.
 func TestSecretsAreHidden(t *testing.T) {
 	a := Account{"alice", Secret("hush")}
 	j, err := json.Marshal(a)
@@ -255,8 +255,8 @@ func TestAuthValidate(t *testing.T) {
 	}
 }
 
-// An initiator with an account of its own: no other opens the door, the one that was
-// taken away neither, and whoever came in with that is put out.
+// An initiator with its own account can use neither another account nor a revoked secret, and
+// sessions opened with a revoked secret are closed.
 func TestOwnSecret(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -279,9 +279,9 @@ func TestOwnSecret(t *testing.T) {
 	}
 	before, _ := login(alice, host)
 	one, two := Account{host, Secret("of incarnation 1")}, Account{host, Secret("of incarnation 2")}
-	b.conf.Own = map[string]Account{"IQN.2026-01.net.host:A": one} // names have no case
+	b.conf.Own = map[string]Account{"IQN.2026-01.net.host:A": one} // names are case-insensitive
 	b.apply()
-	before.clearUA(0) // it has done nothing wrong
+	before.clearUA(0) // the earlier session is unaffected
 	for what, x := range map[string]struct {
 		a    Account
 		name string

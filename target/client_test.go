@@ -20,7 +20,7 @@ const testIQN = "iqn.2026-01.net.blockhouse:t1"
 
 var anyPort = netip.MustParseAddrPort("127.0.0.1:0")
 
-// bench is a server with what it serves.
+// bench is a test server with its configuration.
 type bench struct {
 	t    testing.TB
 	srv  *Server
@@ -30,13 +30,13 @@ type bench struct {
 func newBench(t testing.TB, o Options, luns ...LUN) *bench {
 	t.Helper()
 	if o.NopInterval == 0 {
-		o.NopInterval = -1 // a test that wants pings says so
+		o.NopInterval = -1 // pings are off unless a test enables them
 	}
 	// These timeouts must not expire during a test, unless the test sets them.
 	o.LoginTimeout, o.SendTimeout = cmp.Or(o.LoginTimeout, time.Hour), cmp.Or(o.SendTimeout, time.Hour)
 	if o.Want.MaxRecv == 0 {
 		o.Want = DefaultWant()
-		o.Want.ErrorRecoveryLevel = MaxRecoveryLevel // a test that wants it offers it
+		o.Want.ErrorRecoveryLevel = MaxRecoveryLevel // a test that needs it offers it at login
 	}
 	srv, err := New(o)
 	if err != nil {
@@ -98,7 +98,7 @@ func (c *conn) expirePing() {
 	}
 }
 
-// lunOf makes a map entry on a fresh memory store of 1 MiB.
+// lunOf returns a LUN on a new 1 MiB memory store.
 func lunOf(t testing.TB, n scsi.LUN) LUN {
 	d, err := mem.New(1<<20, 512)
 	if err != nil {
@@ -112,7 +112,7 @@ func lunOn(n scsi.LUN, d block.Device) LUN {
 		Identity: Identity{Product: fmt.Sprintf("vol%05d test", n), Serial: fmt.Sprintf("serial%d", n), UUID: [16]byte{byte(n), 1}}}
 }
 
-// client is an initiator of bare PDUs.
+// client is an initiator that sends raw PDUs.
 type client struct {
 	t      testing.TB
 	nc     net.Conn
@@ -129,7 +129,7 @@ type client struct {
 	maxCmd iscsi.Serial
 }
 
-// loginOpt are what a login says.
+// loginOpt holds the parameters of a login.
 type loginOpt struct {
 	name, target string
 	isid         iscsi.ISID
@@ -223,7 +223,7 @@ func (b *bench) login(o loginOpt) *client {
 	return c
 }
 
-// ready logs in and takes the power-on attention of the LUNs.
+// ready logs in and clears the power-on unit attention of the LUNs.
 func (b *bench) ready(o loginOpt) *client {
 	b.t.Helper()
 	c := b.login(o)
@@ -270,7 +270,7 @@ func (c *client) recv() (*iscsi.BHS, []byte, error) {
 	}
 	d, err := c.r.AppendData(nil)
 	if b.Opcode() != iscsi.OpLoginResp && b.Opcode() != iscsi.OpR2T && err == nil {
-		// StatSN must count without a gap in what carries one.
+		// StatSN must increase without gaps in the PDUs that carry one.
 		carries := b.Opcode() != iscsi.OpDataIn || b[1]&1 != 0
 		if b.Opcode() == iscsi.OpNopIn && b.ITT() == iscsi.ReservedTag {
 			carries = false
@@ -286,7 +286,7 @@ func (c *client) recv() (*iscsi.BHS, []byte, error) {
 	return b, d, err
 }
 
-// must is recv of one kind.
+// must is like recv but requires a PDU of the type of p.
 func (c *client) must(p iscsi.PDU) []byte {
 	c.t.Helper()
 	b, d, err := c.recv()
@@ -299,7 +299,7 @@ func (c *client) must(p iscsi.PDU) []byte {
 	return d
 }
 
-// gone tells that the target closed the connection.
+// gone checks that the target closed the connection.
 func (c *client) gone() {
 	c.t.Helper()
 	for {
@@ -315,7 +315,7 @@ func (c *client) gone() {
 	}
 }
 
-// result of a command.
+// result is the outcome of a command.
 type result struct {
 	status      scsi.Status
 	sense       *scsi.Sense
@@ -326,7 +326,7 @@ type result struct {
 	failed      bool
 }
 
-// command makes the PDU of a CDB.
+// command builds the PDU for a CDB.
 func (c *client) command(l scsi.LUN, cdb scsi.CDB, out []byte, in uint32) *iscsi.ScsiCommand {
 	c.itt++
 	p := &iscsi.ScsiCommand{Final: true, Read: in > 0, Write: len(out) > 0, Attr: iscsi.AttrSimple, LUN: iscsi.LUNOf(uint16(l)), ITT: c.itt, EDTL: in, CmdSN: c.cmdSN, ExpStatSN: c.expSN}

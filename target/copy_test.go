@@ -23,8 +23,8 @@ func (c *client) xcopy(l scsi.LUN, list *scsi.CopyList) result {
 	return c.do(l, cdb, b, 0)
 }
 
-// TestExtendedCopy: between units, within one also where the ranges overlap, and
-// never to what the initiator's target does not map (CVE-2020-28374).
+// TestExtendedCopy checks copies between units and overlapping copies within one unit. Units that
+// the initiator's target does not map must be unreachable (CVE-2020-28374).
 func TestExtendedCopy(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0), lunOf(t, 1))
@@ -64,7 +64,7 @@ func TestExtendedCopy(t *testing.T) {
 	if d := c.do(0, scsi.Read(0, 100), nil, 100*512).data; !bytes.Equal(d, src[:100*512]) {
 		t.Error("an overlapping copy to lower blocks differs")
 	}
-	// Not in this initiator's map.
+	// The hidden unit is not in this initiator's LUN map.
 	for _, x := range []scsi.CopyList{
 		{CSCDs: []scsi.CSCD{two[0], naaOf(hidden)}, Segments: []scsi.CopySegment{seg(0, 1, 8, 0, 0)}},
 		{CSCDs: []scsi.CSCD{two[0], naaOf(hidden)}, Segments: []scsi.CopySegment{seg(1, 0, 8, 0, 0)}},
@@ -87,7 +87,7 @@ func TestExtendedCopy(t *testing.T) {
 	c.xcopy(0, &scsi.CopyList{CSCDs: two, Segments: []scsi.CopySegment{seg(0, 1, 8, 0, 0)}}).want(t, "fenced", scsi.StatusReservationConflict, 0, 0)
 }
 
-// TestCopiesDoNotDeadlock: many copies across two units, each sent to the other.
+// TestCopiesDoNotDeadlock runs many copies between two units in both directions.
 func TestCopiesDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0), lunOf(t, 1))

@@ -23,8 +23,8 @@ func (c *client) ask(t *testing.T) {
 	}
 }
 
-// Strangers who look for targets and stay take nothing from anybody: neither memory, nor the
-// discovery sessions of other hosts, nor logins.
+// Unauthenticated clients that keep discovery sessions open do not exhaust memory or displace other
+// hosts' discovery sessions or logins.
 func TestDiscoveryStorm(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -64,7 +64,7 @@ func TestDiscoveryStorm(t *testing.T) {
 	b.ready(loginOpt{}).do(0, scsi.Read(0, 1), nil, 512).want(t, "read", scsi.StatusGood, 0, 0)
 }
 
-// Connections that begin no login make room for those of other hosts.
+// Connections that never start a login are displaced by those of other hosts.
 func TestHalfOpenStorm(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{MaxLogins: 16}, lunOf(t, 0))

@@ -32,8 +32,8 @@ func (l *eventLog) of(k EventKind) (out []Event) {
 	return out
 }
 
-// TestEvents: login, logout, a drop with its reason, a refused login, a store
-// that fails.
+// TestEvents checks the events for a login, a logout, a dropped session, a refused login and a
+// backing store failure.
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -80,8 +80,8 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestEventFlood: who floods is counted and not told, whether from one address
-// or from many, and others are still told of.
+// TestEventFlood checks that a flood from one or many addresses is counted but suppressed, while
+// other events are still reported.
 func TestEventFlood(t *testing.T) {
 	t.Parallel()
 	var log eventLog
@@ -125,7 +125,8 @@ func TestEventFlood(t *testing.T) {
 	}
 }
 
-// TestPortHolderAddress: another address of the same port is somebody else's.
+// TestPortHolderAddress checks that a listener on the same port at another address is not reported
+// as the holder.
 func TestPortHolderAddress(t *testing.T) {
 	t.Parallel()
 	a := netip.MustParseAddr
@@ -154,7 +155,8 @@ func TestPortHolderAddress(t *testing.T) {
 	}
 }
 
-// TestRedirectIsNoLoop: both kinds, and no loop at the portal that is named.
+// TestRedirectIsNoLoop checks temporary and permanent redirects, and that the named portal does not
+// redirect to itself.
 func TestRedirectIsNoLoop(t *testing.T) {
 	t.Parallel()
 	var log eventLog

@@ -26,8 +26,8 @@ func (o office) Enter(_ target.Incarnation, op target.Op, now target.Boot) error
 
 func (office) Leave(target.Incarnation, target.Op, target.Boot) error { return nil }
 
-// A disk in memory, served to everybody who reaches 127.0.0.1, with a gate of its own; and an
-// initiator that uses it.
+// This example serves an in-memory disk with a custom gate to any initiator that reaches 127.0.0.1,
+// and then uses the disk from an initiator.
 func Example() {
 	ctx := context.Background()
 	disk, err := mem.New(1<<20, 512)

@@ -19,7 +19,7 @@ type oneKey struct{ key []byte }
 func (k *oneKey) Load() ([]byte, error)    { return k.key, nil }
 func (k *oneKey) Replace(key []byte) error { k.key = bytes.Clone(key); return nil }
 
-// able is a store in memory that has everything a store may have.
+// able returns an in-memory backing store with every optional capability.
 func able(t testing.TB, size int64) block.Device {
 	t.Helper()
 	data, err := mem.New(size, 512)
@@ -41,19 +41,19 @@ func able(t testing.TB, size int64) block.Device {
 	return c
 }
 
-// fenceTable says what a command meets when another I_T nexus holds the
-// reservation. It is written from the standards (SPC-4 5.13.1, tables "commands
-// that are allowed in the presence of various reservations" and "PERSISTENT
-// RESERVE OUT service actions that are allowed"; SBC-3 4.17; SPC-2 5.5 for the
-// last column; RESERVE and RELEASE from SPC-2 6.21), not from the table of package
-// scsi, which it judges. A is allowed, C is RESERVATION CONFLICT. Columns:
+// fenceTable gives the result of each command when another I_T nexus holds the reservation. It is
+// derived from the standards (SPC-4 5.13.1, tables "commands that are allowed in the presence of
+// various reservations" and "PERSISTENT RESERVE OUT service actions that are allowed"; SBC-3 4.17;
+// SPC-2 5.5 for the last column; RESERVE and RELEASE from SPC-2 6.21), not from the table in
+// package scsi, which it verifies. A means allowed, and C means RESERVATION CONFLICT. The columns
+// are:
 //
-//	1 Write Exclusive, from any other nexus, registered or not
-//	2 Exclusive Access, likewise
-//	3 registrants only and all registrants types, from a registered nexus
-//	4 Write Exclusive of those types, from a nexus that is not registered
-//	5 Exclusive Access of those types, likewise
-//	6 RESERVE (6), from another nexus
+//	1  Write Exclusive, from any other nexus, registered or not
+//	2  Exclusive Access, likewise
+//	3  registrants only and all registrants types, from a registered nexus
+//	4  Write Exclusive of those types, from a nexus that is not registered
+//	5  Exclusive Access of those types, likewise
+//	6  RESERVE (6), from another nexus
 var fenceTable = map[string]string{
 	// SPC-4
 	"EXTENDED COPY (LID1)":                       "CCACCC",
@@ -75,7 +75,7 @@ var fenceTable = map[string]string{
 	"REPORT LUNS":                                "AAAAAA",
 	"REPORT SUPPORTED OPERATION CODES":           "ACAACC",
 	"REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS": "ACAACC",
-	"REPORT TARGET PORT GROUPS":                  "AAAAAA", // SPC-2 does not know it; without it no path is found
+	"REPORT TARGET PORT GROUPS":                  "AAAAAA", // not in SPC-2, but needed to find a path
 	"REQUEST SENSE":                              "AAAAAA",
 	"SEND DIAGNOSTIC":                            "CCACCC",
 	"SET TARGET PORT GROUPS":                     "CCACCC",
@@ -117,18 +117,18 @@ var fenceTable = map[string]string{
 	"WRITE AND VERIFY (16)":        "CCACCC",
 	"WRITE SAME (10)":              "CCACCC",
 	"WRITE SAME (16)":              "CCACCC",
-	// SBC-1, obsolete: nothing is read, they are as harmless as PRE-FETCH.
+	// These obsolete SBC-1 commands read nothing and are as harmless as PRE-FETCH.
 	"REZERO UNIT": "ACAACC",
 	"SEEK (6)":    "ACAACC",
 	"SEEK (10)":   "ACAACC",
-	// SPC-2: any registration conflicts with them, whoever asks; RELEASE of a
-	// reservation of others is GOOD and does nothing.
+	// In SPC-2, any registration conflicts with these commands, regardless of the sender. RELEASE
+	// of another nexus's reservation is GOOD and has no effect.
 	"RESERVE (6)":  "CCCCCC",
 	"RESERVE (10)": "CCCCCC",
 	"RELEASE (6)":  "CCCCCA",
 	"RELEASE (10)": "CCCCCA",
-	// PERSISTENT RESERVE OUT: columns 1 and 2 are a nexus that is not registered;
-	// the one that is, and does not hold, has a row of its own.
+	// For PERSISTENT RESERVE OUT, columns 1 and 2 describe an unregistered nexus. A registered
+	// nexus that is not the holder is listed separately.
 	"PERSISTENT RESERVE OUT, REGISTER":                         "AAAAAC",
 	"PERSISTENT RESERVE OUT, REGISTER AND IGNORE EXISTING KEY": "AAAAAC",
 	"PERSISTENT RESERVE OUT, RESERVE":                          "CCCCCC",
@@ -153,8 +153,7 @@ type fenceCase struct {
 	in   uint32
 }
 
-// fenceCases makes one of each command that the target runs; the fields that
-// decide make two.
+// fenceCases returns one case for each supported command, or two if a CDB field affects the result.
 func fenceCases(t *testing.T, typ scsi.PRType, key uint64) (out []fenceCase) {
 	for _, cmd := range scsi.Commands {
 		if handlers[cmd] == nil {
@@ -222,7 +221,7 @@ func fenceCases(t *testing.T, typ scsi.PRType, key uint64) (out []fenceCase) {
 	return out
 }
 
-// fenced is a bench with a holder and the nexus that is judged.
+// fenced is a bench with a reservation holder and the nexus under test.
 type fenced struct {
 	*bench
 	dev     block.Device
@@ -244,7 +243,7 @@ func newFenced(t *testing.T) *fenced {
 	return f
 }
 
-// set makes the state anew: a holds typ (0: RESERVE (6)), c is registered or not.
+// set resets the state so that a holds typ (0 means RESERVE (6)) and c is registered or not.
 func (f *fenced) set(t *testing.T, typ scsi.PRType, registered bool, holder bool) {
 	t.Helper()
 	f.res.mu.Lock()
@@ -276,8 +275,8 @@ func (f *fenced) set(t *testing.T, typ scsi.PRType, registered bool, holder bool
 	}
 }
 
-// try sends a case from c until no unit attention stands before it, and tells
-// whether it met a conflict. One that did has not touched the medium.
+// try sends a case from c, retrying after unit attentions, and reports whether it got a conflict. A
+// conflicting command must not have touched the medium.
 func (f *fenced) try(t *testing.T, x *fenceCase, where string) bool {
 	t.Helper()
 	if err := f.dev.WriteAt(t.Context(), f.content, 0, 0); err != nil {
@@ -300,9 +299,8 @@ func (f *fenced) try(t *testing.T, x *fenceCase, where string) bool {
 	return true
 }
 
-// TestFenceEveryWrite: every command of the target under each type of reservation
-// and RESERVE (6), from each kind of nexus. Where a
-// target lets WRITE SAME and UNMAP through, a fenced node writes on.
+// TestFenceEveryWrite runs every command under each reservation type and RESERVE (6), from each
+// kind of nexus. If a target lets WRITE SAME or UNMAP through, a fenced node can keep writing.
 func TestFenceEveryWrite(t *testing.T) {
 	t.Parallel()
 	known := map[string]bool{}
@@ -312,7 +310,7 @@ func TestFenceEveryWrite(t *testing.T) {
 			t.Errorf("%s has no row: look it up in SPC-4 5.13.1 or SBC-3 4.17", x.name)
 		}
 	}
-	for _, cmd := range scsi.Commands { // also rows of what is not run yet
+	for _, cmd := range scsi.Commands { // includes rows for unsupported commands
 		known[cmd.Name] = true
 	}
 	for name := range fenceTable {

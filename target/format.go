@@ -26,7 +26,7 @@ func checkFormat(t *task) *scsi.Sense {
 // runFormat makes every block read as zeroes, and deallocates the blocks of a thin unit (SBC-3
 // 5.4). The parameter list has only a header:
 //
-//	byte 0  0     1  FOV DPRY DCRT STPF IP 0 IMMED 0     2  defect list length(2), or with LONGLIST 4(4)
+//	byte 0  0   1  FOV DPRY DCRT STPF IP 0 IMMED 0   2  defect list length(2), or with LONGLIST 4(4)
 func runFormat(x *exec) error {
 	immed := false
 	if x.cdb.Is(scsi.FFmtData) {

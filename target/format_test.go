@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// TestFormatUnit: everything reads as zeroes afterwards, IMMED answers at once and
-// 04/04 tells the progress, a failed format keeps the medium shut until the next.
+// TestFormatUnit checks that all blocks read as zeroes afterward, that IMMED returns immediately
+// with progress in 04/04, and that a failed format blocks the medium until the next format.
 func TestFormatUnit(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)

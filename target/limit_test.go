@@ -27,7 +27,7 @@ func TestLimiter(t *testing.T) {
 		{1 << 19, 1000 * ms, 0}, // and 100 ms of bytes, of which this one takes five times as much
 		{0, 1000 * ms, 400 * ms},
 		{0, 1400 * ms, 0},
-		{1 << 20, 3000 * ms, 0}, // what is saved up does not grow
+		{1 << 20, 3000 * ms, 0}, // the saved credit is capped
 		{0, 3000 * ms, 900 * ms},
 	} {
 		if got := int64(take(x.n, x.now)); got != x.wait {
@@ -42,8 +42,8 @@ func TestLimiter(t *testing.T) {
 	}
 }
 
-// A volume's limit holds for what all sessions do with it, its neighbour goes on, overlapping
-// commands keep their order, and an abort does not wait for the end of a wait.
+// A volume's limit applies across all sessions and does not slow other volumes. Overlapping
+// commands keep their order, and an abort does not wait for the delay to end.
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	l0, l1 := lunOf(t, 0), lunOf(t, 1)
@@ -100,7 +100,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// What a host gives up and sends again does not wait for the time of what was given up.
+// A command that a host aborts and resends is not charged for the aborted attempt.
 func TestLimitsOfWhatIsAborted(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -135,7 +135,7 @@ func (b *bench) limit(l Limits) {
 	b.apply()
 }
 
-// held sends n reads that have to wait, and returns their tags when the target has taken them.
+// held sends n reads that must wait, and returns their tags once the target has received them.
 func (c *client) held(n int) (itts []uint32) {
 	c.t.Helper()
 	for i := range n {
@@ -147,7 +147,7 @@ func (c *client) held(n int) (itts []uint32) {
 	return itts
 }
 
-// What waits goes on when the limit is lifted or raised.
+// Waiting commands proceed when the limit is removed or raised.
 func TestLimitsChangeForWhatWaits(t *testing.T) {
 	t.Parallel()
 	for name, to := range map[string]Limits{"lifted": {}, "raised": {Bytes: 1 << 20}, "of another kind": {IOPS: 1000}} {
@@ -167,8 +167,8 @@ func TestLimitsChangeForWhatWaits(t *testing.T) {
 	}
 }
 
-// A new limit holds for what waits, which keeps its order: neither what comes later overtakes, nor
-// is an abort in the way. Each of these limits lets one command begin.
+// A new limit applies to waiting commands, which keep their order despite later commands and
+// aborts. Each of these limits lets one command start.
 func TestLimitsChangeInOrder(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)

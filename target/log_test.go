@@ -19,8 +19,8 @@ func (c *client) logSense(t *testing.T, page, sub uint8, more ...scsi.Arg) resul
 	return c.do(0, x, nil, 252)
 }
 
-// TestLogSense: the list of pages is what is answered, the used resources are
-// what the store has mapped, and what cannot be known is refused.
+// TestLogSense checks that the listed pages are supported, that the used resources match the mapped
+// space, and that requests for unknown values are rejected.
 func TestLogSense(t *testing.T) {
 	t.Parallel()
 	d, err := mem.New(8<<20, 512)
@@ -68,8 +68,8 @@ func TestLogSense(t *testing.T) {
 	}
 }
 
-// TestSetTargetPortGroups: TPGS says implicit only, so the command is not there
-// (SPC-4 6.4.2), whatever its parameters.
+// TestSetTargetPortGroups checks that the command is unsupported regardless of its parameters,
+// because TPGS advertises implicit ALUA only (SPC-4 6.4.2).
 func TestSetTargetPortGroups(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))

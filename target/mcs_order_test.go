@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// jitter is a store that takes now and then a little longer, so that commands run on
-// readers, on the pool, and on readers that lose their role.
+// jitter is a backing store with occasional delays, so that commands run on readers, in the pool,
+// and on readers that lose their role.
 type jitter struct{ block.Device }
 
 func (j jitter) wait() {
@@ -44,17 +44,17 @@ type step struct {
 	conn  int
 	block uint64
 	write bool
-	drop  bool // of the connection, when it is this command's turn to be sent
+	drop  bool // drop the connection instead of sending this command
 	p     *iscsi.ScsiCommand
-	value byte // that it writes
+	value byte // value written
 	sent  bool
-	done  bool // GOOD came
+	done  bool // GOOD was received
 	read  byte
 }
 
-// Whatever connections commands go over, in whatever order they arrive, and whatever
-// connection is lost on the way: overlapping commands take effect in the order of
-// CmdSN, each once, and those of a lost connection at their place or not at all.
+// Overlapping commands take effect once each, in CmdSN order, regardless of connection, arrival
+// order and connection loss. Commands of a lost connection take effect in their position or not at
+// all.
 func TestOrderProperty(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
@@ -96,7 +96,7 @@ func TestOrderProperty(t *testing.T) {
 		var left sync.WaitGroup // commands not answered
 		left.Add(n)
 		var once = make(map[*step]bool)
-		end := func(s *step) { // with mu
+		end := func(s *step) { // mu is held
 			if !once[s] {
 				once[s] = true
 				left.Done()
@@ -143,7 +143,7 @@ func TestOrderProperty(t *testing.T) {
 				}
 			})
 		}
-		// What is sent when: each connection keeps its order, else any.
+		// Each connection sends in order, and the connections interleave arbitrarily.
 		gone := make([]bool, conns)
 		for {
 			var open []int
@@ -173,7 +173,7 @@ func TestOrderProperty(t *testing.T) {
 					}
 					return true
 				})
-				for _, x := range steps { // no gap may stay
+				for _, x := range steps { // leave no gap in CmdSN
 					mu.Lock()
 					lost := x.conn == i && !x.done
 					mu.Unlock()

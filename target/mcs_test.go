@@ -13,8 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// multi is an initiator with several connections of one session. CmdSN is theirs
-// together, and so are task tags.
+// multi is an initiator with several connections in one session. They share CmdSN and task tags.
 type multi struct {
 	t     testing.TB
 	b     *bench
@@ -48,7 +47,8 @@ func (m *multi) join(cid uint16) (*client, iscsi.LoginStatus) {
 	m.t.Helper()
 	o := m.o
 	o.cid = cid
-	o.keys = slices.DeleteFunc(slices.Clone(o.keys), func(p iscsi.Pair) bool { // what is negotiated once for all
+	// session-wide keys are negotiated only once
+	o.keys = slices.DeleteFunc(slices.Clone(o.keys), func(p iscsi.Pair) bool {
 		k, _ := iscsi.LookupKey(p.Key)
 		return k.When == iscsi.WhenLeading
 	})
@@ -85,7 +85,7 @@ func (m *multi) tmf(i int, f iscsi.TaskFunc, ref uint32, refSN iscsi.Serial) {
 	m.itt = c.itt
 }
 
-// silent tells that nothing comes on a connection.
+// silent checks that nothing arrives on a connection.
 func (c *client) silent(d time.Duration) {
 	c.t.Helper()
 	old := c.limit
@@ -96,7 +96,7 @@ func (c *client) silent(d time.Duration) {
 	}
 }
 
-// Login to a session: who may join, and how many.
+// This test checks which connections may join a session, and how many.
 func TestConnections(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -125,7 +125,7 @@ func TestConnections(t *testing.T) {
 	if _, st := x.join(1); st != iscsi.StatusTooManyConnections {
 		t.Error(st)
 	}
-	// Everybody still works, each on its own.
+	// Each connection still works on its own.
 	p := bytes.Repeat([]byte{7}, 2048)
 	for i := range m.c {
 		m.do(i, scsi.Write(uint64(4*i), 4, false), p, 0).want(t, "write", scsi.StatusGood, 0, 0)
@@ -135,8 +135,7 @@ func TestConnections(t *testing.T) {
 	}
 }
 
-// CmdSN is one order over all connections, and the answer comes where the command
-// came.
+// CmdSN orders commands across all connections, and each response uses its command's connection.
 func TestOrderOverConnections(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -160,8 +159,8 @@ func TestOrderOverConnections(t *testing.T) {
 	if r := m.do(1, scsi.Read(0, 1), nil, 512); !bytes.Equal(r.data, last) {
 		t.Errorf("the last write was not last: %d", r.data[0])
 	}
-	// A write whose turn comes on another connection's reader: R2T and response keep
-	// to its own.
+	// If another connection's reader delivers a write, the R2T and the response still use the
+	// write's own connection.
 	big := bytes.Repeat([]byte{4}, 64<<10)
 	w := m.command(0, scsi.TestUnitReady(), nil, 0)
 	p := m.command(1, scsi.Write(8, 128, false), big, 0)
@@ -174,7 +173,7 @@ func TestOrderOverConnections(t *testing.T) {
 	if _, err := m.c[0].finish(w, nil); err != nil {
 		t.Error(err)
 	}
-	// Data-Out on another connection than the command's is nobody's.
+	// Data-Out on a connection other than the command's matches no task.
 	p = m.command(1, scsi.Write(8, 128, false), big, 0)
 	m.c[1].send(p)
 	var r iscsi.R2T
@@ -192,8 +191,8 @@ func TestOrderOverConnections(t *testing.T) {
 	}
 }
 
-// When a connection is lost its tasks end, the others go on, and the initiator fills
-// the gap in CmdSN. The session ends with the last.
+// When a connection is lost, its tasks end, other tasks continue, and the initiator fills the gap
+// in CmdSN. The session ends with its last connection.
 func TestConnectionLoss(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -223,7 +222,7 @@ func TestConnectionLoss(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 	m.do(0, scsi.TestUnitReady(), nil, 0).want(t, "command", scsi.StatusGood, 0, 0)
-	// The number may be used again, by a new connection of the session.
+	// A new connection of the session may reuse the CID.
 	c, st := m.join(2)
 	if st != iscsi.StatusSuccess {
 		t.Fatal(st)
@@ -239,8 +238,8 @@ func TestConnectionLoss(t *testing.T) {
 	}
 }
 
-// A command that was aborted leaves no gap in CmdSN, whatever of it had arrived when its
-// connection was lost: the initiator does not send it again.
+// An aborted command must leave no gap in CmdSN, however much of it had arrived when its connection
+// was lost, because the initiator does not resend it.
 func TestAbortLeavesNoGap(t *testing.T) {
 	t.Parallel()
 	data := make([]byte, 512)
@@ -262,7 +261,7 @@ func TestAbortLeavesNoGap(t *testing.T) {
 			}
 			waitFor(t, func() bool { return m.b.srv.Sessions()[0].Tasks == 1 })
 			m.tmf(0, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
-			m.c[0].nop(nil) // the abort was taken
+			m.c[0].nop(nil) // the abort was processed
 		},
 		"never came": func(t *testing.T, m *multi, p *iscsi.ScsiCommand) {
 			m.tmf(1, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
@@ -297,8 +296,8 @@ func TestAbortLeavesNoGap(t *testing.T) {
 	}
 }
 
-// Logout of a connection, from itself and from another; of one for recovery, which
-// takes error recovery level 2; of the session.
+// This test covers the logout of a connection from itself and from another connection, a logout for
+// recovery (which requires error recovery level 2), and the logout of the session.
 func TestLogoutConnection(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -343,7 +342,7 @@ func TestLogoutConnection(t *testing.T) {
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 0 })
 }
 
-// A login with the number of a connection takes its place.
+// A login with the CID of an existing connection replaces that connection.
 func TestConnectionReinstatement(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -369,8 +368,8 @@ func TestConnectionReinstatement(t *testing.T) {
 	}
 }
 
-// Task management over connections: it waits for commands sent before it, ends those
-// of all connections, and its answer does not overtake theirs.
+// With several connections, task management waits for commands sent before it and aborts those of
+// all connections. Its response does not overtake their responses.
 func TestTaskManagementOverConnections(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -385,7 +384,7 @@ func TestTaskManagementOverConnections(t *testing.T) {
 	m.tmf(0, iscsi.FuncLUReset, iscsi.ReservedTag, 0)
 	m.c[0].silent(30 * time.Millisecond)
 	m.c[2].send(late)
-	// The others have to say that they got everything before: connection 2 has not.
+	// The other connections must acknowledge all earlier responses, and connection 2 has not.
 	m.c[0].silent(30 * time.Millisecond)
 	for _, c := range m.c[1:] {
 		for {
@@ -430,7 +429,7 @@ func TestTaskManagementSparesWhatFollows(t *testing.T) {
 	for f, want := range map[iscsi.TaskFunc]scsi.Status{
 		iscsi.FuncAbortTaskSet: scsi.StatusGood,
 		iscsi.FuncClearTaskSet: scsi.StatusGood,
-		iscsi.FuncLUReset:      scsi.StatusCheckCondition, // told of the reset
+		iscsi.FuncLUReset:      scsi.StatusCheckCondition, // unit attention for the reset
 	} {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()
@@ -465,8 +464,8 @@ func TestTaskManagementSparesWhatFollows(t *testing.T) {
 	}
 }
 
-// A connection that does not answer pings is dropped, and the session hears of it on
-// another one. A cut closes them all.
+// A connection that does not respond to pings is dropped, and the initiator is notified on another
+// connection. Fencing closes all connections.
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{NopInterval: 100 * time.Millisecond, NopTimeout: time.Hour}, lunOf(t, 0))
@@ -544,8 +543,8 @@ func TestJoinAsAnother(t *testing.T) {
 	}
 }
 
-// Initiators that are asked to log out are told on every connection; who does not in
-// time is reset.
+// The logout request is sent on every connection, and a session that does not log out in time is
+// reset.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))

@@ -16,13 +16,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// shared is what the nodes of a cluster know of a volume's reservations. It keeps mode
-// pages if the cluster does.
+// shared simulates the cluster-wide reservations of a volume. It stores mode pages if keeps is set.
 type shared struct {
 	mu    sync.Mutex
 	state *pr.State
 	keeps bool
-	modes chan struct{} // not nil: what a MODE SELECT waits for
+	modes chan struct{} // if set, a MODE SELECT waits for it
 	waits atomic.Bool   // waits is set when a MODE SELECT has begun to wait.
 }
 
@@ -48,7 +47,7 @@ func (r *shared) Apply(_ context.Context, q pr.Request) (pr.Result, error) {
 	return res, nil
 }
 
-// cached is a LUN whose store loses with its power what was not flushed.
+// cached returns a LUN whose backing store loses unflushed writes in a power cut.
 func cached(t *testing.T, r Reservations) (LUN, block.Device, *fault.PowerCut) {
 	t.Helper()
 	m, err := mem.New(1<<20, 512)
@@ -61,7 +60,7 @@ func cached(t *testing.T, r Reservations) (LUN, block.Device, *fault.PowerCut) {
 	return l, m, pc
 }
 
-// page reads a mode page, whose values control names, and tells whether WP is set.
+// page reads a mode page with the given page control, and reports whether WP is set.
 func (c *client) page(page uint8, control uint64) (p scsi.ModePage, protected bool) {
 	c.t.Helper()
 	cdb, _ := scsi.Build(scsi.OpModeSense10, scsi.NoSA, scsi.Arg{ID: scsi.FPC, Value: control},
@@ -75,7 +74,7 @@ func (c *client) page(page uint8, control uint64) (p scsi.ModePage, protected bo
 	return m.Pages[0], m.WriteProtect
 }
 
-// selecting is a MODE SELECT that changes one bit, with its parameter list.
+// selecting returns a MODE SELECT that changes one bit, and its parameter list.
 func (c *client) selecting(page uint8, at int, bit byte, on, save bool) (scsi.CDB, []byte) {
 	c.t.Helper()
 	p, _ := c.page(page, scsi.ModeCurrent)
@@ -101,7 +100,7 @@ func (c *client) selects(page uint8, at int, bit byte, on bool) result {
 	return c.do(0, cdb, list, 0)
 }
 
-// durable tells whether a write without FUA outlives a power cut right after its status.
+// durable reports whether a write without FUA survives a power cut right after its status.
 func (c *client) durable(lba uint64, m block.Device, pc *fault.PowerCut) bool {
 	c.t.Helper()
 	c.do(0, scsi.Write(lba, 1, false), fill('x', 1), 0).want(c.t, "write", scsi.StatusGood, 0, 0)
@@ -115,8 +114,8 @@ func (c *client) durable(lba uint64, m block.Device, pc *fault.PowerCut) bool {
 	return b[0] == 'x'
 }
 
-// What a host selects of mode pages belongs to the volume: the next node to serve it knows it
-// before its first command, and no reset ends it.
+// Selected mode page values belong to the volume. The next node to serve it has them before its
+// first command, and they survive resets.
 func TestModePagesOfAVolume(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}, keeps: true}
@@ -158,8 +157,8 @@ func TestModePagesOfAVolume(t *testing.T) {
 	}
 }
 
-// Until the log can keep it, nobody is promised that the write cache is off: the next node
-// would not know. The other bits are changed as long as this process serves.
+// Until the Raft log can store mode pages, hosts cannot turn the write cache off, because the next
+// node would not know. Changes to other bits last as long as this process serves the volume.
 func TestModePagesThatNobodyKeeps(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}}
@@ -193,7 +192,7 @@ func (d synced) Info() block.Info {
 	return i
 }
 
-// No host undoes what an administrator has set: a read-only LUN, or one without a write cache.
+// A host cannot override an administrator's settings for a read-only LUN or a disabled write cache.
 func TestModePagesUndoNoAdministrator(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}, keeps: true}
@@ -227,7 +226,8 @@ func TestModePagesUndoNoAdministrator(t *testing.T) {
 	}
 }
 
-// GOOD for WCE=0 says that everything acknowledged is durable, also what was let in before it.
+// GOOD for WCE=0 means that all acknowledged writes are durable, including writes admitted before
+// the MODE SELECT.
 func TestModeSelectWaitsForWrites(t *testing.T) {
 	t.Parallel()
 	l, m, pc := cached(t, nil)
@@ -261,8 +261,8 @@ func TestModeSelectWaitsForWrites(t *testing.T) {
 	}
 }
 
-// A MODE SELECT may wait for the log behind the very preemption that takes its right: the log
-// refuses it then, and neither waits for the other.
+// A MODE SELECT may be queued in the Raft log behind the preemption that revokes its access. It is
+// then rejected, and the two commands do not deadlock.
 func TestModeSelectOfAPreemptedNexus(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}, keeps: true, modes: make(chan struct{})}

@@ -38,9 +38,9 @@ func (c *client) statuses(n int) (itts []uint32) {
 	return itts
 }
 
-// TestTaskAttributes: an ORDERED task waits for all earlier ones though it
-// overlaps none, later ones wait for it, HEAD OF QUEUE waits for nobody, and the
-// task set is one for all nexuses (SAM-5 8.6).
+// TestTaskAttributes checks that an ORDERED task waits for all earlier tasks even without overlap,
+// and that later tasks wait for it. HEAD OF QUEUE never waits, and all nexuses share one task set
+// (SAM-5 8.6).
 func TestTaskAttributes(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
@@ -58,7 +58,7 @@ func TestTaskAttributes(t *testing.T) {
 		return p.ITT
 	}
 	w := c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0)
-	c.send(w, make([]byte, 512)) // stands in the store
+	c.send(w, make([]byte, 512)) // blocks in the backing store
 	simple := read(c, 100, iscsi.AttrSimple)
 	if got := c.statuses(1); got[0] != simple {
 		t.Fatal("a SIMPLE task waited for another")
@@ -92,7 +92,7 @@ func TestTaskAttributes(t *testing.T) {
 	if got[0]+got[1] != late+tur.ITT {
 		t.Errorf("tasks %v, want %d and %d", got, late, tur.ITT)
 	}
-	// An aborted task lets the others go, and so does one whose session ends.
+	// Aborting a task or ending its session releases the other tasks.
 	for _, how := range []string{"abort", "logout"} {
 		hold := make(chan struct{})
 		f.Set(fault.Rule{Ops: fault.Write, Off: 0, Len: 512, Hold: hold})
@@ -129,8 +129,8 @@ func TestTaskAttributes(t *testing.T) {
 	}
 }
 
-// TestOrderedWaitsForData: a write that came earlier and still waits for its
-// Data-Out is earlier.
+// TestOrderedWaitsForData checks that an earlier write keeps its position while it waits for its
+// Data-Out.
 func TestOrderedWaitsForData(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -160,12 +160,12 @@ func TestOrderedWaitsForData(t *testing.T) {
 	}
 }
 
-// TestQErr: a CHECK CONDITION aborts what QERR says (SPC-4 7.5.8).
+// TestQErr checks that a CHECK CONDITION aborts the tasks that QERR specifies (SPC-4 7.5.8).
 func TestQErr(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
 		qerr      byte
-		own, both bool // of the tasks of its own and of another nexus: aborted
+		own, both bool // whether tasks of the same and of another nexus are aborted
 	}{{0, false, false}, {1, true, true}, {3, true, false}} {
 		hold := make(chan struct{})
 		l := lunOf(t, 0)
@@ -202,7 +202,7 @@ func TestQErr(t *testing.T) {
 		close(hold)
 		f.Set()
 		waitFor(t, func() bool { s := b.srv.Sessions(); return s[0].Tasks+s[1].Tasks == 0 })
-		// What was not aborted answers before what comes now.
+		// A task that was not aborted responds before the next command does.
 		ends := func(c *client, itt uint32) bool {
 			p := c.command(0, scsi.InquiryCDB(96), nil, 96)
 			p.Attr = iscsi.AttrSimple

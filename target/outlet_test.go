@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// narrow has the sockets between c and the target hold little that c does not read, by an option
-// of the target's. It returns the target's end.
+// narrow shrinks the socket buffers between c and the target, using a socket option on the target's
+// side. It returns the target's end.
 func (b *bench) narrow(c *client, level, option, value int) *conn {
 	b.t.Helper()
 	conn := b.srv.list()[0].connections()[0]
@@ -41,7 +41,7 @@ func (c *client) dataIn(want []byte) {
 	}
 }
 
-// unlike is n bytes in which no piece can be taken for its neighbour.
+// unlike returns n bytes in which adjacent pieces always differ.
 func unlike(n int) []byte {
 	data := make([]byte, n)
 	for i := range data {
@@ -50,8 +50,8 @@ func unlike(n int) []byte {
 	return data
 }
 
-// A device that tells of an end does not wait for a SNACK to be answered to an initiator that does
-// not read. All arrives when it reads again.
+// A device's completion callback does not block on a SNACK response to an initiator that is not
+// reading. All data arrives when the initiator reads again.
 func TestSNACKHoldsNoDeviceUp(t *testing.T) {
 	t.Parallel()
 	l0, s := startLUN(t, 0)
@@ -73,7 +73,7 @@ func TestSNACKHoldsNoDeviceUp(t *testing.T) {
 	c.dataIn(data)
 	c.raw() // its status, which is not acknowledged
 
-	// The reader waits for the last byte of what follows the SNACK, so it leaves that in the queue.
+	// The reader waits for the last byte of the next PDU, so it leaves the SNACK in the queue.
 	var wire bytes.Buffer
 	w := iscsi.NewWriter(&wire, iscsi.MaxDataSegment)
 	_ = w.Append(&iscsi.SNACK{Type: iscsi.SNACKData, LUN: read.LUN, ITT: read.ITT, TTT: iscsi.ReservedTag, ExpStatSN: c.expSN})
@@ -102,8 +102,9 @@ func TestSNACKHoldsNoDeviceUp(t *testing.T) {
 	}
 }
 
-// The kernel may take less than it has room for, here as with net.ipv4.tcp_notsent_lowat. Who must
-// not wait does not, and all arrives in order, also if the connection is closed behind it.
+// The kernel may accept less than its free space, as with net.ipv4.tcp_notsent_lowat. A
+// non-blocking flush still does not block, and all data arrives in order, even if the connection is
+// closed afterward.
 func TestSocketTakesLessThanItSays(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"alone", "more follows", "last"} {
@@ -141,7 +142,7 @@ func TestSocketTakesLessThanItSays(t *testing.T) {
 	}
 }
 
-// A hurried write of more pieces than the kernel takes at a time arrives as it was.
+// A hurried write with more buffers than one system call accepts arrives intact.
 func TestOutletOfManyPieces(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// raw reads a PDU without a look at its numbers.
+// raw reads a PDU without checking its sequence numbers.
 func (c *client) raw() (iscsi.PDU, []byte) {
 	c.t.Helper()
 	_ = c.nc.SetReadDeadline(time.Now().Add(c.limit))
@@ -62,7 +62,7 @@ func (c *client) rejected(why iscsi.RejectReason) *iscsi.Reject {
 
 func TestRecoveryLevel(t *testing.T) {
 	t.Parallel()
-	for want, o := range []Options{{Want: DefaultWant()}, {}} { // who says nothing has level 0
+	for want, o := range []Options{{Want: DefaultWant()}, {}} { // the default is level 0
 		b := newBench(t, o, lunOf(t, 0))
 		for offer := range 3 {
 			c := b.login(loginOpt{isid: iscsi.ISID{byte(offer)}, keys: kv(fmt.Sprintf("ErrorRecoveryLevel=%d", offer))})
@@ -73,8 +73,8 @@ func TestRecoveryLevel(t *testing.T) {
 	}
 }
 
-// What the initiator lost of a read is sent again: data, status, data in shorter
-// segments; until it is acknowledged, and no longer.
+// Lost parts of a read are resent until they are acknowledged. This covers the data, the status,
+// and the data in shorter segments.
 func TestSNACK(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -153,7 +153,7 @@ func TestSNACK(t *testing.T) {
 	c.expSN = exp
 	snack(iscsi.SNACKData, cmd.ITT, iscsi.ReservedTag, 0, 0)
 	data3(4, 8)
-	// Shorter segments: what was cut for longer ones does not come again as it was.
+	// After the segment size shrinks, the longer segments are not resent unchanged.
 	c.itt++
 	c.send(&iscsi.TextRequest{Immediate: true, Final: true, ITT: c.itt, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN},
 		iscsi.AppendText(nil, kv("MaxRecvDataSegmentLength=4096")))
@@ -169,7 +169,7 @@ func TestSNACK(t *testing.T) {
 		check(p, d, uint32(4+i), 32768+i*4096, 4096)
 	}
 	status(0x77, 12)
-	// Acknowledged: nothing is kept any more.
+	// After the acknowledgment, nothing is retained.
 	kept := func() (n int64) {
 		for _, x := range b.srv.list() {
 			n += x.kept.Load()
@@ -224,8 +224,8 @@ func TestSNACKOfR2T(t *testing.T) {
 	}
 }
 
-// Data with a wrong digest: at level 0 the connection ends, at level 1 the PDU is
-// rejected and what it carried is asked for again.
+// A bad data digest closes the connection at level 0. At level 1, the PDU is rejected and its data
+// is requested again.
 func TestDataDigestRecovery(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -240,7 +240,7 @@ func TestDataDigestRecovery(t *testing.T) {
 	for i := range data {
 		data[i] = byte(i>>9) + 1
 	}
-	// A command with its immediate data: it never was, and comes again whole.
+	// A command with corrupt immediate data is discarded and resent in full.
 	p = c.command(0, scsi.Write(0, 80, false), data, 0)
 	p.Final = false
 	c.sendCorrupt(p, data[:4096])
@@ -260,8 +260,8 @@ func TestDataDigestRecovery(t *testing.T) {
 	c.rejected(iscsi.RejectDataDigest)
 	c.sendCorrupt(uns(1, 6144, true), data[6144:8192])
 	c.rejected(iscsi.RejectDataDigest)
-	// Both are asked for, then the rest; of those sequences the last PDU of all is hurt,
-	// and the recovery itself, too: until then nothing may be done.
+	// The target requests both PDUs again, and then the rest. The very last PDU is corrupted, and
+	// so is its recovery. Nothing may be written until all data is intact.
 	hurt, again := 0, 0
 	for seen := 0; seen < len(data)-4096; {
 		var r iscsi.R2T

@@ -21,7 +21,7 @@ func (c *client) pout(sa int, t scsi.PRType, key, newKey uint64) result {
 	return c.do(0, cdb, (&scsi.PROut{Key: key, NewKey: newKey}).Bytes(sa), 0)
 }
 
-// start runs a command with a parameter list and gives its result later.
+// start sends a command with a parameter list and returns a channel for its result.
 func (c *client) start(cdb scsi.CDB, list []byte) chan result {
 	c.t.Helper()
 	cmd := c.command(0, cdb, list, 0)
@@ -39,8 +39,8 @@ func (c *client) start(cdb scsi.CDB, list []byte) chan result {
 
 func fill(b byte, blocks int) []byte { return bytes.Repeat([]byte{b}, blocks*512) }
 
-// trespass has two initiators, a registered, and a write of c that is held in the
-// backend, with a second one that overlaps it queued behind.
+// trespass sets up two initiators. a is registered, and c has one write held in the backend and a
+// second, overlapping write queued behind it.
 func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second uint32) {
 	t.Helper()
 	l := lunOf(t, 0)
@@ -64,8 +64,8 @@ func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second 
 	return b, a, c, free, w1.ITT, w2.ITT
 }
 
-// SAFETY §4: GOOD is sent only when the I/O of those who lost the right has left
-// the backend, and what waits in the range queue is judged again when it leaves it.
+// GOOD is sent only when the I/O of initiators that lost access has left the backend. Commands in
+// the range queue are checked again when they leave it (SAFETY §4).
 func TestReservationWaitsForTrespassers(t *testing.T) {
 	t.Parallel()
 	b, a, c, free, first, second := trespass(t)
@@ -95,8 +95,8 @@ func TestReservationWaitsForTrespassers(t *testing.T) {
 	}
 }
 
-// PREEMPT AND ABORT answers when the victim's commands are out of the backend; what
-// waited behind them never runs, and neither is answered.
+// PREEMPT AND ABORT completes when the victim's commands have left the backend. Commands queued
+// behind them never run, and none of them gets a response.
 func TestPreemptAndAbortDrains(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -145,7 +145,7 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	c.do(0, scsi.Write(0, 1, false), fill(3, 1), 0).want(t, "preempted", scsi.StatusReservationConflict, 0, 0)
 }
 
-// Enforce says with ctx that trespassers have not ended.
+// Enforce returns the error of ctx if conflicting commands have not ended.
 func TestEnforce(t *testing.T) {
 	t.Parallel()
 	b, a, c, free, _, _ := trespass(t)
@@ -170,8 +170,8 @@ func TestEnforce(t *testing.T) {
 	}
 }
 
-// What had an effect and may not be told any more resets the session; it is never
-// "not ready". What had none says why.
+// A command that had an effect but may no longer get a status resets the session, and is never
+// reported as "not ready". A command without an effect keeps its error.
 func TestUnsaid(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ err, e, want error }{

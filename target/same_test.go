@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// TestSameTarget: whatever is different about a target makes it another one to Apply, also in a
-// field that it gets one day, and nothing of what the caller keeps is the server's.
+// TestSameTarget checks that Apply detects a change in any field of a target, including fields
+// added later, and that the server shares no memory with the caller's configuration.
 func TestSameTarget(t *testing.T) {
 	t.Parallel()
 	full := func() *Target {
@@ -106,8 +106,8 @@ func manyTargets(t testing.TB, n int) (c Config) {
 	return c
 }
 
-// TestApplyCostsWhatChanges: one more target is made beside a thousand with hardly more than beside
-// ten. What it allocates tells, whatever else the machine does.
+// TestApplyCostsWhatChanges checks that adding a target to a thousand costs little more than adding
+// it to ten. It measures allocations, which do not depend on machine load.
 func TestApplyCostsWhatChanges(t *testing.T) {
 	allocates := func(beside int) float64 {
 		s, err := New(Options{})

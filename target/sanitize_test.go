@@ -70,8 +70,8 @@ func TestSanitize(t *testing.T) {
 	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "afterwards", scsi.StatusGood, 0, 0)
 }
 
-// TestSanitizeGoesOn: while it runs everything else is 02/04/1B; aborts and
-// resets end the command and not the operation; a fence ends it.
+// TestSanitizeGoesOn checks that other commands get 02/04/1B during a SANITIZE. Aborts and resets
+// end the command but not the operation, and fencing ends the operation.
 func TestSanitizeGoesOn(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -107,7 +107,7 @@ func TestSanitizeGoesOn(t *testing.T) {
 	o.do(0, scsi.TestUnitReady(), nil, 0).want(t, "first", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCPowerOn)
 	running(o)
 
-	// The initiator that asked for it is fenced: it must not write on.
+	// The initiator that started the operation is fenced, so the writes must stop.
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var stopped atomic.Bool

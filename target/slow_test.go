@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// TestSlowLink: an initiator at the end of a slow link answers no ping before the data in front
-// of it are through, in either direction. It is reset when nothing moves any more.
+// TestSlowLink checks an initiator on a slow link, whose ping response is delayed by data in either
+// direction. The session is reset only when no data moves.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	const size, piece = 8 << 20, 8 << 10
@@ -24,7 +24,8 @@ func TestSlowLink(t *testing.T) {
 		}
 		b := newBench(t, Options{NopTimeout: time.Hour}, lunOn(0, d))
 		c := b.ready(loginOpt{})
-		if err := c.nc.(*net.TCPConn).SetReadBuffer(256 << 10); err != nil { // or our side takes all at once
+		// otherwise our side buffers everything at once
+		if err := c.nc.(*net.TCPConn).SetReadBuffer(256 << 10); err != nil {
 			t.Fatal(err)
 		}
 		return b, c, b.srv.list()[0].connections()[0]
@@ -66,7 +67,7 @@ func TestSlowLink(t *testing.T) {
 		if timeouts < 2 { // the first one only sends the ping
 			t.Errorf("the target saw the data move %d times", timeouts)
 		}
-		reset(t, b, conn) // what is queued for it counts for nothing
+		reset(t, b, conn) // data that is only queued does not count
 	})
 
 	t.Run("write", func(t *testing.T) {

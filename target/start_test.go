@@ -17,22 +17,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// starter starts writes, as a volume with copies on other nodes does.
+// starter runs writes asynchronously, like a volume with replicas on other nodes.
 type starter struct {
 	block.Device
 	mu      sync.Mutex
 	how     how
 	started []func(error) block.Ender
-	direct  atomic.Int64 // so many times Starts says no
+	direct  atomic.Int64 // number of times that Starts returns false
 }
 
-// how a starter's writes go. Functions that are nil do nothing.
+// how configures the behavior of a starter's writes. Nil functions do nothing.
 type how struct {
-	err    error  // each write's
+	err    error  // result of each write
 	begun  func() // called for each write that is started
 	local  func() // Push waits for it
 	remote func() // the ends of the writes wait for it
-	told   func() // called when all were told
+	told   func() // called after all completions were reported
 }
 
 func (s *starter) set(h how) {
@@ -82,7 +82,7 @@ func (s *starter) Push() {
 	}()
 }
 
-// startLUN is a logical unit on a starter.
+// startLUN returns a LUN backed by a starter.
 func startLUN(t testing.TB, n scsi.LUN) (LUN, *starter) {
 	l := lunOf(t, n)
 	s := &starter{Device: l.Device}
@@ -90,7 +90,7 @@ func startLUN(t testing.TB, n scsi.LUN) (LUN, *starter) {
 	return l, s
 }
 
-// batch sends commands in one piece, so that they lie in the target's buffer together.
+// batch sends commands in one write, so that they are in the target's buffer together.
 func (c *client) batch(ps []*iscsi.ScsiCommand, data []byte) {
 	c.t.Helper()
 	for _, p := range ps {
@@ -107,8 +107,8 @@ func (c *client) batch(ps []*iscsi.ScsiCommand, data []byte) {
 	}
 }
 
-// Writes that arrive together are pushed whatever comes behind them: one of another unit,
-// another command, nothing.
+// Writes that arrive together are pushed regardless of what follows: a write to another unit,
+// another command, or nothing.
 func TestStartedWritesArePushed(t *testing.T) {
 	t.Parallel()
 	l0, s := startLUN(t, 0)
@@ -142,13 +142,13 @@ func TestStartedWritesArePushed(t *testing.T) {
 			t.Errorf("%s: %d of %d commands were answered", x.name, len(got), len(ps))
 		}
 	}
-	// Another goroutine reads on while the gate holds the write.
+	// Another goroutine continues reading while the gate holds the write.
 	g.set(ErrUnsure, nil)
 	c.send(w(0, 1), data)
 	time.Sleep(10 * inlineLimit)
 	g.set(nil, nil)
 	c.statuses(1)
-	// There is more to read, but the initiator takes no answers.
+	// There is more input, but the initiator reads no responses.
 	conn := b.srv.list()[0].connections()[0]
 	var once sync.Once
 	told := make(chan struct{})
@@ -168,12 +168,12 @@ func TestStartedWritesArePushed(t *testing.T) {
 	crowd(-maxPending - 1)
 	select {
 	case conn.out.room <- struct{}{}:
-	default: // an answer has done so
+	default: // a response has already signaled it
 	}
 	c.statuses(2)
 }
 
-// Writes that were sent one by one are pushed together if they have arrived, up to a number.
+// Writes sent one by one are pushed together if they have already arrived, up to a limit.
 func TestStartedOneByOne(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
@@ -192,7 +192,7 @@ func TestStartedOneByOne(t *testing.T) {
 			})
 		}})
 		c.send(c.command(0, scsi.Write(100, 1, false), data, 0), data)
-		<-first // the reader is at it
+		<-first // the reader is busy with the first write
 		for i := range x.writes - 1 {
 			c.send(c.command(0, scsi.Write(uint64(i), 1, false), data, 0), data)
 		}
@@ -205,7 +205,7 @@ func TestStartedOneByOne(t *testing.T) {
 	}
 }
 
-// askGate is open, but for writes, about which it asks.
+// askGate admits everything except writes, for which it calls write.
 type askGate struct {
 	Open
 	write func() error
@@ -218,8 +218,8 @@ func (g *askGate) Enter(_ Incarnation, op Op, _ block.Boot) error {
 	return g.write()
 }
 
-// A reader that was held up comes back while the one that reads in its place is at a command, which is
-// refused. What that one has started before is pushed.
+// A blocked reader resumes while its replacement is handling a command that is refused. The
+// commands that the replacement started earlier are still pushed.
 func TestFormerReaderComesBack(t *testing.T) {
 	t.Parallel()
 	l0, _ := startLUN(t, 0)
@@ -255,7 +255,8 @@ func TestFormerReaderComesBack(t *testing.T) {
 	c.statuses(3)
 }
 
-// A volume may get its second copy at any moment: a write that is started all the same is pushed.
+// A volume may get its second replica at any moment. A write that is started during the change is
+// still pushed.
 func TestStartedWhileModeChanges(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
@@ -267,7 +268,7 @@ func TestStartedWhileModeChanges(t *testing.T) {
 	}
 }
 
-// Writes of one unit enter its gate with one reading of the clock, but not with one from before
+// Writes to one unit share one clock reading at the gate, but do not use a reading from before
 // another unit's disk stalled.
 func TestStartedWritesShareTheTime(t *testing.T) {
 	t.Parallel()
@@ -288,8 +289,8 @@ func TestStartedWritesShareTheTime(t *testing.T) {
 	}
 }
 
-// A write that was started ends as another one does: its error is told, and a lease that
-// ended meanwhile resets the session without a status.
+// An asynchronous write ends like any other. Its error is reported, and a lease that expired
+// meanwhile resets the session without a status.
 func TestStartedWritesFail(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
@@ -325,8 +326,8 @@ func TestStartedWritesFail(t *testing.T) {
 	waitFor(t, func() bool { return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0 })
 }
 
-// Neither holds the other up: a local store that stalls in Push the reader, nor an initiator
-// that does not read its answers the device.
+// A local backing store that stalls in Push does not block the reader, and an initiator that reads
+// no responses does not block the device.
 func TestStartedWritesHoldNobodyUp(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
@@ -345,7 +346,7 @@ func TestStartedWritesHoldNobodyUp(t *testing.T) {
 	hold, told := make(chan struct{}), make(chan struct{})
 	s.set(how{remote: func() { <-hold }, told: func() { close(told) }})
 	write()
-	// The sockets are full to the last byte, as after answers that the initiator does not read.
+	// Fill the sockets completely, as unread responses would.
 	conn := b.srv.list()[0].connections()[0]
 	full := time.Time{}
 	waitFor(t, func() bool {
@@ -368,8 +369,8 @@ func TestStartedWritesHoldNobodyUp(t *testing.T) {
 	}
 }
 
-// What was started when its connection ended is pushed all the same, and a target waits for it
-// before it lets go of a device.
+// Started writes are pushed even if their connection closes, and the target waits for them before
+// it releases the device.
 func TestStartedWritesDrain(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
@@ -402,7 +403,7 @@ func TestStartedWritesDrain(t *testing.T) {
 	<-done
 }
 
-// tickGate is open, and counts how often it is asked for the time.
+// tickGate admits everything and counts the calls of Now.
 type tickGate struct {
 	Open
 	asked atomic.Int64
@@ -410,7 +411,7 @@ type tickGate struct {
 
 func (g *tickGate) Now() block.Boot { return block.Boot(g.asked.Add(1)) }
 
-// Reads are started like writes, and those that arrive together share what the clock says.
+// Reads are started like writes, and reads that arrive together share one clock reading.
 func TestStartedReads(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)

@@ -59,7 +59,7 @@ func TestStats(t *testing.T) {
 		t.Errorf("%d logins", s.Logins)
 	}
 
-	// What is in progress is the queue depth, and its time counts when it ends.
+	// A running command counts toward the queue depth, and its latency is recorded when it ends.
 	f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 	hits = f.Hits()
 	run := a.command(3, scsi.Write(0, 1, false), make([]byte, 512), 0)
@@ -79,8 +79,7 @@ func TestStats(t *testing.T) {
 		t.Errorf("the held write took %v", w.Quantile(1))
 	}
 
-	// A command without a status is aborted, and what a session did stays when the
-	// session is gone.
+	// A command without a status counts as aborted, and a session's counts remain after it ends.
 	hold = make(chan struct{})
 	f.Set(fault.Rule{Ops: fault.Write, Hold: hold})
 	hits = f.Hits()
@@ -96,7 +95,7 @@ func TestStats(t *testing.T) {
 	if e.Sessions != 1 || e.Aborted != 1 || e.InProgress != 0 || e.WriteBytes != 4096+512 || e.ReadBytes != g.ReadBytes || e.Commands != g.Commands+2 {
 		t.Errorf("after the session: %+v", e)
 	}
-	// Asking twice gives the same: nothing is added to what is kept.
+	// A second query returns the same values, because a query does not modify the totals.
 	if again := b.srv.Stats().LUNs[0]; again.Reads() != e.Reads() || again.Commands != e.Commands {
 		t.Errorf("asked again: %+v, before %+v", again, e)
 	}
@@ -107,7 +106,7 @@ func TestStats(t *testing.T) {
 	}
 }
 
-// A digest error is counted for its session, and for the server for ever.
+// A digest error is counted for its session, and permanently for the server.
 func TestStatsDigest(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))

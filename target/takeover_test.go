@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// two accounts of one target.
+// bob and eve are two accounts of one target.
 var (
 	bob = Account{"bob", Secret("bob's secret 123")}
 	eve = Account{"eve", Secret("eve's secret 123")}
@@ -36,8 +36,8 @@ func (c *client) alive() {
 	}
 }
 
-// A host's session, and the reservations of its nexus, are not for whoever knows its name
-// and has some account of the target.
+// Knowing a host's name and having another account on the target is not enough to take over its
+// session and reservations.
 func TestTakeoverByAnotherAccount(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -62,7 +62,7 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 	if ss := b.srv.Sessions(); len(ss) != 1 || ss[0].User != "bob" {
 		t.Errorf("sessions after it: %+v", ss)
 	}
-	waitFor(t, func() bool { // the log says who was refused, and why
+	waitFor(t, func() bool { // the event names the refused login and the reason
 		mu.Lock()
 		defer mu.Unlock()
 		e := told[len(told)-1]
@@ -80,7 +80,8 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 	}
 	again.do(0, scsi.TestUnitReady(), nil, 0).want(t, "reinstated", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCNexusLoss)
 
-	// A host that got another account while it was off: its old session answers nothing.
+	// A host whose account changed while it was down can log in, because its old session does not
+	// respond.
 	if _, err := b.loginAs(eve); err != nil {
 		t.Errorf("in the place of a dead session: %v", err)
 	}
@@ -99,9 +100,9 @@ func TestNameBoundToAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	tg.ACL.Accounts = map[string]string{"IQN.2026-01.net.host:A": "bob"} // names have no case
+	tg.ACL.Accounts = map[string]string{"IQN.2026-01.net.host:A": "bob"} // names are case-insensitive
 	b.apply()
-	before.gone() // it is not who it said
+	before.gone() // it used an account not bound to its name
 	if _, err := b.loginAs(eve); loginStatus(err) != iscsi.StatusAuthFailure {
 		t.Errorf("another account of the target: %v", err)
 	}
@@ -116,7 +117,7 @@ func TestNameBoundToAccount(t *testing.T) {
 	tg.Auth.Accounts = []Account{eve}
 	b.apply()
 	c.gone()
-	for _, a := range []Account{bob, eve} { // closed, not open
+	for _, a := range []Account{bob, eve} { // fails closed
 		if _, err := b.loginAs(a); loginStatus(err) != iscsi.StatusAuthFailure {
 			t.Errorf("%s, when the target has no account bob: %v", a.Name, err)
 		}

@@ -169,8 +169,8 @@ func TestSendTargets(t *testing.T) {
 	d.gone()
 }
 
-// Discovery at one machine tells of the others that serve a target, but not to a host that came to an address which
-// goes from one to the next: that host has one path.
+// Discovery lists the other machines that serve a target, except to a host that connected to a
+// floating address, because that host uses a single path.
 func TestSendTargetsElsewhere(t *testing.T) {
 	t.Parallel()
 	other := iscsi.Portal{Host: "fd00::2", Port: 3260, TPGT: 2, HasTPGT: true}
@@ -203,7 +203,7 @@ func TestSendTargetsElsewhere(t *testing.T) {
 	}
 }
 
-// TestSendTargetsLong: 300 targets to an initiator that takes 512 bytes a PDU.
+// TestSendTargetsLong sends 300 targets to an initiator that accepts 512 bytes per PDU.
 func TestSendTargetsLong(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{})
@@ -244,7 +244,7 @@ func TestIdentity(t *testing.T) {
 	if err != nil || len(luns) != 2 || luns[1] != 300 {
 		t.Error(luns, err)
 	}
-	// No such LUN: INQUIRY says so, everything else is refused.
+	// For a missing LUN, INQUIRY reports its absence and other commands are rejected.
 	q, err = scsi.ParseInquiry(c.do(5, scsi.InquiryCDB(255), nil, 255).data)
 	if err != nil || q.Qualifier != scsi.QualifierNone || q.DeviceType != scsi.TypeUnknown {
 		t.Error(q, err)
@@ -253,7 +253,8 @@ func TestIdentity(t *testing.T) {
 	c.do(5, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "absent", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
 }
 
-// TestUnitAttentions: order, once, and which commands report them.
+// TestUnitAttentions checks the order of unit attentions, that each is reported once, and which
+// commands report them.
 func TestUnitAttentions(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -268,7 +269,7 @@ func TestUnitAttentions(t *testing.T) {
 	if n := len(b.srv.Sessions()); n != 1 {
 		t.Errorf("%d sessions", n)
 	}
-	// REQUEST SENSE takes one off.
+	// REQUEST SENSE clears one unit attention.
 	e := b.login(loginOpt{name: "iqn.2026-01.net.host:e"})
 	s, err := scsi.ParseSense(e.do(0, scsi.RequestSenseCDB(252), nil, 252).data)
 	if err != nil || s.Key != scsi.UnitAttention || s.Code != scsi.ASCPowerOn {
@@ -277,7 +278,7 @@ func TestUnitAttentions(t *testing.T) {
 	e.do(0, scsi.TestUnitReady(), nil, 0).want(t, "after REQUEST SENSE", scsi.StatusGood, 0, 0)
 }
 
-// TestApply: what a change of the configuration does to sessions that are there.
+// TestApply checks how configuration changes affect existing sessions.
 func TestApply(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0), lunOf(t, 1))
@@ -300,7 +301,7 @@ func TestApply(t *testing.T) {
 	}
 	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCReportedLunsChanged)
 	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusGood, 0, 0)
-	// REPORT LUNS is the answer to it.
+	// REPORT LUNS clears the unit attention.
 	c.do(0, scsi.ReportLunsCDB(0, 256), nil, 256)
 	c.do(1, scsi.TestUnitReady(), nil, 0).want(t, "after REPORT LUNS", scsi.StatusGood, 0, 0)
 
@@ -319,7 +320,7 @@ func TestApply(t *testing.T) {
 	c.do(1, scsi.TestUnitReady(), nil, 0).want(t, "removed", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
 	c.clearUA(0)
 
-	other := lunOf(t, 1) // the number comes back with other bytes: the old session must not see them
+	other := lunOf(t, 1) // the LUN returns with another volume, hidden from the old session
 	other.Volume = "other"
 	tgt.LUNs = append(tgt.LUNs, other)
 	b.apply()
@@ -354,7 +355,8 @@ func TestApply(t *testing.T) {
 	b.ready(loginOpt{})
 }
 
-// TestApplyDrains: an entry is gone only when its commands have left the backend.
+// TestApplyDrains checks that removing a LUN completes only when its commands have left the
+// backend.
 func TestApplyDrains(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -409,8 +411,8 @@ func TestBusyPort(t *testing.T) {
 	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "a failed Apply changes nothing", scsi.StatusGood, 0, 0)
 }
 
-// An optional portal that is held keeps nothing else from being served; it opens
-// when it is free, and closing one leaves its sessions.
+// A busy optional portal does not prevent anything else from being served, and it opens once it is
+// free. Closing a portal leaves its sessions open.
 func TestOptionalPortal(t *testing.T) {
 	t.Parallel()
 	held, err := net.Listen("tcp", testproc.FreeAddr(t))
@@ -455,7 +457,7 @@ func TestOptionalPortal(t *testing.T) {
 	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "its session stays", scsi.StatusGood, 0, 0)
 }
 
-// countGate is a gate that a test steers.
+// countGate is a gate that a test controls.
 type countGate struct {
 	inside, entered atomic.Int64
 	in              atomic.Int64
@@ -524,8 +526,8 @@ func TestGate(t *testing.T) {
 			}
 		}
 	}
-	// Unsure, then sure: the command is held and runs. Nobody waits for a gate that is unsure but
-	// who asked it. The second verdict blocks, so holdLimit cannot expire meanwhile.
+	// While the gate is unsure, the command is held, and it runs once the gate admits it. Only that
+	// command waits. The second verdict blocks, so holdLimit cannot expire meanwhile.
 	g.set(nil, nil)
 	for _, x := range []struct {
 		cdb scsi.CDB
@@ -550,7 +552,7 @@ func TestGate(t *testing.T) {
 	g.inquire.Store(true)
 	c.do(0, scsi.ReadCapacity16CDB(32), nil, 32).want(t, "capacity in standby", scsi.StatusGood, 0, 0)
 	g.inquire.Store(false)
-	// The lease ended while it ran: no status, ever.
+	// If the lease expires while a command runs, no status is ever sent.
 	for name, f := range map[string]func(){
 		"enter":       func() { g.set(ErrReset, nil) },
 		"leave":       func() { g.set(nil, ErrReset) },
@@ -568,7 +570,7 @@ func TestGate(t *testing.T) {
 	waitFor(t, func() bool { return g.inside.Load() == 0 && len(b.srv.Sessions()) == 0 })
 }
 
-// TestStalledDisk: the disk hangs, NOP is answered and the reader reads on,
+// TestStalledDisk checks that the target responds to NOP and keeps reading while the disk hangs,
 // whether the command ran on the reader or on a worker.
 func TestStalledDisk(t *testing.T) {
 	t.Parallel()
@@ -608,8 +610,8 @@ func TestStalledDisk(t *testing.T) {
 	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "afterwards", scsi.StatusGood, 0, 0)
 }
 
-// TestTaskManagement: an aborted task gets no response, and the function is
-// answered only when the backend is done with it.
+// TestTaskManagement checks that an aborted task gets no response, and that the function completes
+// only when the task has left the backend.
 func TestTaskManagement(t *testing.T) {
 	t.Parallel()
 	for _, fn := range []iscsi.TaskFunc{iscsi.FuncAbortTask, iscsi.FuncAbortTaskSet, iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncTargetWarmReset} {
@@ -677,7 +679,7 @@ func TestTaskManagementAnswers(t *testing.T) {
 	var r2t iscsi.R2T
 	c.must(&r2t)
 	ask(iscsi.FuncAbortTask, 0, p.ITT, p.CmdSN, iscsi.TaskComplete)
-	// Its Data-Out comes too late and is dropped without a word.
+	// Its Data-Out arrives too late and is dropped silently.
 	c.send(&iscsi.DataOut{Final: true, LUN: p.LUN, ITT: p.ITT, TTT: r2t.TTT}, bytes.Repeat([]byte{0xEE}, 512))
 	if r := c.do(0, scsi.Read(0, 1), nil, 512); r.status != scsi.StatusGood || r.data[0] != 0 {
 		t.Error("an aborted write was done", r.status)
@@ -701,9 +703,9 @@ func TestTaskManagementAnswers(t *testing.T) {
 	}
 }
 
-// TestCmdSN: out of order inside the window waits, outside is dropped. Simple
-// tasks may be answered in any order; that they were delivered in theirs shows on
-// the blocks that they overlap in.
+// TestCmdSN checks that an out-of-order command waits if it is inside the window and is dropped
+// otherwise. Simple tasks may complete in any order, so the test verifies the delivery order
+// through overlapping blocks.
 func TestCmdSN(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{QueueDepth: 8}, lunOf(t, 0))
@@ -760,8 +762,8 @@ func TestPing(t *testing.T) {
 	c.gone()
 }
 
-// TestCut: CutInitiator returns when the victim's write has left the backend,
-// and not before; the initiator stays out; its reservation is gone.
+// TestCut checks that CutInitiator returns only when the victim's write has left the backend. The
+// initiator stays locked out, and its reservation is removed.
 func TestCut(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -796,7 +798,7 @@ func TestCut(t *testing.T) {
 	if st := dial(t, b.addr()).tryLogin(loginOpt{name: "iqn.2026-01.net.host:v"}); st != iscsi.StatusForbidden {
 		t.Error(st)
 	}
-	// The configuration that names the cut does not wait for the stuck write.
+	// Applying a configuration that lists the fenced initiator does not wait for the stuck write.
 	b.conf.Cut = map[string]uint64{"iqn.2026-01.net.host:v": 5}
 	applied := make(chan error, 1)
 	go func() { applied <- b.srv.Apply(b.conf) }()
@@ -853,7 +855,7 @@ func TestResetSessions(t *testing.T) {
 	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "the other", scsi.StatusGood, 0, 0)
 }
 
-// TestEndSessions: sessions end while a command of theirs hangs in a disk.
+// TestEndSessions checks that sessions end while one of their commands hangs in a disk.
 func TestEndSessions(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -878,7 +880,7 @@ func TestEndSessions(t *testing.T) {
 	close(hold)
 }
 
-// TestReadOnly: every writing opcode is 07/27/00.
+// TestReadOnly checks that every writing opcode fails with 07/27/00.
 func TestReadOnly(t *testing.T) {
 	t.Parallel()
 	l := lunOn(0, able(t, 1<<20))
@@ -910,7 +912,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// TestDeviceErrors: what a store reports becomes the sense of block/device.go.
+// TestDeviceErrors checks that backing store errors map to the sense data given in block/device.go.
 func TestDeviceErrors(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -956,8 +958,8 @@ func TestDeviceErrors(t *testing.T) {
 	}
 }
 
-// TestFUA: what was acknowledged with FUA, or after a flush, survives a power
-// cut; with the write cache switched off everything does.
+// TestFUA checks that writes with FUA and flushed writes survive a power cut. With the write cache
+// off, all writes do.
 func TestFUA(t *testing.T) {
 	t.Parallel()
 	m, err := mem.New(1<<20, 512)
@@ -999,7 +1001,8 @@ func TestFUA(t *testing.T) {
 	}
 }
 
-// TestNoCache: a LUN without a write cache begins with WCE 0, and no write needs FUA.
+// TestNoCache checks that a LUN without a write cache starts with WCE 0 and that no write needs
+// FUA.
 func TestNoCache(t *testing.T) {
 	t.Parallel()
 	m, err := mem.New(1<<20, 512)
@@ -1024,7 +1027,7 @@ func TestNoCache(t *testing.T) {
 	}
 }
 
-// TestResiduals of commands whose expected length is not the CDB's.
+// TestResiduals checks commands whose expected length differs from the CDB's.
 func TestResiduals(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
@@ -1057,8 +1060,8 @@ func TestResiduals(t *testing.T) {
 	}
 }
 
-// TestRangeQueue: against a model, no two overlapping locks are held at once,
-// and overlapping ones are granted in order.
+// TestRangeQueue checks against a model that overlapping locks are never held together and are
+// granted in order.
 func TestRangeQueue(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		var q rangeQueue
@@ -1114,7 +1117,7 @@ func TestRangeQueue(t *testing.T) {
 				}
 			}
 		}
-		// Everything ends: no lock waits for nothing.
+		// Releasing all held locks must eventually grant every waiting lock.
 		for len(held) > 0 {
 			for l := range held {
 				delete(held, l)
@@ -1134,8 +1137,8 @@ func TestRangeQueue(t *testing.T) {
 
 var locks = map[*task]*rangeLock{}
 
-// TestOverlappingWrites: commands on the same block from one session take effect
-// in the order of their arrival.
+// TestOverlappingWrites checks that one session's commands on the same block take effect in order
+// of arrival.
 func TestOverlappingWrites(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -1161,7 +1164,7 @@ func TestOverlappingWrites(t *testing.T) {
 	}
 }
 
-// TestManySessions under the race detector.
+// TestManySessions runs many concurrent sessions for the race detector.
 func TestManySessions(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0), lunOf(t, 1))
@@ -1192,9 +1195,8 @@ func TestManySessions(t *testing.T) {
 	wg.Wait()
 }
 
-// TestReaderRole: commands on the reader that now and then take longer than
-// inlineLimit pass the reading on, again and again, and nothing is read twice or
-// lost.
+// TestReaderRole checks that no PDU is lost or read twice when inline commands repeatedly exceed
+// inlineLimit and hand off the reader role.
 func TestReaderRole(t *testing.T) {
 	t.Parallel()
 	m := lunOf(t, 0).Device
@@ -1258,7 +1260,8 @@ func TestRedirect(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
 	b.conf.Targets[0].Redirect = "192.0.2.7:3260,3"
-	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"a", Secret("secret of twelve")}}} // asked before
+	// the redirect precedes authentication
+	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"a", Secret("secret of twelve")}}}
 	b.apply()
 	c := dial(t, b.addr())
 	if st := c.tryLogin(loginOpt{}); st != iscsi.StatusMovedTemporarily {
@@ -1278,8 +1281,8 @@ func TestRedirect(t *testing.T) {
 	}
 }
 
-// TestEarlyCommandsKeepTheRole: commands that waited for their turn behind a gap
-// do not run on the reader, whatever PDU closes the gap.
+// TestEarlyCommandsKeepTheRole checks that commands that waited behind a CmdSN gap do not run on
+// the reader, regardless of which PDU closes the gap.
 func TestEarlyCommandsKeepTheRole(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// TestThinThreshold: the rise to the threshold is told once to every nexus, or to
-// the one that wrote, and again after the use fell below.
+// TestThinThreshold checks that reaching the threshold is reported once, to every nexus or only to
+// the writer, and again after usage has dropped below it.
 func TestThinThreshold(t *testing.T) {
 	t.Parallel()
 	for _, single := range []bool{false, true} {

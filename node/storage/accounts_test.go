@@ -35,8 +35,8 @@ func sealed(t *testing.T, k seal.Key, name, secret string) *fsmstorage.Account {
 	return &fsmstorage.Account{Name: name, Sealed: b, Key: k.ID()}
 }
 
-// A target that asks for secrets and has none to compare with takes nobody; what
-// cannot be done of the rest is left out; no secret is logged or printed.
+// A target whose required secrets are unavailable accepts no login. Other unusable accounts are
+// omitted, and no secret is logged or printed.
 func TestAuth(t *testing.T) {
 	t.Parallel()
 	k, err := seal.New(rand.Reader)
@@ -147,7 +147,7 @@ func TestOpenGiven(t *testing.T) {
 	}
 }
 
-// What api says a target does without a parameter is what it does.
+// The parameter defaults documented in package api match the target's actual defaults.
 func TestParamDefaults(t *testing.T) {
 	t.Parallel()
 	d := target.DefaultWant()

@@ -8,8 +8,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestAgesOnTheirWay: what copies say of one volume meanwhile goes together; what was said in
-// an older epoch does not.
+// TestAgesOnTheirWay checks that buffered data generations of one volume are merged within an
+// epoch, but not across epochs.
 func TestAgesOnTheirWay(t *testing.T) {
 	t.Parallel()
 	a := ages{news: map[string]fsmstorage.CopiesAges{}, kick: make(chan struct{}, 1)}

@@ -16,8 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// After its node's log was set aside a worker forgets promises, and what copies knew that
-// are not in sync in the cluster. A copy that is in sync there may be the only one.
+// After its node's Raft log was discarded, a worker deletes its fencing promises and the metadata
+// of replicas that are out of sync in the cluster. An in-sync replica keeps its metadata, because
+// it may be the only one.
 func TestBeginAnew(t *testing.T) {
 	t.Parallel()
 	cfg := config.Default()
@@ -64,7 +65,7 @@ func TestBeginAnew(t *testing.T) {
 	}
 
 	begin(d)
-	there("moved", "stale", "good", "promises") // the log goes on
+	there("moved", "stale", "good", "promises") // the Raft log was not discarded
 	if err := os.WriteFile(files["mark"], nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -82,15 +83,15 @@ func TestBeginAnew(t *testing.T) {
 	there("good")
 }
 
-// Copies that are in sync in the cluster's state may have parted in the history that is
-// over: only the primary's counts, and the others promise the cluster's epochs again.
+// Replicas that are in sync in the cluster state may have diverged in the discarded history. Only
+// the primary's data counts, and the others return to the cluster's epochs.
 func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
 		primary string
-		epoch   uint64 // of the copy; the record has 5
-		alone   bool   // the copy went on without the other one
+		epoch   uint64 // of the replica; the record has 5
+		alone   bool   // the replica continued without the other one
 		lineage string
 		promise uint64
 	}{
@@ -172,8 +173,8 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 	}
 }
 
-// A volume that was deleted when its node began anew, and is taken back later, is no exception: what
-// its copy knew is of the history that is over.
+// The metadata of a discarded history is also dropped for a volume that was deleted when the node
+// was reset and is undeleted later.
 func TestDeletedCopiesBeginAnew(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
@@ -192,7 +193,7 @@ func TestDeletedCopiesBeginAnew(t *testing.T) {
 	rec.Config.Primary, rec.Config.ISR = "n2", []string{"n2"}
 	rec.Config.Others = []replica.Other{{Node: "n1", State: "stale", Since: 3}}
 	rec.Copies = []string{"n1", "n2"}
-	// There is no store: it comes no further than this.
+	// There is no backing store, so the open fails after that step.
 	if _, err := w.openCopy(t.Context(), &desired{node: "n1"}, rec); err == nil {
 		t.Error("a copy without a store is opened")
 	}

@@ -11,8 +11,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// A copy whose disk stands still is removed. The worker's loop goes on with the other volumes,
-// and erases the copy when the disk has let go of it.
+// When a replica on a stalled disk is removed, the worker's loop continues with the other volumes.
+// It erases the replica once the disk responds.
 func TestRemovedCopyOnADeadDisk(t *testing.T) {
 	w := testWorker(t)
 	hold := make(chan struct{})
@@ -31,7 +31,7 @@ func TestRemovedCopyOnADeadDisk(t *testing.T) {
 	w.vols[theID] = v
 	w.install(v, rep)
 
-	gone := &desired{node: "n1"} // the record does not name it any more
+	gone := &desired{node: "n1"} // the record no longer lists the replica
 	over := make(chan error, 1)
 	go func() {
 		w.dropVolumes(t.Context(), gone)

@@ -18,17 +18,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Who is shut out: evicted nodes, and removed ones that were evicted, unless their
-// initiator's name is a member's again.
+// Evicted nodes are denied access. So are removed nodes that had been evicted, unless a member now
+// uses their initiator name.
 func TestCutNames(t *testing.T) {
 	s := &members.State{
 		Members: map[string]*members.Record{
-			"n1": {Status: members.Member, InitiatorName: "iqn.1", EvictEpoch: 2}, // back
+			"n1": {Status: members.Member, InitiatorName: "iqn.1", EvictEpoch: 2}, // rejoined
 			"n2": {Status: members.Evicted, InitiatorName: "iqn.2", EvictEpoch: 5},
 			"n3": {Status: members.Fenced, InitiatorName: "iqn.3", EvictEpoch: 6},
-			"n4": {Status: members.Fenced, EvictEpoch: 7}, // never had one
+			"n4": {Status: members.Fenced, EvictEpoch: 7}, // never had an initiator
 			"n5": {Status: members.Joining, InitiatorName: "iqn.8"},
-			// A cluster of earlier releases may have one name twice, as targets see it.
+			// A cluster from an earlier release may have two names that are equal after
+			// normalization.
 			"n9": {Status: members.Fenced, InitiatorName: "iqn.B", EvictEpoch: 8}, "n10": {Status: members.Member, InitiatorName: "IQN.b"},
 		},
 		Removed: map[string]*members.Tombstone{
@@ -42,19 +43,20 @@ func TestCutNames(t *testing.T) {
 	}
 }
 
-// Whose cut a target finishes, whatever becomes of the node meanwhile.
+// A target finishes fencing a victim regardless of what happens to the node meanwhile.
 func TestVictims(t *testing.T) {
 	s := &members.State{
 		Members: map[string]*members.Record{
-			"n1": {Name: "n1", Index: 1, Status: members.Fenced, InitiatorName: "iqn.1", EvictEpoch: 2}, // ourselves
+			"n1": {Name: "n1", Index: 1, Status: members.Fenced, InitiatorName: "iqn.1", EvictEpoch: 2}, // this node
 			"n2": {Name: "n2", Index: 2, Status: members.Evicted, InitiatorName: "iqn.2", EvictEpoch: 5},
-			"n3": {Name: "n3", Index: 3, Status: members.Member, InitiatorName: "iqn.3b", EvictEpoch: 6}, // back, with another initiator
-			"n4": {Name: "n4", Index: 4, Status: members.Member, InitiatorName: "iqn.4b"},                // a new machine of that name
+			// rejoined with another initiator
+			"n3": {Name: "n3", Index: 3, Status: members.Member, InitiatorName: "iqn.3b", EvictEpoch: 6},
+			"n4": {Name: "n4", Index: 4, Status: members.Member, InitiatorName: "iqn.4b"}, // a new machine of that name
 			"n5": {Name: "n5", Index: 5, Status: members.Member, InitiatorName: "iqn.5"},
 		},
 		Removed: map[string]*members.Tombstone{
 			"n6": {InitiatorName: "iqn.6", EvictEpoch: 3}, "n7": {Incarnation: 4}, // left as planned, once evicted
-			"n8": {Incarnation: 4}, "n4#4": {InitiatorName: "iqn.4", EvictEpoch: 4}, // what is undone says the rest
+			"n8": {Incarnation: 4}, "n4#4": {InitiatorName: "iqn.4", EvictEpoch: 4}, // undone supplies the rest
 		},
 	}
 	undone := []Victim{{"n1", []string{"iqn.1"}, 2, true}, {"n3", []string{"iqn.3"}, 6, false}, {"n4", []string{"iqn.4"}, 4, false}, {"n7", []string{"iqn.7"}, 1, false}}
@@ -65,8 +67,8 @@ func TestVictims(t *testing.T) {
 	}
 }
 
-// n2 was evicted while a write of it hung in this target's disk. Until the write has ended
-// nobody uses the volume, also when n2 is removed, or another machine joins under its name.
+// n2 was evicted while one of its writes hung in this target's disk. The volume is suspended until
+// the write ends, even if n2 is removed or another node joins under its name.
 func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 	withN2 := func(r *members.Record) map[string]*members.Record {
 		out := map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}
@@ -100,8 +102,8 @@ func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 	}
 }
 
-// A write of n2 hangs in the disk of one volume. The others are used as soon as n2 is shut
-// out for good: this target does not serve by an older state again, where n2 would be let in.
+// A write of n2 hangs in the disk of one volume. The other volumes resume as soon as n2's login ban
+// is durable, so that this target can never serve an older state that would admit n2.
 func TestADiskThatHangsSuspendsItsOwnVolumes(t *testing.T) {
 	a, b := NewVolumeGate(NewNodeGate(env.Real{}, time.Second)), NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
 	c := &cutOf{victim: Victim{"n2", []string{"iqn.n2"}, 5, true}, busy: true}
@@ -130,8 +132,8 @@ func TestADiskThatHangsSuspendsItsOwnVolumes(t *testing.T) {
 	}
 }
 
-// A machine that was in another cluster promised there to shut nodes out. Its epochs mean
-// nothing in the next cluster, where they would keep the gate shut for ever.
+// A node made fencing promises in a previous cluster. Those epochs are meaningless in the next
+// cluster, where they would keep the gate closed indefinitely.
 func TestPromisesAreOfOneCluster(t *testing.T) {
 	state := func(cluster string, epoch uint64) *desired {
 		return &desired{cluster: cluster, members: members.State{Epoch: epoch}}
@@ -161,15 +163,15 @@ func TestPromisesAreOfOneCluster(t *testing.T) {
 	if w := restart(); w.behindPromise(state("b", 2)) || !w.behindPromise(state("b", 1)) {
 		t.Error("the promises of two clusters are mixed")
 	}
-	// A file of an earlier release does not say whose it is: it binds the node where it is.
+	// A file from an earlier release does not name its cluster, so it applies to the current one.
 	w = &worker{cfg: w.cfg, promised: map[string]uint64{"n2": 4}}
 	if !w.behindPromise(state("b", 3)) || w.behindPromise(state("b", 4)) {
 		t.Error("promises of an earlier release are lost")
 	}
 }
 
-// The promises on the disk were taken back with it: they are of a time before n2 was
-// fenced. What the log says of n2 binds this target all the same, and it promises again.
+// The disk was rolled back, so its promises predate the fencing of n2. The target still enforces
+// the fence recorded in the Raft log, and writes the promise again.
 func TestPromisesOfAnOlderDisk(t *testing.T) {
 	srv, err := target.New(target.Options{Logger: zap.NewNop()})
 	if err != nil {
@@ -207,8 +209,8 @@ func TestPromisesOfAnOlderDisk(t *testing.T) {
 	}
 }
 
-// A volume that is served after n2 was cut off is acked, too. That concerns no other volume, and
-// the target need not be configured anew for it.
+// A volume that is first served after n2 was fenced is also acknowledged. That affects no other
+// volume and does not reconfigure the target.
 func TestAnotherVolumeIsAckedByItself(t *testing.T) {
 	want := &desired{node: "n1", members: members.State{Members: map[string]*members.Record{
 		"n1": {Name: "n1", Index: 1, Status: members.Member},
@@ -236,7 +238,7 @@ func TestAnotherVolumeIsAckedByItself(t *testing.T) {
 			t.Error("the new volume is not acked")
 		}
 		w.mu.Unlock()
-		cancel() // nobody answers the ack
+		cancel() // the ack gets no response
 		w.wg.Wait()
 		if again := w.mu.reapply && w.news.all.Load(); again == drained {
 			t.Errorf("drained before: %v; everything is looked at: %v", drained, again)

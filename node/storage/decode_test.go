@@ -9,8 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// TestStatesOfBothReleases: the targets are the same whether they come by themselves or, from a
-// control of the first release, among the rest; and what did not change is not read again.
+// TestStatesOfBothReleases checks that targets decode the same whether they are sent separately or,
+// by a control process of the first release, inside the storage state. Unchanged records are not
+// decoded again.
 func TestStatesOfBothReleases(t *testing.T) {
 	js := func(v any) json.RawMessage {
 		b, err := json.Marshal(v)
@@ -39,7 +40,7 @@ func TestStatesOfBothReleases(t *testing.T) {
 	for i, step := range []struct {
 		s    link.State
 		want []*fsmstorage.Target
-		same bool // a is the record of before
+		same bool // the previous record of a is reused
 	}{
 		{old(a), []*fsmstorage.Target{a}, false},
 		{old(a), []*fsmstorage.Target{a}, true},
@@ -47,7 +48,7 @@ func TestStatesOfBothReleases(t *testing.T) {
 		{now(a, b), []*fsmstorage.Target{a, b}, false}, // control was upgraded
 		{now(a), []*fsmstorage.Target{a}, true},
 		{now(a, b), []*fsmstorage.Target{a, b}, true},
-		{old(a, b), []*fsmstorage.Target{a, b}, false}, // and back
+		{old(a, b), []*fsmstorage.Target{a, b}, false}, // and downgraded
 		{old(), nil, false},
 		{now(), nil, false},
 	} {

@@ -10,7 +10,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Discovery at n1 names the portals of those that have a copy, also of one that is off for a while.
+// Discovery at n1 lists the portals of the nodes that have a replica, including a node that is
+// temporarily down.
 func TestDiscoveryNamesOtherNodes(t *testing.T) {
 	t.Parallel()
 	node := func(i int, status members.Status, more ...string) *members.Record {

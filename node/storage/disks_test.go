@@ -9,7 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// The next host of a disk is let in when the target has taken a configuration without the last one.
+// The next host of a disk is admitted only after the target has applied a configuration without the
+// previous host.
 func TestADiskIsHandedOverDry(t *testing.T) {
 	t.Parallel()
 	const iqn = "iqn.2026-11.x:disk"
@@ -18,10 +19,10 @@ func TestADiskIsHandedOverDry(t *testing.T) {
 	want.storage.Volumes = map[string]*fsmstorage.Volume{theID: {Disk: &fsmstorage.Disk{Hosts: []fsmstorage.DiskHost{{}}}}}
 
 	for i, tc := range []struct {
-		host  string // that shall have the disk
+		host  string // desired owner of the disk
 		hangs bool   // a write of the previous host is still in the backend
-		err   error  // of the target, which gets the configuration
-		in    string // who is let in
+		err   error  // result of applying the configuration
+		in    string // admitted host
 		whole bool
 	}{
 		{"a", false, nil, "a", true},
@@ -31,7 +32,7 @@ func TestADiskIsHandedOverDry(t *testing.T) {
 		{"b", false, nil, "b", true},
 		{"b", false, nil, "b", true},
 		{"a", false, errors.New("no port"), "", false},
-		{"b", false, nil, "b", true}, // it never went, and a never came
+		{"b", false, nil, "b", true}, // b was never removed, and a was never admitted
 	} {
 		x := &shown{rec: &fsmstorage.Target{IQN: iqn, Disk: theID}, conf: target.Target{IQN: iqn,
 			ACL: target.ACL{Names: []string{tc.host}}, LUNs: []target.LUN{{Volume: theID}}}}

@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// TestEventNumbers: who asks with the number of the last answer gets what is new,
-// and who knows another process gets everything.
+// TestEventNumbers checks that a caller with the last event number gets only newer events, and that
+// a caller with another process's number gets all events.
 func TestEventNumbers(t *testing.T) {
 	t.Parallel()
 	w := &worker{incarnation: "me"}

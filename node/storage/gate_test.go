@@ -34,13 +34,14 @@ func TestNodeGateThroughALease(t *testing.T) {
 	check(2*time.Second-1, "serving", nil, nil)
 	check(2*time.Second, "orphaned", nil, target.ErrUnsure)
 	check(12*time.Second-1, "orphaned", nil, target.ErrUnsure)
-	// Renewed within the orphan time: sessions go on.
+	// After a renewal within the orphan time, sessions continue.
 	g.Extend(env.Boot(13*time.Second), 1)
 	if g.Incarnation() != first {
 		t.Fatal("a renewal in time changed the incarnation")
 	}
 	check(12*time.Second, "serving", nil, nil)
-	// Over: before Tick nothing passes, Tick tells once, and a new lease is another one.
+	// After expiry, nothing passes even before Tick. Tick reports the closing once, and a new lease
+	// starts a new incarnation.
 	check(23*time.Second, "shut", target.ErrReset, target.ErrReset)
 	if !g.Tick() || g.Tick() {
 		t.Fatal("Tick must tell once that the gate shut")
@@ -63,7 +64,7 @@ func TestLeaseEndNeverMovesBack(t *testing.T) {
 	if g.LeaseEnd() != env.Boot(10*time.Second) {
 		t.Fatalf("lease end %v", g.LeaseEnd())
 	}
-	// A lease that is already over opens nothing.
+	// An expired lease does not open the gate.
 	g2 := NewNodeGate(c, time.Second)
 	c.Step(time.Minute)
 	g2.Extend(env.Boot(10*time.Second), 1)
@@ -135,7 +136,8 @@ func TestVolumeGateRoles(t *testing.T) {
 	}
 	check("serving", nil)
 
-	// The lease goes while a command is inside: no status, also before anybody noticed.
+	// If the lease is lost while a command is inside, no status is sent, even before the loss is
+	// noticed.
 	for _, noticed := range []bool{false, true} {
 		in = g.Incarnation()
 		if err := g.Enter(in, target.OpWrite, g.Now()); err != nil {
@@ -155,13 +157,13 @@ func TestVolumeGateRoles(t *testing.T) {
 		}
 		ends = env.Boot(time.Hour)
 	}
-	// Another lease of the same node is another one.
+	// A new lease of the same node counts as a different lease.
 	g.SetRole(serving(2))
 	if !g.SetRole(serving(3)) {
 		t.Fatal("a new lease must reset sessions")
 	}
 
-	// Without a node lease it goes on while the other copies confirm the volume lease.
+	// Without a node lease, I/O continues while the other replicas confirm the volume lease.
 	in = g.Incarnation()
 	c.Step(2 * time.Second)
 	if err := g.Enter(in, target.OpWrite, g.Now()); err != nil {
@@ -179,8 +181,8 @@ func TestVolumeGateRoles(t *testing.T) {
 	}
 }
 
-// A handover resets nobody: what has begun is answered, the rest is held and then told
-// to go elsewhere.
+// A handover resets no session. Started commands complete, and new commands are held and then
+// directed to another path.
 func TestVolumeGateHandover(t *testing.T) {
 	n := NewNodeGate(env.NewManual(0), time.Second)
 	g := NewVolumeGate(n)
@@ -200,13 +202,13 @@ func TestVolumeGateHandover(t *testing.T) {
 	if err := <-left; err != nil {
 		t.Fatalf("what had begun gets no status: %v", err)
 	}
-	if g.SetRole(Role{Access: Standby}) { // whatever came between was not seen
+	if g.SetRole(Role{Access: Standby}) { // the intermediate roles were missed
 		t.Fatal("sessions are reset")
 	}
 	if err := g.Enter(in, target.OpWrite, g.Now()); !errors.Is(err, target.ErrStandby) {
 		t.Fatalf("after the handover: %v", err)
 	}
-	// It comes back, whatever was still held, and its lease ends without a handover.
+	// The volume returns despite a leftover hold, and then its lease expires without a handover.
 	g.Hold(true)
 	g.SetRole(Role{Access: Serving, Lease: 2})
 	if err := g.Enter(in, target.OpWrite, g.Now()); err != nil {

@@ -12,13 +12,13 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestCopyThatMissedTheGrowth: a copy may have the size that the volume had when the copy
-// last knew it, and no smaller one; a copy that is in sync has all of today's.
+// TestCopyThatMissedTheGrowth checks that a replica must have at least the volume size that it last
+// recorded, and that an in-sync replica must have the current size.
 func TestCopyThatMissedTheGrowth(t *testing.T) {
 	const was, is = 1 << 20, 4 << 20
 	inSync := []string{"n1", "n2"}
 	for name, c := range map[string]struct {
-		knows   int64 // the size that the copy remembers; 0: it remembers nothing
+		knows   int64 // size in the replica's metadata; 0: no metadata
 		lineage string
 		isr     []string
 		has     int64
@@ -78,8 +78,8 @@ func TestCopyThatMissedTheGrowth(t *testing.T) {
 	}
 }
 
-// TestMakingACopyAgain: a copy that was begun under an older record keeps what it has, and
-// one whose making was cut short is made.
+// TestMakingACopyAgain checks that a replica started under an older record keeps its data, and that
+// an interrupted creation is completed.
 func TestMakingACopyAgain(t *testing.T) {
 	for _, c := range []struct{ has, want int64 }{{0, 2 << 20}, {1 << 20, 2 << 20}, {2 << 20, 2 << 20}, {4 << 20, 4 << 20}} {
 		w := testWorker(t)

@@ -16,7 +16,7 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// localGroup makes vg0 on a file, where the worker looks for it, with the volumes data and other.
+// localGroup creates vg0 with the logical volumes data and other, on a file that the worker scans.
 func localGroup(t *testing.T) *groups.Host {
 	t.Helper()
 	dir := t.TempDir()
@@ -46,7 +46,8 @@ func localGroup(t *testing.T) *groups.Host {
 	return h
 }
 
-// A logical volume that has got the name of a LUN's is not served in its place, until somebody says so.
+// A logical volume that has taken the name of a LUN's logical volume is not served until an
+// operator confirms it.
 func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 	h, w := localGroup(t), testWorker(t)
 	rec := record(theID, fsmstorage.Ready, 1<<20)
@@ -93,12 +94,12 @@ func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 	}
 }
 
-// A LUN that was served without a note of its logical volume still is where none can be written.
+// A LUN whose logical volume UUID was never recorded is still served if the UUID cannot be written.
 func TestALogicalVolumeThatCannotBeNoted(t *testing.T) {
 	_, w := localGroup(t), testWorker(t)
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	rec.Store = "lvm:vg0/data"
-	if err := os.Remove(w.cfg.VolumeDir()); err != nil { // as good as a full disk
+	if err := os.Remove(w.cfg.VolumeDir()); err != nil { // simulates a full disk
 		t.Fatal(err)
 	}
 	d, err := openStore(t.Context(), w, rec)

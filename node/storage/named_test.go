@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// TestNamesOfConfigurations: the target is given a configuration that differs from the last one
-// in anything, and none that does not.
+// TestNamesOfConfigurations checks that the target is reconfigured if and only if the configuration
+// has changed.
 func TestNamesOfConfigurations(t *testing.T) {
 	t.Parallel()
 	disk := func() block.Device {
@@ -73,7 +73,8 @@ func TestNamesOfConfigurations(t *testing.T) {
 	}
 }
 
-// TestRenewalsThatChangeNothing wake nobody: the loop looks at every volume.
+// TestRenewalsThatChangeNothing checks that such renewals do not wake the loop, which scans every
+// volume.
 func TestRenewalsThatChangeNothing(t *testing.T) {
 	t.Parallel()
 	w, _ := newWorker(t)

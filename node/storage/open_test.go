@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// The first of many copies takes its time to open. The others are opened meanwhile, and none hears
-// who lives, which lets it ask to serve, before hosts can be shown all of them.
+// The first of many replicas is slow to open, and the others open meanwhile. No replica gets the
+// liveness information that lets it request promotion until all of them can be exported.
 func TestCopiesBeginTogether(t *testing.T) {
 	w := testWorker(t)
 	w.link, w.cfg.Listen.Replica = new(link.Server), "127.0.0.1:0"
@@ -23,7 +23,7 @@ func TestCopiesBeginTogether(t *testing.T) {
 		rec := record(uuid.NewString(), fsmstorage.Creating, 1<<20)
 		shut = append(shut, &volume{uuid: rec.Config.UUID, looked: looked{rec: rec}})
 	}
-	slow := w.labelPath(shut[0].uuid) // who reads it waits for a writer
+	slow := w.labelPath(shut[0].uuid) // reading it blocks until there is a writer
 	if err := unix.Mkfifo(slow, 0o600); err != nil {
 		t.Fatal(err)
 	}

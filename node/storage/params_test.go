@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// What an administrator sets of a target is what its sessions negotiate with, and
-// every parameter is taken with every value that api lets through.
+// Sessions negotiate with the parameters that an administrator set, and every value that package
+// api allows is accepted.
 func TestApplyParams(t *testing.T) {
 	t.Parallel()
 	var ct target.Target

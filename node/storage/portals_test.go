@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A portal of the record that the file's wildcard serves already is not opened
-// beside it: the two would exclude each other.
+// A portal in the record is not opened if a wildcard portal in the configuration file already
+// covers it, because the two listeners would conflict.
 func TestCoveredPortal(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

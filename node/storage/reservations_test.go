@@ -24,13 +24,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// fsmVolumes is machine 3 of the copies' log.
+// fsmVolumes stands in for state machine 3 (storage) of the Raft log.
 type fsmVolumes struct{ epoch uint64 }
 
 func (v *fsmVolumes) Serving(string) (string, uint64, bool) { return "n1", v.epoch, true }
 
-// copyOf is the reservations of one volume at a primary, with the real machine as
-// the cluster, whose states arrive when the test says so.
+// copyOf holds the reservations of one volume on a primary. The real state machine acts as the
+// cluster, and the test controls when its states arrive.
 type copyOf struct {
 	*reservations
 	t      *testing.T
@@ -41,8 +41,8 @@ type copyOf struct {
 	mu     sync.Mutex
 	index  uint64
 	seq    uint64
-	hold   chan struct{}                 // not nil: the answers wait for it
-	late   bool                          // states are not pushed by themselves
+	hold   chan struct{}                 // if set, replies wait for it
+	late   bool                          // states are not pushed automatically
 	fail   func() error                  // of a request, after it was decided
 	acts   []pr.Result                   // what the enforcer did
 	block  atomic.Pointer[chan struct{}] // the enforcer waits for it
@@ -92,7 +92,7 @@ func (c *copyOf) work(ctx context.Context) {
 	}
 }
 
-// request is what control and leader do with a worker's request.
+// request simulates how the control process and the leader handle a worker's request.
 func (c *copyOf) request(ctx context.Context, kind string, body any) (link.Reply, error) {
 	b := body.(link.ReserveRequest)
 	c.mu.Lock()
@@ -138,7 +138,7 @@ func (c *copyOf) decide(kind string, seq uint64, b link.ReserveRequest) (uint64,
 	return c.index, err
 }
 
-// push delivers the state of now.
+// push delivers the current state.
 func (c *copyOf) push() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,8 +193,8 @@ func (c *copyOf) silent(out chan answer, why string) {
 	}
 }
 
-// SAFETY §4 and §7: a PERSISTENT RESERVE OUT is answered when the primary has
-// applied it and done what it asks for, not when the log has it.
+// A PERSISTENT RESERVE OUT completes when the primary has applied it and its effects, not when the
+// Raft log commits it (SAFETY §4 and §7).
 func TestAnsweredWhenThePrimaryAppliedIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -214,7 +214,7 @@ func TestAnsweredWhenThePrimaryAppliedIt(t *testing.T) {
 			t.Fatalf("%+v", a)
 		}
 		c.late = false
-		// What SCSI refuses comes the same way.
+		// SCSI-level rejections take the same path.
 		if a := c.wait(c.start(outOf(2, scsi.SAReserve, scsi.PRWriteExclusive, 9, 0))); a.err != nil || a.res.Status != scsi.StatusReservationConflict {
 			t.Fatalf("%+v", a)
 		}
@@ -224,8 +224,8 @@ func TestAnsweredWhenThePrimaryAppliedIt(t *testing.T) {
 	})
 }
 
-// A reply that came when the node lease was over gives no GOOD: the change is in
-// force, and this target may not speak any more (SAFETY §2 and §1.2).
+// A reply that arrives after the node lease has expired does not produce GOOD. The change is in
+// force, but this target may no longer send a status (SAFETY §2 and §1.2).
 func TestNeverGoodWithoutALease(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(c *copyOf) (release func()){
@@ -249,7 +249,7 @@ func TestNeverGoodWithoutALease(t *testing.T) {
 				select {
 				case a = <-out:
 					release()
-				case <-time.After(time.Second): // nobody gave it up
+				case <-time.After(time.Second): // the request was not abandoned
 					release()
 					a = c.wait(out)
 				}
@@ -264,8 +264,8 @@ func TestNeverGoodWithoutALease(t *testing.T) {
 	}
 }
 
-// What no control took has no effect and says so; what was given up is made void
-// before it can take effect later.
+// A request that never reached the control process has no effect and reports that. An abandoned
+// request is voided before it can take effect later.
 func TestGivenUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -276,7 +276,7 @@ func TestGivenUp(t *testing.T) {
 		if a := c.wait(c.start(outOf(1, scsi.SARegister, 0, 0, 7))); !errors.Is(a.err, target.ErrNotReady) {
 			t.Fatalf("%+v", a)
 		}
-		// Sent, and not decided: control has it still.
+		// The request was sent but not decided, and the control process still has it.
 		var lost link.ReserveRequest
 		c.ask = func(ctx context.Context, _ string, b any) (link.Reply, error) {
 			lost = b.(link.ReserveRequest)
@@ -322,7 +322,7 @@ func TestSuperseded(t *testing.T) {
 	}
 }
 
-// Whatever is skipped, everybody hears of what concerns them (SAFETY §2).
+// Every initiator gets its notifications even if states are skipped (SAFETY §2).
 func TestEnforcedFromTheState(t *testing.T) {
 	t.Parallel()
 	c := newCopy(t)
@@ -330,7 +330,7 @@ func TestEnforcedFromTheState(t *testing.T) {
 	c.good(outOf(2, scsi.SARegister, 0, 0, 2))
 	c.good(outOf(2, scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, 2, 0))
 	c.acts = nil
-	// Three changes that come as one state.
+	// Three changes arrive in one state.
 	for i, q := range []pr.Request{outOf(2, scsi.SARelease, scsi.PRWriteExclusiveRegOnly, 2, 0), outOf(1, scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 1, 2), outOf(1, scsi.SAReserve, scsi.PRWriteExclusive, 1, 0)} {
 		if _, err := c.decide(link.ReserveChange, 100+uint64(i), link.ReserveRequest{Volume: "v1", Epoch: 1, Request: &q}); err != nil {
 			t.Fatal(err)
@@ -346,7 +346,7 @@ func TestEnforcedFromTheState(t *testing.T) {
 		got.Notify[1].Nexus != nexusOf(2) || got.Notify[1].Code != scsi.ASCRegistrationsPreempted || len(got.Abort) != 1 || got.Abort[0].Nexus != nexusOf(2) {
 		t.Fatalf("%+v", got)
 	}
-	c.push() // the same again says nothing
+	c.push() // a repeated state has no effect
 	c.wg.Wait()
 	if len(c.acts) != 1 || c.forgot.Load() != 0 {
 		t.Fatalf("%+v, sessions reset %d times", c.acts, c.forgot.Load())
@@ -359,7 +359,7 @@ func TestEnforcedFromTheState(t *testing.T) {
 	}
 }
 
-// RESERVE ends with its nexus, also when the process that knew the nexus is gone.
+// RESERVE is released when its nexus is lost, even if the process that knew the nexus is gone.
 func TestReserveEndsWithItsNexus(t *testing.T) {
 	t.Parallel()
 	c := newCopy(t)
@@ -392,7 +392,7 @@ func TestReserveEndsWithItsNexus(t *testing.T) {
 	}
 	c.good(reserve)
 	before := c.index
-	c.good(pr.Request{Kind: pr.KindPurge, Names: []string{"iqn.h1"}}) // the log's business, with Fenced
+	c.good(pr.Request{Kind: pr.KindPurge, Names: []string{"iqn.h1"}}) // done by the state machine on Fenced
 	if c.index != before {
 		t.Fatal("a cut waits for the log")
 	}
@@ -414,7 +414,7 @@ func BenchmarkConflicts(b *testing.B) {
 	}
 }
 
-// TestRulesAreMissed: with a rule of SAFETY §4 switched off, the test of it fails.
+// TestRulesAreMissed checks that disabling a rule of SAFETY §4 makes its test fail.
 func TestRulesAreMissed(t *testing.T) {
 	testproc.AllRulesOn(t)
 	run := testproc.Mutated(t)

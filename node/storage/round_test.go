@@ -9,8 +9,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestRoundsLookAtWhatIsNew: a round works on the volumes of which something is new, and on
-// nothing else; what nobody said is found after a while.
+// TestRoundsLookAtWhatIsNew checks that a round processes only changed volumes, and that a change
+// without a notification is found eventually.
 func TestRoundsLookAtWhatIsNew(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
@@ -25,7 +25,7 @@ func TestRoundsLookAtWhatIsNew(t *testing.T) {
 		}
 		return d
 	}
-	// look gives which volumes a round looks at.
+	// look returns the volumes that a round checks.
 	look := func(want *desired, gate string) (ids string) {
 		r := w.begin(want, gate)
 		for _, id := range []string{"a", "b"} {
@@ -73,8 +73,8 @@ func TestRoundsLookAtWhatIsNew(t *testing.T) {
 	}
 }
 
-// TestReportsOfARound: what is said of copies of which nothing is new is the same value, and a copy
-// that has gone is not in it.
+// TestReportsOfARound checks that unchanged replicas get the identical report, and that a removed
+// replica gets none.
 func TestReportsOfARound(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)

@@ -24,8 +24,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Others may have the lock of a shared volume when the node lease is over, and have had it when the node was evicted. So
-// nothing is written then, though sessions go on, and nothing under a lease of later before the volume is opened anew.
+// Another node may hold a shared volume's lock once the node lease has expired or the node was
+// evicted. Nothing is written then, although sessions continue. A later lease permits no writes
+// until the volume is reopened.
 func TestASharedVolumeHasNoOrphanTime(t *testing.T) {
 	t.Parallel()
 	c := env.NewManual(0)
@@ -66,7 +67,7 @@ func TestASharedVolumeHasNoOrphanTime(t *testing.T) {
 	}
 }
 
-// Each node shows a shared volume with the size of the record, whether it has it open or not.
+// Each node exports a shared volume with the recorded size, whether or not it has the volume open.
 func TestFrontOfASharedVolume(t *testing.T) {
 	t.Parallel()
 	f := &front{}
@@ -90,7 +91,7 @@ func TestFrontOfASharedVolume(t *testing.T) {
 	}
 }
 
-// All storage nodes have a path, in the order in which initiators were told of them before.
+// All storage nodes have a path, in the order that was previously reported to initiators.
 func TestPathsOfASharedVolume(t *testing.T) {
 	t.Parallel()
 	rec := record(theID, fsmstorage.Ready, 1<<20)
@@ -104,8 +105,8 @@ func TestPathsOfASharedVolume(t *testing.T) {
 	}
 }
 
-// The lock of a shared volume outlives the worker that served it. If that was killed, and the next one is told to give
-// the volume to another node, or to remove it, it gives back the lock first: nobody could take it else.
+// The lock of a shared volume outlives a killed worker. The next worker releases the lock before it
+// hands over or removes the volume, because no other node could otherwise take it.
 func TestTheLockOfAKilledWorker(t *testing.T) {
 	t.Parallel()
 	nodes := dlmtest.New(t, 2)

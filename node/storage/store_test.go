@@ -22,8 +22,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/link"
 )
 
-// TestChecksumsOfAVolume: made with it, needed ever after, made anew only on an
-// operator's word, and erased with it.
+// TestChecksumsOfAVolume checks that checksums are created with the volume, required from then on,
+// rebuilt only after manual confirmation, and erased with the volume.
 func TestChecksumsOfAVolume(t *testing.T) {
 	w := testWorker(t)
 	ctx := context.Background()
@@ -97,7 +97,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	}
 }
 
-// TestMemoryIsGone: a volume in memory is made once.
+// TestMemoryIsGone checks that an in-memory volume is created only once.
 func TestMemoryIsGone(t *testing.T) {
 	w := testWorker(t)
 	rec := record(theID, fsmstorage.Creating, 1<<20)
@@ -113,7 +113,7 @@ func TestMemoryIsGone(t *testing.T) {
 	}
 }
 
-// TestRemoteStoresOpenBesideTheLoop: the loop never waits for another machine.
+// TestRemoteStoresOpenBesideTheLoop checks that the loop never waits for another machine.
 func TestRemoteStoresOpenBesideTheLoop(t *testing.T) {
 	w := testWorker(t)
 	w.kick = make(chan struct{}, 1)
@@ -136,8 +136,8 @@ func TestRemoteStoresOpenBesideTheLoop(t *testing.T) {
 	}
 }
 
-// TestAtomicWritesOfAVolume: what a worker did not end is undone by the next one
-// before anybody reads, over the checksums; the journal goes with the volume.
+// TestAtomicWritesOfAVolume checks that the next worker undoes an incomplete write before any read,
+// above the checksum layer, and that the journal is erased with the volume.
 func TestAtomicWritesOfAVolume(t *testing.T) {
 	ctx := t.Context()
 	for _, sums := range []bool{false, true} {
@@ -183,7 +183,7 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 		if err := errors.Join(d.(block.AtomicWriter).WriteAtomic(ctx, neu, 4096), d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
 			t.Errorf("checksums %v: %v", sums, err)
 		}
-		d = open("file:" + img) // an ended write is not undone
+		d = open("file:" + img) // a completed write is not undone
 		if err := errors.Join(d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
 			t.Errorf("checksums %v: an ended write was undone: %v", sums, err)
 		}
@@ -199,7 +199,7 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 	}
 }
 
-// tear overwrites a part of a file behind the back of its store.
+// tear overwrites part of a file, bypassing its backing store.
 func tear(t *testing.T, path string, off int64, p []byte) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -212,8 +212,8 @@ func tear(t *testing.T, path string, off int64, p []byte) {
 	}
 }
 
-// TestJournalsThatCannotBeUsed: none can be made, then the volume is served
-// without; one is there and cannot be obeyed, then it is not served.
+// TestJournalsThatCannotBeUsed checks that a volume is served without a journal if none can be
+// created, and is not served if an existing journal cannot be applied.
 func TestJournalsThatCannotBeUsed(t *testing.T) {
 	ctx := t.Context()
 	w := testWorker(t)
@@ -234,7 +234,7 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 		}
 	}
 	open(true)
-	if err := os.Truncate(journal, 0); err != nil { // its making was cut short
+	if err := os.Truncate(journal, 0); err != nil { // creation was interrupted
 		t.Fatal(err)
 	}
 	open(true)
@@ -242,7 +242,7 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	open(true)
-	// No room for one: a link to nowhere cannot be made a file of.
+	// Simulate a lack of space with a dangling symlink, which makes creating the file fail.
 	if err := errors.Join(os.Remove(journal), os.Symlink(filepath.Join(w.cfg.VolumeDir(), "none"), journal)); err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +259,7 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 	open(true)
 }
 
-// Who asks what does the I/O of a volume hears what really does.
+// The reported I/O engine of a volume is the one actually in use.
 func TestEngine(t *testing.T) {
 	t.Parallel()
 	direct, err := file.Create(filepath.Join(t.TempDir(), "a"), 1<<20, file.Options{})

@@ -12,8 +12,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// A copy whose worker is started anew before the cluster knows that it is there has what
-// the others copied to it until then, and its checksums.
+// If a worker restarts before the cluster has recorded its new replica, the replica keeps the data
+// copied so far and its checksums.
 func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
 	w, ctx := testWorker(t), t.Context()
 	rec := record(uuid.NewString(), fsmstorage.Creating, 8<<20)
@@ -43,7 +43,7 @@ func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Also its checksums were not whole yet.
+	// This time the checksums are incomplete too.
 	if err := os.Truncate(w.sumsPath(rec.Config.UUID), 100); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// Who has an address follows from the records alone: every node comes to the same answer.
+// The holder of an address is derived from the records alone, so every node computes the same
+// result.
 func TestWhoTakesAnAddress(t *testing.T) {
 	want := &desired{}
 	want.members.Members = map[string]*members.Record{}
@@ -46,7 +47,7 @@ func TestWhoTakesAnAddress(t *testing.T) {
 	check("nobody is left", "", "")
 }
 
-// An address that moves too often rests, longer each time.
+// An address that moves too often is held back, longer each time.
 func TestMovesAreDamped(t *testing.T) {
 	var moves []env.Boot
 	now := env.Boot(time.Hour)

@@ -9,8 +9,8 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// A copy is opened while a state arrives by which another worker process lives. Whatever comes first,
-// the copy has heard of that one in the end: perhaps nothing changes any more for days.
+// A replica is opened while a state with another live worker process arrives. In either order, the
+// replica must end up with the newer state, because nothing else may change for days.
 func TestOpenedCopyHearsTheNewestState(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)

@@ -27,7 +27,7 @@ func testWorker(t *testing.T) *worker {
 	return &worker{cfg: cfg, log: zaptest.NewLogger(t), clock: env.NewManual(0), vols: map[string]*volume{}, erased: map[string]bool{}}
 }
 
-// theID is the volume of a test with one.
+// theID is the volume UUID in single-volume tests.
 const theID = "5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11"
 
 func record(id string, st fsmstorage.VolumeState, size int64) *fsmstorage.Volume {
@@ -67,7 +67,7 @@ func TestAnUnfinishedStoreIsMadeAnewOnlyWhileCreating(t *testing.T) {
 	if f.Info().Size != 1<<20 {
 		t.Fatalf("size %d", f.Info().Size)
 	}
-	// Held by one process: a second worker cannot serve it.
+	// One process holds the store, so a second worker cannot serve it.
 	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil {
 		t.Fatal("opened twice")
 	}
@@ -89,7 +89,7 @@ func TestOnlyWhatTheFSMSaysIsErased(t *testing.T) {
 		"elsewhere": {Name: "elsewhere", Epoch: 1, Members: []string{"n2"}},
 	}
 	w.dropVolumes(t.Context(), want)
-	w.dropVolumes(t.Context(), want) // again changes nothing
+	w.dropVolumes(t.Context(), want) // repeating it changes nothing
 	for id, there := range map[string]bool{"gone": false, "elsewhere": true, "unknown": true} {
 		if _, err := os.Stat(w.storePath(id)); (err == nil) != there {
 			t.Errorf("store %s: %v, expected there: %v", id, err, there)

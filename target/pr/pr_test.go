@@ -117,8 +117,8 @@ func TestRegister(t *testing.T) {
 	}
 }
 
-// TestUnregisterHolder: the others hear of it under RO types, never the nexus
-// itself (where tgtd fails).
+// TestUnregisterHolder checks that under registrants-only types the other registrants are notified,
+// but never the nexus itself (tgtd gets this wrong).
 func TestUnregisterHolder(t *testing.T) {
 	for _, typ := range scsi.PRTypes {
 		s := &State{}
@@ -252,8 +252,8 @@ func TestPurge(t *testing.T) {
 	}
 }
 
-// TestInvariants: whatever is asked, a reservation has a registered holder, a
-// refused request changes nothing, and two replicas stay the same.
+// TestInvariants checks that for any sequence of requests a reservation has a registered holder, a
+// rejected request changes nothing, and two copies of the state stay equal.
 func TestInvariants(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		s, twin := &State{}, &State{}
