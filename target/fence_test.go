@@ -48,12 +48,12 @@ func able(t testing.TB, size int64) block.Device {
 // package scsi, which it verifies. A means allowed, and C means RESERVATION CONFLICT. The columns
 // are:
 //
-//	1  Write Exclusive, from any other nexus, registered or not
-//	2  Exclusive Access, likewise
-//	3  registrants only and all registrants types, from a registered nexus
-//	4  Write Exclusive of those types, from a nexus that is not registered
-//	5  Exclusive Access of those types, likewise
-//	6  RESERVE (6), from another nexus
+//	1 Write Exclusive, from any other nexus, registered or not
+//	2 Exclusive Access, likewise
+//	3 registrants only and all registrants types, from a registered nexus
+//	4 Write Exclusive of those types, from a nexus that is not registered
+//	5 Exclusive Access of those types, likewise
+//	6 RESERVE (6), from another nexus
 var fenceTable = map[string]string{
 	// SPC-4
 	"EXTENDED COPY (LID1)":                       "CCACCC",
