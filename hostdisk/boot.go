@@ -15,9 +15,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// Units of our own. At boot the first one attaches all disks that shall come back, which mounts
-// them; those of the mounts are for programs that need a folder (RequiresMountsFor) and for the order
-// in which a host stops.
+// The location of this package's systemd units, and the name of the boot unit. The boot unit
+// attaches and mounts all disks that are recorded for boot. The mount units exist so that
+// applications can depend on a directory (RequiresMountsFor), and so that the host shuts down in
+// the right order.
 const (
 	unitDir  = "/etc/systemd/system"
 	bootUnit = "blockhouse-disks.service"
@@ -31,7 +32,7 @@ const (
 	admitUnit  = "blockhouse-gfs2-admit@.service"
 )
 
-// madeBy begins every file that this package writes for another program.
+// madeBy is the header of every file that this package generates for other software.
 const madeBy = "# Made by clusteradm disk attach"
 
 const followText = madeBy + `, and removed with the last disk.
@@ -107,11 +108,11 @@ Where=%[4]s
 Options=%[5]s
 `
 
-// booted tells whether systemd runs this host.
+// booted reports whether this host was booted with systemd.
 func booted() bool { return exists("/run/systemd/system") }
 
-// comeBack has a disk attached at each boot. Without systemd, whatever boots the host runs
-// clusteradm disk attach --all.
+// comeBack records a disk so that it is attached at every boot. On a host without systemd, the init
+// system must run "clusteradm disk attach --all".
 func (h *Host) comeBack(ctx context.Context, w *Wish, d *Disk) error {
 	var old kept
 	var was held
@@ -139,7 +140,8 @@ func (h *Host) comeBack(ctx context.Context, w *Wish, d *Disk) error {
 	return withSetupLock(ctx, func() error { return h.writeBootUnits(ctx, &now.Wish, clustered) })
 }
 
-// writeBootUnits writes the units that attach and mount a disk at boot. clustered is set for GFS2 with lock_dlm.
+// writeBootUnits writes the units that attach and mount a disk at boot. clustered is set for GFS2
+// with lock_dlm.
 func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) error {
 	program, err := clusteradm()
 	if err != nil {
@@ -173,8 +175,9 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	return reload(ctx)
 }
 
-// mountUnitText returns the mount unit of a disk. systemd mounts without our mount helper, so the unit of a
-// clustered GFS2 filesystem carries errors=panic itself, and on a node also the admission checks.
+// mountUnitText returns the mount unit of a disk. systemd does not use our mount helper, so the
+// unit of a clustered GFS2 filesystem sets errors=panic itself. On a node, the unit also requires
+// the admission checks.
 func (h *Host) mountUnitText(w *Wish, clustered bool) string {
 	options, requires := mountOptions(w), ""
 	if clustered {
@@ -242,9 +245,9 @@ func startHostUnits(ctx context.Context) error {
 	return nil
 }
 
-// UpdateUnits rewrites the systemd units of the disks that are attached at boot, and restarts the unit that
-// follows them. A package upgrade calls it. It neither attaches nor mounts a disk, but it adds errors=panic
-// to a mounted GFS2 filesystem.
+// UpdateUnits rewrites the systemd units of the disks that are attached at boot, and restarts
+// followUnit. A package upgrade calls it. It neither attaches nor mounts a disk, but it adds
+// errors=panic to a mounted GFS2 filesystem.
 func (h *Host) UpdateUnits(ctx context.Context) error {
 	wishes, err := h.Wishes()
 	if err != nil || len(wishes) == 0 || !booted() {
@@ -282,7 +285,7 @@ func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *held) (err error
 	return ensurePanic(ctx, d.Device, mountOn(dm, w.Mount), w.Options)
 }
 
-// mountUnit is the name that systemd wants for the mount on a folder.
+// mountUnit returns the name that systemd requires for the mount unit of dir.
 func mountUnit(ctx context.Context, dir string) (string, error) {
 	out, err := run(ctx, "systemd-escape", "--path", "--suffix=mount", dir)
 	if err != nil {
@@ -291,7 +294,8 @@ func mountUnit(ctx context.Context, dir string) (string, error) {
 	return strings.TrimSpace(out), nil
 }
 
-// unit writes a unit, and tells whether it was another one.
+// unit writes a unit file and reports whether its contents changed. It refuses to overwrite a file
+// that this package did not generate.
 func unit(name, text string) (changed bool, err error) {
 	path := filepath.Join(unitDir, name)
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
@@ -312,7 +316,7 @@ func reload(ctx context.Context) error {
 	return nil
 }
 
-// drop removes a unit that is ours.
+// drop removes a unit file if this package generated it, and reports whether it did so.
 func drop(name string) (gone bool, err error) {
 	path := filepath.Join(unitDir, name)
 	old, err := os.ReadFile(path)
@@ -328,7 +332,7 @@ func drop(name string) (gone bool, err error) {
 	return true, nil
 }
 
-// stayAway ends that a disk comes back.
+// stayAway removes the mount unit of a disk, if there is one.
 func (h *Host) stayAway(ctx context.Context, w *Wish) error {
 	if w.Mount == "" || !booted() {
 		return nil
@@ -360,7 +364,8 @@ func dropUnits(ctx context.Context) error {
 		{bootUnit, []string{"disable", "--now"}},
 		{logoutUnit, []string{"stop"}},
 		{admitUnit, nil},
-		{followUnit, []string{"stop", "--no-block"}}, // last and without waiting: it may be the caller
+		// followUnit may be the caller, so it is stopped last and without waiting.
+		{followUnit, []string{"stop", "--no-block"}},
 	} {
 		if !exists(filepath.Join(unitDir, u.name)) {
 			continue

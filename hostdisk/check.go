@@ -13,20 +13,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-// Fault is something that is wrong with a disk of this host, and what to do about it.
+// Fault describes a problem with a disk of this host and the suggested fix.
 type Fault struct {
 	What string `json:"what" yaml:"what"`
 	Next string `json:"next" yaml:"next"`
 }
 
-// gone tells whether the cluster says that this host does not have a disk.
+// gone reports whether err is the cluster's response that the disk is not attached to this host.
 func gone(err error) bool {
 	return slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
 
 // Check inspects a disk of this host, from the cluster's record down to each path. The faults of a
-// single path are in Disk.Paths. Check changes nothing, with one exception: its request can be the
-// first with a new token, which ends the disk's sessions, so it then logs in again as Follow does.
+// single path are in Disk.Paths. Check changes nothing, with one exception. Its request can be the
+// first one with a new token, which closes the disk's sessions. In that case Check logs in again,
+// as Follow does.
 func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, faults []Fault, err error) {
 	d.Volume = volume
 	var w Wish
@@ -95,7 +96,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	up := slices.ContainsFunc(d.Paths, func(p Path) bool { return p.Up })
 	if !exists(d.Device) {
 		faults = append(faults, Fault{"udev has not named its device /dev/" + dm, "systemctl status systemd-udevd"})
-	} else if !up { // who reads it now waits
+	} else if !up { // without a path, a read would block
 		d.Filesystem = ""
 	} else if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		faults = append(faults, Fault{err.Error(), again})
@@ -113,7 +114,8 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	return d, faults, nil
 }
 
-// look says what is wrong with one path.
+// look returns the state of one path, with the reason and a suggested fix if the path is down. in
+// lists the block devices of the multipath map, and again is the command that repeats the attach.
 func look(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, again string) Path {
 	x := Path{Node: p.Node, Address: p.Address}
 	bad := func(why, next string) Path {

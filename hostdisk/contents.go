@@ -18,25 +18,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// errHolds is the error of a disk on which something is.
+// errHolds indicates that a disk contains data.
 var errHolds = errors.New("it holds data")
 
-// How much of a disk is read to find out whether it holds anything. Signatures do not count: a database that
-// lies on the bare disk has none.
+// These sizes determine how much of a disk is read to find out whether it contains data. Checking
+// for signatures is not enough, because a database on a raw disk has none.
 const (
-	// readMost is how much is read whole. A disk on which more was written has samples: both ends, where
-	// filesystems, partition tables, LVM and RAID have their labels, and places in between.
+	// readMost is the largest amount of written data that is read in full. A disk with more written
+	// data is sampled at regular intervals and at both ends, where filesystems, partition tables,
+	// LVM and RAID store their labels.
 	readMost = 4 << 30
 	ends     = 16 << 20
 	samples  = 256
 	sample   = 64 << 10
 )
 
-// span is a part of a disk, in bytes.
+// span is a byte range of a disk.
 type span struct{ from, to int64 }
 
-// written are the parts of a disk that somebody has written since it was made or discarded, as its target
-// knows them: of the others it keeps nothing. Where that cannot be known it is the whole disk.
+// written returns the ranges of a disk that were written since they were created or last discarded,
+// according to the target's GET LBA STATUS data. The target stores nothing for the other ranges. If
+// the status is unavailable, written returns the whole disk.
 func written(f *os.File, size int64) []span {
 	whole := []span{{0, size}}
 	block, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
@@ -58,7 +60,7 @@ func written(f *os.File, size int64) []span {
 		for _, d := range list {
 			from, to := int64(d.LBA)*int64(block), (int64(d.LBA)+int64(d.Blocks))*int64(block)
 			if from > at || to <= at {
-				return whole // no sense in that
+				return whole // invalid descriptor
 			}
 			if d.State != scsi.LBADeallocated {
 				out = append(out, span{at, min(to, size)})
@@ -69,7 +71,8 @@ func written(f *os.File, size int64) []span {
 	return out
 }
 
-// places are the parts of a disk to read.
+// places returns the ranges to read: parts if their total size is at most readMost, and otherwise
+// samples of the whole disk.
 func places(parts []span, size int64) []span {
 	sum := int64(0)
 	for _, s := range parts {
@@ -87,12 +90,13 @@ func places(parts []span, size int64) []span {
 	return out
 }
 
-// piece is in what pieces contents are compared. mkfs writes no less, but for the first one: a boot sector is
-// not of the filesystem behind it.
+// piece is the unit in which contents are compared, in bytes. mkfs writes nothing smaller. The
+// first piece is compared in 512-byte sectors, because a boot sector does not belong to the
+// filesystem that follows it.
 const piece = 4096
 
-// holds returns errHolds if anything is in these parts of a disk that is not zero. Where like is not nil,
-// bytes do not count in units in which that has some, too.
+// holds returns errHolds if the given ranges of r contain a nonzero byte. If like is not nil, holds
+// ignores each piece in which like also has nonzero bytes.
 func holds(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) error {
 	buf, has, none := make([]byte, 1<<20), make([]byte, piece), make([]byte, 1<<20)
 	for _, s := range parts {
@@ -129,8 +133,9 @@ func holds(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) e
 	return nil
 }
 
-// mayFormat returns nil if a disk holds nothing, or only what a mkfs of that kind has left that was killed: bytes
-// that lie where a new filesystem of its size has some, too, and nowhere else.
+// mayFormat returns nil if a disk is empty or contains only the remains of an interrupted mkfs of
+// the given kind. Data counts as such remains if it occurs only where a new filesystem of the same
+// size also has data.
 func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	f, err := os.OpenFile(dev, os.O_RDONLY|unix.O_EXCL, 0)
 	for end := time.Now().Add(dying); errors.Is(err, unix.EBUSY) && time.Now().Before(end); {
@@ -170,10 +175,11 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	return err
 }
 
-// dying is how long a mkfs that was killed may still have the disk: what it wrote goes out first.
+// dying is how long a killed mkfs may keep the disk open while its writes are flushed.
 const dying = 20 * time.Second
 
-// blank is a new filesystem of a kind and size, in memory: a few MB, since what is zero takes no room.
+// blank returns an in-memory image of a new filesystem of the given kind and size. The image is
+// sparse, so it needs only a few MB.
 func blank(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
 	fd, err := unix.MemfdCreate("blank "+kind, unix.MFD_CLOEXEC)
 	if err != nil {
@@ -190,14 +196,16 @@ func blank(ctx context.Context, kind string, size int64, sector int) (*os.File, 
 }
 
 func mkfsArgs(kind, dev string, sector int) []string {
-	if kind == "xfs" { // the disk has no stripes, whatever it says; with any the places of things would differ
+	// The disk is not striped, whatever it reports, and stripe alignment would change the layout of
+	// the filesystem.
+	if kind == "xfs" {
 		return []string{"-q", "-f", "-K", "-d", "noalign", "-s", fmt.Sprint("size=", sector), dev}
 	}
 	return []string{"-q", "-F", "-E", "nodiscard,lazy_itable_init=1", dev}
 }
 
-// format runs mkfs, which ends with this process: nobody else shall find the disk in use. more are open for it
-// from descriptor 3 on.
+// format runs mkfs. mkfs is killed when this process exits, so that it does not keep the disk busy
+// for other processes. The files in more are passed to mkfs as descriptors 3 and up.
 func format(ctx context.Context, kind, dev string, sector int, more ...*os.File) error {
 	c := exec.CommandContext(ctx, "mkfs."+kind, mkfsArgs(kind, dev, sector)...)
 	c.ExtraFiles, c.SysProcAttr = more, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -207,7 +215,7 @@ func format(ctx context.Context, kind, dev string, sector int, more ...*os.File)
 	return nil
 }
 
-// mkfs makes a filesystem on a disk that holds nothing.
+// mkfs creates a filesystem on a disk. It refuses a disk that contains data.
 func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 	is, err := filesystemOf(ctx, dev)
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 
 type cancellationKey struct{}
 
-// KeepCancellation returns a context from which a caller derives the deadline of Attach. A filesystem check
-// outlasts that deadline, and a context that has expired cannot report a cancellation. With KeepCancellation,
-// the cancellation of ctx still ends the check.
+// KeepCancellation returns a context from which a caller derives the deadline of Attach. A
+// filesystem check outlasts that deadline, and an expired context cannot report a cancellation.
+// With KeepCancellation, canceling ctx still stops the check.
 func KeepCancellation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, cancellationKey{}, ctx)
 }

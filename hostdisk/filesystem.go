@@ -21,8 +21,9 @@ const (
 	blkidUnsure  = 8
 )
 
-// filesystemOf names what is on a disk: ext4, gfs2, LVM2_member, "a partition table"; "" if nothing
-// is known of it, which does not mean that it is empty.
+// filesystemOf returns the type of a disk's contents, such as ext4, gfs2, LVM2_member or "a
+// partition table". It returns "" if it recognizes nothing, which does not mean that the disk is
+// empty.
 func filesystemOf(ctx context.Context, dev string) (string, error) {
 	out, err := run(ctx, "blkid", "-p", "-o", "export", dev)
 	switch codeOf(err) {
@@ -45,7 +46,8 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 	return "something that blkid knows", nil
 }
 
-// halfXFS tells whether mkfs.xfs was killed before it had finished: sb_inprogress of xfs_format.h is set.
+// halfXFS reports whether dev has an XFS superblock with sb_inprogress set (see xfs_format.h),
+// which means that mkfs.xfs was interrupted.
 func halfXFS(dev string) bool {
 	f, err := os.Open(dev)
 	if err != nil {
@@ -57,8 +59,8 @@ func halfXFS(dev string) bool {
 	return err == nil && string(b[:4]) == "XFSB" && b[126] == 1
 }
 
-// lockProto is how a gfs2 takes its locks when it is mounted with these options: by lockproto=, or else by
-// its superblock.
+// lockProto returns the lock protocol that a GFS2 filesystem uses when it is mounted with options.
+// The lockproto= option takes precedence over the superblock.
 func lockProto(dev, options string) (string, error) {
 	for _, o := range slices.Backward(strings.Split(options, ",")) {
 		if proto, _ := strings.CutPrefix(o, "lockproto="); proto != o && proto != "" {
@@ -81,23 +83,23 @@ func lockProto(dev, options string) (string, error) {
 	return ondisk.CString(sb.LockProto[:]), nil
 }
 
-// mounted is the device number of what is mounted on a folder, "" if nothing is.
+// mounted returns the number of the device that is mounted on dir, or "" if there is none.
 func mounted(dir string) (dev string) {
 	for l := range strings.Lines(line("/proc/self/mountinfo")) {
 		if f := strings.Fields(l); len(f) > 4 && unescape(f[4]) == dir {
-			dev = f[2] // the last one is on top
+			dev = f[2] // the last entry is the topmost mount
 		}
 	}
 	return dev
 }
 
-// mountpoint is where a disk is mounted, and as what.
+// mountpoint describes one mount of a disk: its directory, filesystem type and options.
 type mountpoint struct {
 	dir, kind string
-	options   []string // of the mount and of its superblock
+	options   []string // mount options and superblock options
 }
 
-// mountsOf are the places where the disk of a device number is mounted.
+// mountsOf returns all mounts of the device with the given device number.
 func mountsOf(dev string) (out []mountpoint) {
 	for l := range strings.Lines(line("/proc/self/mountinfo")) {
 		f := strings.Fields(l)
@@ -108,13 +110,13 @@ func mountsOf(dev string) (out []mountpoint) {
 	return out
 }
 
-// shareable tells whether several hosts may mount a filesystem at a time.
+// shareable reports whether several hosts may mount this type of filesystem at the same time.
 func shareable(kind string) bool {
 	return slices.Contains([]string{"gfs2", "ocfs2", "iso9660", "squashfs", "erofs"}, kind)
 }
 
-// realFolder is a folder as the kernel names it when something is mounted there: without links. It may
-// be missing.
+// realFolder resolves the symbolic links in dir, which yields the path that the kernel reports for
+// a mount there. The directory need not exist.
 func realFolder(dir string) (string, error) {
 	rest := ""
 	for dir = filepath.Clean(dir); ; dir = filepath.Dir(dir) {
@@ -129,12 +131,12 @@ func realFolder(dir string) (string, error) {
 	}
 }
 
-// unescape reads a name of mountinfo, which has blanks as \040.
+// unescape decodes a path from mountinfo, which uses octal escapes such as \040 for a space.
 func unescape(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }
 
-// numberOf is the device number of a disk, as mountinfo writes it.
+// numberOf returns the device number of a disk in the format that mountinfo uses.
 func numberOf(dm string) string { return line("/sys/block", dm, "dev") }
 
 // mountOn returns the mount of a multipath device on a directory, or nil.
@@ -147,7 +149,8 @@ func mountOn(dm, dir string) *mountpoint {
 	return nil
 }
 
-// mount mounts the filesystem of a disk, unless it is. A patient mount waits for the cluster to admit it.
+// mount mounts the filesystem of a disk unless it is already mounted. If patient is set, it waits
+// for the cluster to admit a GFS2 mount.
 func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error {
 	to, err := filepath.EvalSymlinks(d.Device)
 	if err != nil {
@@ -191,7 +194,7 @@ func mountOptions(w *Wish) string {
 	return "_netdev," + w.Options
 }
 
-// unmount takes the filesystem of a disk from its folder.
+// unmount unmounts the filesystem of a disk from its recorded mount point.
 func (h *Host) unmount(ctx context.Context, w *Wish, was *held, force bool) error {
 	dir := was.Mount
 	if dir == "" {
@@ -203,7 +206,7 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *held, force bool) erro
 	}
 	if force {
 		failWithoutPath(ctx, was.WWID)
-	} else if !up(was.Target) { // umount would wait for one, deaf to every signal
+	} else if !up(was.Target) { // umount would wait uninterruptibly for a path
 		return api.Errorf(api.CodeUnreachable, "clusteradm disk check; or lose that with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and what was written last may not be there yet", dir)
 	}

@@ -23,9 +23,10 @@ const (
 	maxBackoff = 30 * time.Second
 )
 
-// Watch calls follow for each volume that list returns, at the given interval, until ctx ends. The volumes are
-// followed concurrently, so a slow one delays no other. After a failure Watch pauses longer for that volume,
-// and calls report unless the error is the same as before. For an error of list, the volume is "".
+// Watch calls follow for each volume that list returns, at the given interval, until ctx is done.
+// The volumes are handled concurrently, so a slow volume does not delay the others. After a
+// failure, Watch backs off for that volume and calls report unless the error is the same as before.
+// If list fails, the reported volume is "".
 func Watch(ctx context.Context, interval time.Duration, list func() ([]string, error),
 	follow func(ctx context.Context, volume string) error, report func(volume string, err error)) {
 	var wg sync.WaitGroup
@@ -49,7 +50,8 @@ func Watch(ctx context.Context, interval time.Duration, list func() ([]string, e
 			listed, stop := context.WithCancel(ctx)
 			running[volume] = stop
 			wg.Go(func() {
-				// An update in progress may have removed the volume from the list itself, so it gets ctx.
+				// follow gets ctx rather than listed, because an update in progress may itself
+				// remove the volume from the list.
 				repeat(listed, interval, func() error { return follow(ctx, volume) }, func(err error) { report(volume, err) })
 			})
 		}
@@ -112,7 +114,7 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 	}
 	dm := mapOf(was.WWID)
 	if dm == "" {
-		return nil, nil // it is being attached or detached, or LogoutAll has removed it
+		return nil, nil // an attach or detach is in progress, or LogoutAll removed the map
 	}
 	ask, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
@@ -149,8 +151,9 @@ func accessChanged(volume string) error {
 		"the access of this host to %s has changed since the disk was attached, so its paths are not updated", volume)
 }
 
-// sameGrant reports whether a grant continues the one under which the disk was attached. A host that was fenced
-// may have stale data in memory, so only Attach, which checks for that, may let it in again.
+// sameGrant reports whether g continues the grant under which the disk was attached. A host that
+// was fenced may have stale data in memory, so only Attach, which checks for such data, may restore
+// its access.
 func sameGrant(g *api.DiskGrant, was *held) bool {
 	if g.WWID != was.WWID || g.Target != was.Target || !g.Shared && g.Grant != was.Grant {
 		return false
@@ -164,8 +167,8 @@ func sameGrant(g *api.DiskGrant, was *held) bool {
 	return false
 }
 
-// missingPaths returns the portals that answer and are not a path of the map. It leaves out sessions that
-// iscsid is recovering.
+// missingPaths returns the portals that are reachable but are not a path of the multipath map. It
+// omits sessions that iscsid is recovering.
 func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []api.DiskPortal) {
 	all, paths := sessions(g.Target), pathsOf(dm)
 	for _, p := range g.Portals {
@@ -177,8 +180,9 @@ func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []a
 	return missing
 }
 
-// obsoletePortals returns the former portals that can be left without risk. A session that still works is
-// kept until all current portals are up, because it may be the only path to the primary.
+// obsoletePortals returns the former portals that the host can safely log out of. A session that
+// still works is kept until all current portals are up, because it may be the only path to the
+// primary.
 func obsoletePortals(g *api.DiskGrant) []string {
 	all, paths := sessions(g.Target), pathsOf(mapOf(g.WWID))
 	works := func(at string) bool {
@@ -201,7 +205,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	old := sessions(g.Target)
 	for _, p := range portals {
 		h.log("adds a path to %s over %s (%s)", g.Volume, p.Node, p.Address)
-		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // it was opened before the node had the LUN
+		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // the session was opened before the node had the LUN
 			_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", filepath.Base(s.dir)[len("session"):], "--rescan") // checked below
 		}
 		changed, failed := record(ctx, g, p)
@@ -226,7 +230,8 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	return errors.Join(err, failed)
 }
 
-// growMounted grows the device of a disk, and then its filesystem with the given command, which may be nil.
+// growMounted grows the device of a disk, and then its filesystem with the given command, which may
+// be nil.
 func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *held, command []string) error {
 	if size := h.grow(ctx, g); size < g.Size {
 		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,

@@ -24,8 +24,8 @@ func needsFsck(w *Wish, d *Disk) bool {
 	return isExt(d.Filesystem) && !slices.Contains(strings.Split(w.Options, ","), "ro")
 }
 
-// checkAndMount checks and mounts an ext filesystem. It ignores the deadline of ctx, because an interrupted check
-// starts from the beginning, so a large filesystem would never be mounted.
+// checkAndMount checks and mounts an ext filesystem. It ignores the deadline of ctx, because an
+// interrupted check restarts from the beginning, so a large filesystem would never be mounted.
 func (h *Host) checkAndMount(ctx context.Context, w *Wish, d *Disk) error {
 	ctx, stop := withoutDeadline(ctx)
 	defer stop()
@@ -37,8 +37,9 @@ func (h *Host) checkAndMount(ctx context.Context, w *Wish, d *Disk) error {
 	return h.mountDevice(ctx, w, d, false)
 }
 
-// fsck runs "e2fsck -p" before a read-write mount of an ext filesystem. That checks the whole filesystem only
-// if the kernel has recorded errors in it. XFS and GFS2 have no such automatic repair.
+// fsck runs "e2fsck -p" before a read-write mount of an ext filesystem. e2fsck checks the whole
+// filesystem only if the kernel has recorded errors in it. XFS and GFS2 have no such automatic
+// repair.
 func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 	if !needsFsck(w, d) {
 		return nil

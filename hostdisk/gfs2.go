@@ -13,21 +13,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// admissionTime is how long a service or a booting host waits for the cluster to admit a GFS2 mount. Both often
-// follow the loss of a node, and mounts are refused until every lost node is fenced.
+// admissionTime is how long a service or a booting host waits for the cluster to admit a GFS2
+// mount. Such mounts often follow the loss of a node, and mounts are refused until every lost node
+// is fenced.
 const admissionTime = time.Minute
 
 // mountRefused is the exit status of a mount helper whose arguments were valid.
 const mountRefused = 32
 
-// MountGFS2 mounts the GFS2 filesystem of any disk in the same way as that of a volume. It waits
-// for the cluster to admit the mount.
+// MountGFS2 mounts a GFS2 filesystem on an arbitrary device in the same way as one on a volume. It
+// waits for the cluster to admit the mount.
 func (h *Host) MountGFS2(ctx context.Context, device, dir, options string) error {
 	return h.mountGFS2(ctx, &Wish{Volume: device, Mount: dir, Options: options}, device, true)
 }
 
-// mountGFS2 mounts a GFS2 filesystem through the mount helper in clusteradm, which runs the admission checks
-// and sets errors=panic. mount(8) would call that helper only where it is installed as mount.gfs2.
+// mountGFS2 mounts a GFS2 filesystem through the mount helper in clusteradm, which runs the
+// admission checks and sets errors=panic. mount(8) would call that helper only where it is
+// installed as mount.gfs2.
 func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bool) error {
 	if h.External {
 		return mountExternalGFS2(ctx, w, device)
@@ -57,8 +59,8 @@ func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bo
 	}
 }
 
-// mountExternalGFS2 mounts a GFS2 filesystem on a host that is not a node. Other cluster software, such as corosync,
-// controls the locks there, so the mount helper would refuse.
+// mountExternalGFS2 mounts a GFS2 filesystem on a host that is not a node. Other cluster software,
+// such as corosync, controls the locks there, so the mount helper would refuse the mount.
 func mountExternalGFS2(ctx context.Context, w *Wish, device string) error {
 	proto, err := lockProto(device, w.Options)
 	if err != nil {
@@ -82,15 +84,16 @@ func panicOptions(w *Wish) string {
 	return mountOptions(w) + ",errors=panic"
 }
 
-// choosesErrors reports whether mount options already say what GFS2 does after an error.
+// choosesErrors reports whether the mount options already specify how GFS2 handles errors.
 func choosesErrors(options string) bool {
 	return slices.ContainsFunc(strings.Split(options, ","), func(o string) bool {
 		return strings.HasPrefix(o, "errors=") || o == "debug" || o == "oopses_ok"
 	})
 }
 
-// lacksPanic reports whether m is a mount of a clustered GFS2 filesystem that should have errors=panic and does
-// not. options are the options that were requested for it. m may be nil.
+// lacksPanic reports whether m is a mount of a clustered GFS2 filesystem that should have
+// errors=panic and does not. options are the options that were requested for the mount. m may be
+// nil.
 func lacksPanic(device string, m *mountpoint, options string) bool {
 	if m == nil || m.kind != "gfs2" || choosesErrors(options) || choosesErrors(strings.Join(m.options, ",")) {
 		return false
@@ -99,7 +102,7 @@ func lacksPanic(device string, m *mountpoint, options string) bool {
 	return err != nil || proto == "lock_dlm"
 }
 
-// ensurePanic adds errors=panic to a mount that lacks it, such as one that release 0.2.0 made.
+// ensurePanic adds errors=panic to a mount that is missing it, such as a mount from release 0.2.0.
 func ensurePanic(ctx context.Context, device string, m *mountpoint, options string) error {
 	if !lacksPanic(device, m, options) {
 		return nil

@@ -1,12 +1,13 @@
-// Package hostdisk gives the machine that it runs on volumes of a cluster as disks, with the stock
-// open-iscsi and multipath-tools of its distribution. Everything that it writes is in files of its
-// own, and Detach takes all of it away.
+// Package hostdisk attaches cluster volumes to the local host as disks, using the distribution's
+// stock open-iscsi and multipath-tools. The package writes only to its own files, and Detach
+// removes all of them.
 //
-// Attach may be repeated at any time, also after it was killed half-way: it changes nothing that is as
-// it should be, and repairs the rest. That a volume is never the disk of two hosts is not its doing:
-// the cluster refuses the second one, and its targets let nobody else in.
+// Attach is idempotent and may be repeated at any time, even after it was killed partway. It leaves
+// correct state unchanged and repairs the rest. This package does not enforce exclusive access to a
+// volume. The cluster refuses to attach the volume to a second host, and the targets reject all
+// other initiators.
 //
-// The commands of clusteradm disk and the services of a cluster are its users. It imports api and leaves.
+// The "clusteradm disk" commands and the cluster's HA services use this package.
 package hostdisk
 
 import (
@@ -26,60 +27,67 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// Cluster is whom a host asks for its disks. Through makes one of a client of the API.
+// Cluster is the interface through which a host requests its disks. Through implements it with an
+// API client.
 type Cluster interface {
-	// Attach gives this host a volume, or what it needs to log in to one that it has.
+	// Attach grants a volume to this host, or returns the login details of a volume that the host
+	// already has.
 	Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error)
-	// Detach gives the volume back: from then on the targets refuse this host.
+	// Detach releases the volume. The targets then reject this host.
 	Detach(ctx context.Context, volume string) error
 }
 
-// Wish is a disk as a host wants it.
+// Wish is the desired state of a disk on this host.
 type Wish struct {
 	Volume string `json:"volume"`
-	Shared bool   `json:"shared,omitempty"` // other hosts may have it, too: its filesystem is made for that
-	// Mount is the folder on which its filesystem is mounted, made if it is missing; "": it is not mounted.
+	// Shared allows other hosts to attach the disk too. Its filesystem must support that.
+	Shared bool `json:"shared,omitempty"`
+	// Mount is the mount point, which is created if it is missing. If Mount is empty, the disk is
+	// not mounted.
 	Mount string `json:"mount,omitempty"`
-	// Options are those of mount(8), beside the ones that such a disk needs.
+	// Options are mount(8) options, in addition to those that this package always sets.
 	Options string `json:"options,omitempty"`
-	// Mkfs is the filesystem that an empty disk gets, ext4 or xfs; "": none. One that is there already stays.
+	// Mkfs is the filesystem to create on an empty disk: ext4, xfs, or "" for none. An existing
+	// filesystem is kept.
 	Mkfs string `json:"-"`
-	// Boot: the disk comes back after a reboot. Services leave it out: they decide anew where they run.
-	// A volume that belongs to a service is attached, but never recorded for boot.
+	// Boot requests that the disk be attached again after a reboot. Services do not set it, because
+	// their placement is decided again. A volume that belongs to a service is attached, but never
+	// recorded for boot.
 	Boot bool `json:"boot,omitempty"`
-	// WWID is the disk that it was when it was attached; another volume may have the name since. "": any.
+	// WWID identifies the volume that was originally attached, because its name may have been
+	// reused since. An empty WWID matches any volume.
 	WWID string `json:"wwid,omitempty"`
 	// ReadOnly makes the targets refuse this host's writes, and adds ro to Options. It lasts until the
 	// disk is detached.
 	ReadOnly bool `json:"read_only,omitempty"`
 }
 
-// Disk is a volume that this host has.
+// Disk describes a volume that is attached to this host.
 type Disk struct {
 	Volume     string `json:"volume" yaml:"volume"`
 	Size       int64  `json:"size" yaml:"size"`             // bytes
-	Device     string `json:"device" yaml:"device"`         // its lasting name: /dev/disk/by-id/…
-	Filesystem string `json:"filesystem" yaml:"filesystem"` // "": none that is known
+	Device     string `json:"device" yaml:"device"`         // persistent name: /dev/disk/by-id/…
+	Filesystem string `json:"filesystem" yaml:"filesystem"` // "" if none is recognized
 	Mount      string `json:"mount,omitempty" yaml:"mount,omitempty"`
-	Made       bool   `json:"made,omitempty" yaml:"made,omitempty"` // the filesystem is new
+	Made       bool   `json:"made,omitempty" yaml:"made,omitempty"` // the filesystem was just created
 	Paths      []Path `json:"paths" yaml:"paths"`
 	Service    string `json:"service,omitempty" yaml:"service,omitempty"` // the HA service that the volume belongs to
 	// ReadOnly is set if the disk is write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
 }
 
-// Path is a way to the disk, through a node with a copy.
+// Path is an iSCSI path to the disk through a node that has a replica.
 type Path struct {
 	Node    string `json:"node" yaml:"node"`
 	Address string `json:"address" yaml:"address"`
 	Up      bool   `json:"up" yaml:"up"`
-	Why     string `json:"why,omitempty" yaml:"why,omitempty"`   // it is not up
-	Next    string `json:"next,omitempty" yaml:"next,omitempty"` // what to do about it
+	Why     string `json:"why,omitempty" yaml:"why,omitempty"`   // why the path is down
+	Next    string `json:"next,omitempty" yaml:"next,omitempty"` // suggested fix
 }
 
-// Host is this machine. The zero value is ready.
+// Host manages the disks of the local host. The zero value is ready to use.
 type Host struct {
-	// Log is told of steps that take long; nil: nobody is.
+	// Log receives progress messages for slow steps. It may be nil.
 	Log func(format string, a ...any)
 	// Warn receives problems that do not make an operation fail. If it is nil, Log receives them.
 	Warn func(format string, a ...any)
@@ -90,26 +98,27 @@ type Host struct {
 	External bool
 }
 
-// Folders of our own. What is in runDir ends with the kernel, as the sessions do.
+// The state directories of this package. The contents of runDir are lost at reboot, as are the
+// iSCSI sessions.
 const (
 	wishDir = "/etc/blockhouse/disks"
 	runDir  = "/run/blockhouse-disks"
 )
 
-// kept is what the host remembers of a disk that comes back after a reboot.
+// kept is the persistent record, in wishDir, of a disk that is attached at boot.
 type kept struct {
 	Wish
-	Target string `json:"target,omitempty"`     // open-iscsi has records of it
-	MadeIt bool   `json:"made_mount,omitempty"` // the folder of Mount was made for it
+	Target string `json:"target,omitempty"`     // the target for which open-iscsi has records
+	MadeIt bool   `json:"made_mount,omitempty"` // Attach created the mount point
 }
 
-// held is what the host remembers of a disk for as long as its kernel runs. A record with a Target
-// and no WWID belongs to a detached disk whose logout has failed.
+// held is the runtime record of a disk, in runDir, which lasts until the host reboots. A record
+// with a Target and no WWID belongs to a detached disk whose logout has failed.
 type held struct {
 	Grant  uint64 `json:"grant"`
 	WWID   string `json:"wwid"`
 	Target string `json:"target"`
-	MadeIt bool   `json:"made_mount,omitempty"` // the folder of Mount was made for it
+	MadeIt bool   `json:"made_mount,omitempty"` // Attach created the mount point
 	Mount  string `json:"mount,omitempty"`
 	// Options are the options with which Mount was mounted.
 	Options string `json:"options,omitempty"`
@@ -126,7 +135,7 @@ type held struct {
 // mapWWID returns the WWID for which multipathd may have a map, even if the disk is detached.
 func (was *held) mapWWID() string { return cmp.Or(was.WWID, was.Detached) }
 
-// Has tells whether this host has attached a volume since it was booted, and not detached it.
+// Has reports whether this host has attached the volume since boot and has not detached it.
 func (h *Host) Has(volume string) (bool, error) {
 	var was held
 	err := read(runDir, volume, &was)
@@ -156,7 +165,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// read fills v from a file of ours, and leaves it as it is if there is none.
+// read decodes the record of a volume in dir into v. It leaves v unchanged if there is no record.
 func read(dir, volume string, v any) error {
 	b, err := os.ReadFile(filepath.Join(dir, volume+".json"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -198,11 +207,11 @@ func volumesIn(dirs ...string) ([]string, error) {
 	return slices.Compact(names), nil
 }
 
-// Volumes returns the sorted names of all disks of this host: those that are attached, also by a
-// service, and those that are attached at boot.
+// Volumes returns the sorted names of all disks of this host: those that are attached now, by an
+// operator or a service, and those that are recorded for boot.
 func (h *Host) Volumes() ([]string, error) { return volumesIn(wishDir, runDir) }
 
-// Wishes are the disks that come back after a reboot.
+// Wishes returns the desired state of each disk that is attached at boot.
 func (h *Host) Wishes() ([]Wish, error) {
 	names, err := volumesIn(wishDir)
 	if err != nil {
@@ -221,10 +230,11 @@ func (h *Host) Wishes() ([]Wish, error) {
 	return out, nil
 }
 
-// Attach gives this host a volume as a disk: it asks the cluster for it, sets up open-iscsi and
-// multipath-tools, logs in at every node with a copy and waits for the device; then it makes and mounts
-// the filesystem, as w says. One path is enough: the others come up by themselves when they can.
-// If the host did not have the disk before, a failure leaves nothing behind.
+// Attach attaches a volume to this host as a disk. It requests the volume from the cluster,
+// configures open-iscsi and multipath-tools, logs in to every node that has a replica, and waits
+// for the device. It then creates and mounts the filesystem as specified by w. One working path is
+// enough, because the others come up automatically when they can. If the host did not have the disk
+// before, a failed Attach undoes its changes.
 func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	unlock, err := lockVolume(ctx, w.Volume)
 	if err != nil {
@@ -276,9 +286,9 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	return d, err
 }
 
-// clusterForUndo returns the cluster through which a failed first attach is undone. If an operator
-// has already attached the volume for this host with disk attach --print, the host keeps the volume,
-// because its token may be unable to attach it again. A service always gives its volume back.
+// clusterForUndo returns the Cluster through which a failed first attach is undone. If an operator
+// has already attached the volume for this host with disk attach --print, the host keeps the
+// volume, because its token may be unable to attach it again. A service always releases its volume.
 func clusterForUndo(ctx context.Context, c Cluster, w *Wish) Cluster {
 	if !w.Boot {
 		return c
@@ -296,7 +306,8 @@ type keepsVolume struct{ Cluster }
 
 func (keepsVolume) Detach(context.Context, string) error { return nil }
 
-// applyReadOnly adds the mount option of a read-only disk, and refuses what would write to the disk.
+// applyReadOnly adds the ro mount option for a read-only disk, and rejects settings that would
+// write to such a disk.
 func (w *Wish) applyReadOnly() error {
 	options := strings.Split(w.Options, ",")
 	switch {
@@ -318,7 +329,8 @@ func checkName(volume string) error {
 	return nil
 }
 
-// check refuses wishes that cannot come true, before anything is changed.
+// check validates w and the required tools before anything is changed. It also resolves symbolic
+// links in w.Mount.
 func (h *Host) check(w *Wish) error {
 	if err := checkName(w.Volume); err != nil {
 		return err
@@ -343,7 +355,9 @@ func (h *Host) check(w *Wish) error {
 	return tools(w.Mkfs)
 }
 
-// mayChange refuses what cannot be changed of a disk that is mounted.
+// mayChange rejects changes that are not allowed while the disk is mounted: a different mount
+// point, or sharing a single-host filesystem. If the mount point changes, it removes the old mount
+// unit.
 func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *held) error {
 	on := mountsOf(numberOf(mapOf(was.WWID)))
 	for _, m := range on {
@@ -365,8 +379,9 @@ func notShared(volume, kind string) error {
 		"%s holds %s, which is destroyed when several hosts mount it: it is not mounted from a shared disk", volume, kind)
 }
 
-// granted asks for a disk. If it must be a certain one, another volume of the name is given back at once,
-// unless it is the one that this host has since its boot.
+// granted requests a disk from the cluster. If wwid is not empty and the volume of that name has a
+// different WWID, granted releases the volume immediately and returns an error. The exception is
+// the volume with WWID has, which this host has attached since boot.
 func granted(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has string) (api.DiskGrant, error) {
 	g, err := c.Attach(ctx, ask)
 	if err != nil || wwid == "" || g.WWID == wwid || g.WWID == has {
@@ -444,7 +459,7 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 		}
 	}
 	if w.Mount != "" {
-		// Only the wish of a disk that comes back at boot has a WWID.
+		// Only a Wish that was recorded for boot has a WWID.
 		if err := h.mount(ctx, w, &d, !now.Manual || w.WWID != ""); err != nil {
 			return d, g, err
 		}
@@ -470,8 +485,9 @@ func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now
 	})
 }
 
-// sharing refuses to mount a filesystem of one machine from a disk that is shared. gfs2: the cluster is to be told that
-// others may have the disk, too.
+// sharing returns an error if a single-host filesystem would be mounted from a shared disk. The
+// result gfs2 is true if the caller must report a clustered GFS2 filesystem to the cluster, so that
+// other hosts may attach the disk too.
 func sharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
 	kind := cmp.Or(d.Filesystem, w.Mkfs)
 	if kind == "gfs2" {
@@ -491,10 +507,11 @@ func sharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
 
 func exists(path string) bool { _, err := os.Lstat(path); return err == nil }
 
-// Detach unmounts a disk, logs out, removes what Attach has set up, and gives the volume back. With
-// force it goes on where programs still use the disk or no path is left: what they have not written is
-// lost. Repeated, it does what is left to do. Once the device is gone, this host cannot write to the
-// volume, so a failed logout is only a warning; Follow and the next Detach repeat the logout.
+// Detach unmounts a disk, logs out, removes what Attach has set up, and releases the volume. With
+// force, it continues even if applications still use the disk or no path is left, and their
+// unwritten data is lost. A repeated call completes the remaining steps. Once the device is gone,
+// this host cannot write to the volume, so a failed logout is only a warning. Follow and the next
+// Detach retry the logout.
 func (h *Host) Detach(ctx context.Context, c Cluster, volume string, force bool) error {
 	unlock, err := lockVolume(ctx, volume)
 	if err != nil {
@@ -522,7 +539,7 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 			return stuck
 		}
 	}
-	if was.WWID == "" && w.WWID != "" { // it was not attached since the host was booted
+	if was.WWID == "" && w.WWID != "" { // the disk has not been attached since boot
 		_, _ = run(ctx, "multipath", "-w", w.WWID)
 	}
 	var pending string // the target at which this host is still logged in
@@ -538,7 +555,8 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 		}
 	}
 	if stuck != nil {
-		failWithoutPath(ctx, was.WWID) // again: multipathd has changed the map as it lost its paths
+		// Repeat this step, because multipathd changed the map when the paths were removed.
+		failWithoutPath(ctx, was.WWID)
 	} else if was.mapWWID() != "" {
 		// Unless find_multipaths is strict, multipathd may have recreated the map before the logout.
 		if err := h.dropMap(ctx, was.mapWWID(), true); err != nil {
@@ -549,13 +567,14 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 		return err
 	}
 
-	// Last, so that no target cuts off what is still written.
+	// Release the volume last, so that the targets do not reject writes that are still in flight.
 	err := c.Detach(ctx, volume)
 	if err != nil && (api.AsError(err).Code != api.CodeNotFound || was.Target == "" && w.Volume == "") {
 		return err
 	}
 	if stuck != nil {
-		// The grant is remembered: what those programs have in memory must not come over what others write.
+		// Keep the record of the grant, so that stale data in those applications' memory cannot
+		// overwrite what other hosts write.
 		return api.Errorf(api.CodeConflict, "end them, then clusteradm disk detach "+volume+" --force",
 			"%s is given back. Programs here still use it, and what they write is lost: %v", volume, stuck)
 	}
@@ -579,7 +598,7 @@ func (h *Host) tidy(ctx context.Context, volume, wwid, pending string) error {
 		if left, err := h.Volumes(); err != nil || len(left) > 0 {
 			return err
 		}
-		_ = os.Remove(wishDir) // unless somebody else has put something there
+		_ = os.Remove(wishDir) // fails if the directory contains other files
 		_ = os.Remove(runDir)
 		return h.dropSetup(ctx)
 	})
@@ -597,10 +616,11 @@ func remove(path string) error {
 	return nil
 }
 
-// through is a Cluster that is reached by the API.
+// through implements Cluster with the API.
 type through struct{ c *api.Client }
 
-// Through makes a Cluster of a client of the API: on a node, of that of its socket.
+// Through returns a Cluster that uses the API client c. On a node, pass the client of the local
+// socket.
 func Through(c *api.Client) Cluster { return through{c} }
 
 func (t through) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {

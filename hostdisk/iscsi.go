@@ -19,8 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// iface is open-iscsi's record of the name under which this host logs in to the cluster. The host's
-// own name, and its sessions with others, stay as they are.
+// iface is the name of the open-iscsi iface record that holds the initiator name with which this
+// host logs in to the cluster. The host's own initiator name and its sessions with other targets
+// are not affected.
 const iface = "blockhouse"
 
 // Exit codes of iscsiadm.
@@ -28,11 +29,12 @@ const (
 	sessionExists = 15
 	noRecords     = 21
 	authFailed    = 24
-	// notConnected: iscsid does not close a session that has not reconnected since iscsid was restarted.
+	// notConnected means that iscsid cannot close a session, because the session has not
+	// reconnected since iscsid was restarted.
 	notConnected = 32
 )
 
-// Timeouts of a login. What is not up after loginTime goes on trying by itself.
+// Login timeouts. A login that has not completed after loginTime continues in the background.
 const (
 	dialTime  = 2 * time.Second
 	loginTime = 15 * time.Second
@@ -44,16 +46,17 @@ const logoutTime = 30 * time.Second
 // minRecovery is the lowest safe replacement_timeout in seconds; see settings.
 const minRecovery = 3
 
-// settings are those of a session. A dead path fails within seconds; the target gives a silent
-// connection up after 2 s, and a write may be repeated on another path only behind that (SAFETY §4):
-// replacement_timeout must not be below 3.
+// settings returns the open-iscsi settings of a session. They make a dead path fail within seconds.
+// The target drops an unresponsive connection after 2 s, and only then may a write be retried on
+// another path (SAFETY §4), so replacement_timeout must be at least 3.
 func settings(g *api.DiskGrant) [][2]string {
 	return [][2]string{
-		{"node.startup", "manual"}, // the disk comes back by our own unit, when the cluster lets it in
+		// Our own boot unit attaches the disk, once the cluster grants access.
+		{"node.startup", "manual"},
 		{"node.session.auth.authmethod", "CHAP"},
 		{"node.session.auth.username", g.User},
 		{"node.session.auth.password", g.Secret},
-		// What iscsid.conf of this host may say for other targets.
+		// Override values that this host's iscsid.conf may set for other targets.
 		{"node.session.auth.username_in", ""},
 		{"node.session.auth.password_in", ""},
 		{"node.conn[0].startup", "manual"},
@@ -63,19 +66,19 @@ func settings(g *api.DiskGrant) [][2]string {
 		{"node.session.timeo.replacement_timeout", strconv.Itoa(minRecovery)},
 		{"node.conn[0].timeo.noop_out_interval", "2"},
 		{"node.conn[0].timeo.noop_out_timeout", "2"},
-		// A node that is off is tried until it is back.
+		// Keep retrying a node that is down until it returns.
 		{"node.session.initial_login_retry_max", "1000000"},
 	}
 }
 
-// session is one of the kernel's.
+// session is an iSCSI session in the kernel.
 type session struct {
 	dir     string
-	address string // ADDRESS:PORT that it was made for
+	address string // the portal for which it was created, as ADDRESS:PORT
 	state   string // LOGGED_IN, FAILED, FREE
 }
 
-// disk is the block device of a LUN of the session, "" while it is not there.
+// disk returns the block device of a LUN in the session, or "" if it does not exist yet.
 func (s *session) disk(lun int) string {
 	found, err := filepath.Glob(filepath.Join(s.dir, "device/target*", "*:*:*:"+strconv.Itoa(lun), "block/*"))
 	if err != nil || len(found) == 0 {
@@ -92,7 +95,7 @@ func line(parts ...string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// sessions are those with a target, by the portal that they were made for.
+// sessions returns the sessions with a target, keyed by the portal for which each was created.
 func sessions(target string) map[string]*session {
 	out := map[string]*session{}
 	dirs, err := filepath.Glob("/sys/class/iscsi_session/session*")
@@ -114,7 +117,7 @@ func sessions(target string) map[string]*session {
 	return out
 }
 
-// up tells whether this host is logged in to a target over any portal.
+// up reports whether this host is logged in to a target through any portal.
 func up(target string) bool {
 	for _, s := range sessions(target) {
 		if s.state == "LOGGED_IN" {
@@ -124,8 +127,9 @@ func up(target string) bool {
 	return false
 }
 
-// raiseRecoveryTimeouts restores minRecovery on the sessions of a disk. multipathd overwrites the timeout
-// with fast_io_fail_tmo, and no per-disk setting takes precedence over the overrides section for that one.
+// raiseRecoveryTimeouts restores minRecovery on the sessions of a disk. multipathd overwrites the
+// timeout with fast_io_fail_tmo, and no per-disk setting takes precedence over a fast_io_fail_tmo
+// in the overrides section.
 func (h *Host) raiseRecoveryTimeouts(g *api.DiskGrant) {
 	for _, s := range sessions(g.Target) {
 		if !s.failsTooSoon() {
@@ -149,7 +153,7 @@ func (s *session) failsTooSoon() bool {
 	return err == nil && n >= 0 && n < minRecovery
 }
 
-// listens tells whether a daemon has a socket of that abstract name.
+// listens reports whether an abstract Unix socket with the given name exists.
 func listens(socket string) bool {
 	return strings.Contains(line("/proc/net/unix"), "@"+socket)
 }
@@ -159,7 +163,7 @@ const (
 	multipathdSocket = "/org/kernel/linux/storage/multipathd"
 )
 
-// services has both daemons run, with what they must know of our disks.
+// services configures multipathd for a disk and ensures that iscsid and multipathd are running.
 func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
 	if err := configure(ctx, g.WWID); err != nil {
 		return err
@@ -185,7 +189,7 @@ func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
 	return nil
 }
 
-// named has open-iscsi know our name.
+// named creates or updates the open-iscsi iface record with the given initiator name.
 func named(ctx context.Context, initiator string) error {
 	path := ifaceFile()
 	if path == "" {
@@ -202,7 +206,7 @@ func named(ctx context.Context, initiator string) error {
 	return err
 }
 
-// ifaceFile is where open-iscsi keeps our name, "" if it does not.
+// ifaceFile returns the path of the open-iscsi iface record, or "" if it does not exist.
 func ifaceFile() string {
 	for _, dir := range []string{openiscsi.RecordDir, openiscsi.Dir} {
 		if path := filepath.Join(dir, "ifaces", iface); exists(path) {
@@ -212,8 +216,8 @@ func ifaceFile() string {
 	return ""
 }
 
-// set gives a record of open-iscsi these settings, and tells whether it had others. It is done in the
-// file, because arguments of programs are for everybody to read.
+// set applies settings to an open-iscsi record and reports whether the record changed. It edits the
+// file directly, because any user could read a secret in the arguments of iscsiadm.
 func set(ctx context.Context, path string, want [][2]string) (changed bool, err error) {
 	unlock, err := openiscsi.Lock(ctx, openiscsi.RecordLock)
 	if err != nil {
@@ -234,7 +238,7 @@ func set(ctx context.Context, path string, want [][2]string) (changed bool, err 
 	return true, durable.WriteFile(path, openiscsi.Set(b, want), 0o600)
 }
 
-// records are the files that open-iscsi has of a target, by "ADDRESS,PORT".
+// records returns the paths of open-iscsi's node records for a target, keyed by "ADDRESS,PORT".
 func records(target string) map[string]string {
 	out := map[string]string{}
 	for _, dir := range []string{openiscsi.Dir, openiscsi.RecordDir} {
@@ -251,7 +255,8 @@ func records(target string) map[string]string {
 	return out
 }
 
-// record has open-iscsi know a portal and how to log in there, and tells whether that is new to it.
+// record creates or updates the open-iscsi node record of a portal, including the login settings,
+// and reports whether the record changed.
 func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bool, err error) {
 	addr, port, err := net.SplitHostPort(p.Address)
 	if err != nil {
@@ -277,27 +282,29 @@ func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bo
 	return set(ctx, path, append(settings(g), [2]string{"iface.initiatorname", g.Initiator}))
 }
 
-// whole tells whether a record has what open-iscsi needs to find the portal. iscsiadm writes it in place: a
-// power cut or a full disk leaves it empty or cut off.
+// whole reports whether a node record is complete enough for open-iscsi to find the portal.
+// iscsiadm writes records in place, so a power failure or a full disk can leave one empty or
+// truncated.
 func whole(path, target string) bool {
 	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	return err == nil && openiscsi.Value(b, "node.name") == target &&
 		openiscsi.Value(b, "node.conn[0].address") != "" && strings.Contains(string(b), "# END RECORD")
 }
 
-// node are the arguments by which iscsiadm knows one portal of a target.
+// node returns the iscsiadm arguments that select one portal of a target.
 func node(target string, p api.DiskPortal) []string {
 	return []string{"-m", "node", "-T", target, "-p", fmt.Sprintf("%s,%d", p.Address, p.Group), "-I", iface}
 }
 
-// login logs in at every portal side by side. It is an error if none of them is up then.
+// login logs in to all portals concurrently. It returns an error if no path comes up.
 func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 	if err := h.renewSessions(ctx, g); err != nil {
 		h.warn("%v", err) // the logins below try again
 	}
 	h.log("logs in at %d portals of %s", len(g.Portals), g.Target)
 	paths, errs, changed := make([]Path, len(g.Portals)), make([]error, len(g.Portals)), make([]bool, len(g.Portals))
-	for i, p := range g.Portals { // before the first login, which may hold the lock of the records
+	// Write all records before the first login, which may hold the record lock.
+	for i, p := range g.Portals {
 		var err error
 		if changed[i], err = record(ctx, g, p); err != nil {
 			return nil, err
@@ -323,7 +330,8 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 		g.Volume, why)
 }
 
-// path has one portal logged in. The error is of ctx alone: what is wrong with the path stands in it.
+// path logs in to one portal. It returns an error only if ctx is done. A problem with the path is
+// reported in the returned Path.
 func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, changed bool) (Path, error) {
 	x := Path{Node: p.Node, Address: p.Address}
 	if s := sessions(g.Target)[p.Address]; s != nil {
@@ -332,7 +340,7 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 			return x, nil
 		}
 		if x.Why = closed(ctx, p.Address); x.Why != "" && !changed {
-			return x, nil // iscsid goes on trying
+			return x, nil // iscsid keeps retrying
 		}
 		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-u")...); err != nil && codeOf(err) != noRecords {
 			if x.Why = err.Error(); codeOf(err) == notConnected {
@@ -341,8 +349,8 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 			return x, ctx.Err()
 		}
 	}
-	// Without waiting, since iscsid goes on trying a node that is off, and a program that is ended
-	// here may leave the records locked.
+	// Use --no_wait, because iscsid keeps retrying a node that is down, and an iscsiadm that is
+	// killed while it waits may leave the records locked.
 	x.Why = closed(ctx, p.Address)
 	login := append(node(g.Target, p), "-l")
 	if _, err := run(ctx, "iscsiadm", append(login, "--no_wait")...); err != nil && codeOf(err) != sessionExists ||
@@ -358,7 +366,9 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 			x.Up, x.Why = true, ""
 			return x, nil
 		}
-		if s == nil && time.Since(asked) > time.Second { // refused: again, to hear why; the target may have the record now
+		// The login was rejected. Retry synchronously to get the reason. The retry may also
+		// succeed, if the target has received the access record by now.
+		if s == nil && time.Since(asked) > time.Second {
 			if _, err := run(ctx, "iscsiadm", login...); err != nil && codeOf(err) != sessionExists {
 				x.Why = refused(err)
 			}
@@ -373,8 +383,9 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 	}
 }
 
-// former are the portals that this host still has of a disk, and at which its cluster no longer offers it: a node has
-// another address, or a copy is on another node.
+// former returns the portals for which this host still has a session or a record, but at which the
+// cluster no longer offers the disk. This happens when a node's address changes or a replica moves
+// to another node.
 func former(g *api.DiskGrant) (out []string) {
 	all := slices.Collect(maps.Keys(sessions(g.Target)))
 	for at := range records(g.Target) {
@@ -390,7 +401,8 @@ func former(g *api.DiskGrant) (out []string) {
 	return out
 }
 
-// leave has open-iscsi forget former portals, which it would try for ever.
+// leave logs out of former portals and deletes their records, because open-iscsi would otherwise
+// retry them indefinitely.
 func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) error {
 	for _, at := range portals {
 		h.log("logs out at %s, where %s is no more", at, g.Volume)
@@ -404,7 +416,7 @@ func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) er
 	return nil
 }
 
-// refused says what a failed login means.
+// refused returns a description of a login error.
 func refused(err error) string {
 	if codeOf(err) == authFailed {
 		return "the target refuses this host, or its secret"
@@ -412,7 +424,7 @@ func refused(err error) string {
 	return strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
 }
 
-// closed says why nothing answers at an address, "" if something does.
+// closed returns the reason why a TCP connection to address fails, or "" if it succeeds.
 func closed(ctx context.Context, address string) string {
 	c, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", address)
 	if err == nil {
@@ -425,7 +437,7 @@ func closed(ctx context.Context, address string) string {
 	return "it does not answer: the node is off, or something between is closed"
 }
 
-// logout ends the sessions with a target and has open-iscsi forget it.
+// logout closes the sessions with a target and deletes its open-iscsi records.
 func (h *Host) logout(ctx context.Context, target string) error {
 	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !booted() {
 		return fmt.Errorf("log out of %s: iscsid is not running", target)

@@ -20,7 +20,8 @@ const setupLock = "/run/lock/blockhouse-disks"
 // lockDir is not below /run/lock, where any user could create the lock of a volume first and hold it.
 const lockDir = "/run/blockhouse-disk-locks"
 
-// lockVolume excludes other processes from changing one disk. It waits until ctx ends.
+// lockVolume prevents other processes from changing one disk. It waits for the lock until ctx is
+// done.
 func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	if unix.Geteuid() != 0 {
 		return nil, api.Errorf(api.CodeDenied, "run it as root", "disks of this host are for root")
@@ -34,7 +35,7 @@ func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	if unlock, err = lockFile(ctx, lockDir+"/"+volume+".lock", "disk "+volume); err != nil {
 		return nil, err
 	}
-	if err := openiscsi.Unlock(openiscsi.RecordLock); err != nil { // left by a process that was killed
+	if err := openiscsi.Unlock(openiscsi.RecordLock); err != nil { // a killed process may have left this lock
 		unlock()
 		return nil, fmt.Errorf("unlock the records of open-iscsi: %w", err)
 	}

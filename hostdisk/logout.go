@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// PendingLogouts returns the detached volumes whose logout has failed. Follow repeats it.
+// PendingLogouts returns the detached volumes whose logout has failed. Follow retries the logout.
 func (h *Host) PendingLogouts() (pending []string, err error) {
 	volumes, err := volumesIn(runDir)
 	for _, volume := range volumes {
@@ -22,9 +22,9 @@ func (h *Host) PendingLogouts() (pending []string, err error) {
 	return pending, err
 }
 
-// LogoutAll prepares this host for a shutdown. It unmounts the disks that an operator has attached, removes
-// their devices and closes their sessions. The host keeps the volumes and attaches them again at boot.
-// A disk that is in use stays, and is named in the error.
+// LogoutAll prepares this host for a shutdown. It unmounts the disks that an operator has attached,
+// removes their devices and closes their sessions. The host keeps the volumes and attaches them
+// again at boot. A disk that is in use stays attached and is named in the error.
 func (h *Host) LogoutAll(ctx context.Context) error {
 	volumes, err := volumesIn(runDir)
 	if err != nil {
@@ -56,8 +56,8 @@ func (h *Host) logoutDisk(ctx context.Context, w *Wish, was *held) error {
 	return h.disconnect(ctx, was)
 }
 
-// disconnect logs out of a disk whose map has been removed, and removes the map again. Unless find_multipaths is
-// strict, multipathd may have recreated the map before the logout.
+// disconnect logs out of a disk whose map has been removed, and removes the map again. Unless
+// find_multipaths is strict, multipathd may have recreated the map before the logout.
 func (h *Host) disconnect(ctx context.Context, was *held) error {
 	err := h.logout(ctx, was.Target)
 	return errors.Join(err, h.dropMap(ctx, was.mapWWID(), true))

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// mapOf is the kernel's multipath disk of a LUN, dm-N; "" if there is none.
+// mapOf returns the kernel name (dm-N) of a LUN's multipath device, or "" if there is none.
 func mapOf(wwid string) string {
 	found, err := filepath.Glob("/sys/block/dm-*/dm/uuid")
 	if err != nil {
@@ -37,7 +37,7 @@ func mapName(wwid string) string {
 	return wwid
 }
 
-// pathsOf are the disks in a map: sda, sdb, ….
+// pathsOf returns the block devices of a multipath map, such as sda and sdb.
 func pathsOf(dm string) []string {
 	found, err := os.ReadDir(filepath.Join("/sys/block", dm, "slaves"))
 	if err != nil {
@@ -50,10 +50,11 @@ func pathsOf(dm string) []string {
 	return out
 }
 
-// byID is the lasting name of a LUN.
+// byID returns the persistent device path of a LUN.
 func byID(wwid string) string { return "/dev/disk/by-id/dm-uuid-mpath-" + wwid }
 
-// inUse tells whether anybody has the disk open. When that cannot be told, it is.
+// inUse reports whether the multipath device is open. It returns true if the open count cannot be
+// determined.
 func inUse(ctx context.Context, wwid string) bool {
 	if mapOf(wwid) == "" {
 		return false
@@ -62,17 +63,17 @@ func inUse(ctx context.Context, wwid string) bool {
 	return err != nil || strings.TrimSpace(out) != "0"
 }
 
-// device waits for the disk: its paths, the map over them, and its name.
+// device waits for the paths of a disk, its multipath map and its udev link, and returns the link.
 func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 	h.log("waits for the device of %s", g.Volume)
 	ctx, cancel := context.WithTimeout(ctx, deviceTime)
 	defer cancel()
 	why := "the kernel shows no disk behind the session"
-	var there time.Time            // since when it could be used
-	next := map[string]time.Time{} // when multipathd is told of a disk again
+	var there time.Time            // when the device first became usable
+	next := map[string]time.Time{} // when each path may be added to multipathd again
 	for {
 		dm := mapOf(g.WWID)
-		var missing []string // disks of sessions that are no path of it yet
+		var missing []string // block devices of sessions that are not in the map yet
 		for _, s := range sessions(g.Target) {
 			if sd := s.disk(g.LUN); sd != "" && !contains(pathsOf(dm), sd) {
 				missing = append(missing, sd)
@@ -92,7 +93,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 		}
 		again := slices.DeleteFunc(missing, func(sd string) bool { return time.Now().Before(next[sd]) })
 		if len(again) > 0 {
-			pause := 5 * time.Second // it takes a disk when udev is done with the map
+			pause := 5 * time.Second // multipathd adds a path once udev has processed the map
 			if said := h.adopt(ctx, again); said != "" {
 				why, pause = said, time.Second
 			}
@@ -111,7 +112,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 	}
 }
 
-// sizeOf is the size of a multipath disk in bytes, 0 if there is none.
+// sizeOf returns the size of a multipath device in bytes, or 0 if the device does not exist.
 func sizeOf(dm string) int64 {
 	n, err := strconv.ParseInt(line("/sys/block", dm, "size"), 10, 64)
 	if err != nil {
@@ -120,7 +121,8 @@ func sizeOf(dm string) int64 {
 	return n * 512
 }
 
-// grow has the kernel see that a volume has become larger, and returns how large the disk is.
+// grow rescans the paths and resizes the map if the volume has grown. It returns the resulting size
+// of the device.
 func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 	dm := mapOf(g.WWID)
 	if sizeOf(dm) >= g.Size {
@@ -128,13 +130,15 @@ func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 	}
 	h.log("has the kernel see that %s has grown", g.Volume)
 	for _, sd := range pathsOf(dm) {
-		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0) // seen below
+		// a failure shows in the returned size
+		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0)
 	}
 	_, _ = run(ctx, "multipathd", "resize", "map", mapName(g.WWID))
 	return sizeOf(dm)
 }
 
-// queueing says how long I/O waits while no path is there, in multipathd's words: "on" is for ever.
+// queueing returns multipathd's description of how long I/O is queued while no path is available.
+// "on" means indefinitely. It returns "" if the setting is unknown.
 func queueing(ctx context.Context, wwid string) string {
 	out, err := run(ctx, "multipathd", "show", "maps", "raw", "format", "%w %Q")
 	if err != nil {
@@ -148,18 +152,20 @@ func queueing(ctx context.Context, wwid string) string {
 	return ""
 }
 
-// queue has I/O wait again for a path, which a detach by force has ended.
+// queue restores I/O queueing if it is off, as it is after a forced detach.
 func (h *Host) queue(ctx context.Context, wwid string) {
 	if queueing(ctx, wwid) == "off" {
-		_, _ = run(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check tells if it is in vain
+		_, _ = run(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check reports a failure
 	}
 }
 
-// deviceTime is how long a device may take. A busy machine needs long for the events of a new disk.
+// deviceTime limits the wait for a device to appear. A busy host can take a long time to process
+// the events of a new disk.
 const deviceTime = 4 * time.Minute
 
-// adopt has multipathd take disks as paths, and says why it does not. By default it takes only what
-// somebody has named (find_multipaths), and it knows a disk by what udev has found out.
+// adopt adds block devices to multipathd as paths, and returns the reason if that fails. By default
+// multipathd accepts only WWIDs that were added explicitly (find_multipaths), and it identifies a
+// device by its udev properties.
 func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
 	awaitUdev(ctx, disks)
 	if _, err := run(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
@@ -193,15 +199,17 @@ func contains(s []string, v string) bool {
 	return false
 }
 
-// failWithoutPath ends that I/O waits for a path, also where multipathd does not run. What comes of it
-// is seen by who goes on with the disk.
+// failWithoutPath disables queueing, so that I/O fails if no path is available. It works even if
+// multipathd is not running. It ignores errors, because the caller's next operation on the disk
+// shows the outcome.
 func failWithoutPath(ctx context.Context, wwid string) {
 	name := mapName(wwid)
 	_, _ = run(ctx, "multipathd", "disablequeueing", "map", name)
 	_, _ = run(ctx, "dmsetup", "message", name, "0", "fail_if_no_path")
 }
 
-// dropMap removes the multipath disk. With force, what still waits for a path fails first.
+// dropMap removes the multipath device. With force, it first fails any I/O that is waiting for a
+// path.
 func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	if mapOf(wwid) == "" {
 		return nil
@@ -209,7 +217,9 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 	if force {
 		failWithoutPath(ctx, wwid)
 	}
-	_, _ = run(ctx, "multipath", "-w", wwid) // or multipathd makes it again; a name that is not there is no harm
+	// Remove the WWID from the wwids file, or multipathd would recreate the map. It is harmless if
+	// the WWID is not listed.
+	_, _ = run(ctx, "multipath", "-w", wwid)
 	var err error
 	for end := time.Now().Add(5 * time.Second); mapOf(wwid) != ""; {
 		if _, err = run(ctx, "multipath", "-f", mapName(wwid)); err == nil {
@@ -218,18 +228,18 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 		if time.Now().After(end) || sleep(ctx, 100*time.Millisecond) != nil {
 			dev := "/dev/" + mapOf(wwid)
 			if !force {
-				_, _ = run(ctx, "multipath", "-a", dev) // it stays
+				_, _ = run(ctx, "multipath", "-a", dev) // the map stays, so restore its WWID
 			}
 			return api.Errorf(api.CodeConflict, "fuser -v "+dev, "%s is in use: %v", dev, err)
 		}
-		if force { // The attach of another disk may have reconfigured multipathd, which restores queueing.
+		if force { // Attaching another disk may have reconfigured multipathd, which restores queueing.
 			failWithoutPath(ctx, wwid)
 		}
 	}
 	return nil
 }
 
-// dropSetup removes what was set up for all disks.
+// dropSetup removes the setup that all disks share.
 func (h *Host) dropSetup(ctx context.Context) error {
 	if ifaceFile() != "" {
 		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {

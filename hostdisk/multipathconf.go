@@ -10,8 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// MultipathDevices is what dm-multipath must know of our LUNs. They are ALUA with implicit
-// transitions: the node that serves a volume is active/optimized, the others standby.
+// MultipathDevices is the dm-multipath configuration for Blockhouse LUNs. The LUNs use ALUA with
+// implicit transitions. The node that serves a volume is active/optimized, and the others are
+// standby.
 const MultipathDevices = `devices {
 	device {
 		vendor "BLKHOUSE"
@@ -50,8 +51,9 @@ func multipathShared() string {
 `
 }
 
-// multipathDisk returns the drop-in for one disk. Storage vendors ship files that blacklist every WWID but
-// their own, or that have an overrides section. Only a multipaths section takes precedence over overrides.
+// multipathDisk returns the drop-in for one disk. Storage vendors ship files that blacklist every
+// WWID but their own, or that have an overrides section. Only a multipaths section takes precedence
+// over overrides.
 func multipathDisk(wwid string) string {
 	return fmt.Sprintf(`blacklist_exceptions {
 	wwid "^%[1]s$"
@@ -69,14 +71,16 @@ multipaths {
 `, wwid)
 }
 
-// configure writes the drop-ins that a disk needs, and makes multipathd read them if they have changed.
+// configure writes the drop-ins that a disk needs, and makes multipathd read them if they have
+// changed.
 func configure(ctx context.Context, wwid string) error {
 	files := map[string]string{multipathFile: multipathShared(), multipathFileOf(wwid): multipathDisk(wwid)}
 	return writeDropIns(files, lockDir+"/reconfigure", func() error { return reconfigure(ctx) })
 }
 
-// writeDropIns writes the files that have changed, and calls apply. The file marker exists from the first change
-// until apply has succeeded, so that the next call repeats an apply that has failed or was interrupted.
+// writeDropIns writes the files that have changed, and calls apply. The marker file exists from the
+// first change until apply has succeeded, so that the next call repeats an apply that failed or was
+// interrupted.
 func writeDropIns(files map[string]string, marker string, apply func() error) error {
 	for path, text := range files {
 		text = madeBy + ", and removed by clusteradm disk detach.\n" + text

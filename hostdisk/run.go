@@ -13,12 +13,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// packages has Debian's names of what brings a program.
+// packages maps each required command to the Debian package that provides it.
 var packages = map[string]string{"iscsiadm": "open-iscsi", "multipathd": "multipath-tools", "mkfs.ext4": "e2fsprogs",
 	"mkfs.xfs": "xfsprogs"}
 
-// Lacks are the packages of Debian that this machine needs for disks of the cluster, and for making that
-// filesystem if it is not "".
+// Lacks returns the missing Debian packages that this host needs to attach disks and, if mkfs is
+// not empty, to create that type of filesystem.
 func Lacks(mkfs string) (missing []string) {
 	need := []string{"iscsiadm", "multipathd"}
 	if mkfs != "" {
@@ -32,7 +32,7 @@ func Lacks(mkfs string) (missing []string) {
 	return missing
 }
 
-// tools checks that the programs are there that a disk needs.
+// tools returns an error if a command that is needed for a disk is not installed.
 func tools(mkfs string) error {
 	missing := Lacks(mkfs)
 	if len(missing) > 0 {
@@ -53,7 +53,7 @@ func clusteradm() (string, error) {
 	return path, err
 }
 
-// failed is a program that ended with another status than 0.
+// failed is the error of a command that exited with a nonzero status.
 type failed struct {
 	what string
 	code int
@@ -68,12 +68,13 @@ func (f *failed) Error() string {
 	return f.what + ": " + said
 }
 
-// run runs a program and gives what it prints. Its error is a *failed if it ran to its end.
+// run runs a command and returns its standard output. If the command exits with a nonzero status,
+// the error is a *failed.
 func run(ctx context.Context, name string, args ...string) (string, error) {
 	return finish(ctx, exec.CommandContext(ctx, name, args...))
 }
 
-// finish is run of a program that is ready to start with ctx.
+// finish is like run, but takes a command that was already created with ctx.
 func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 	name := filepath.Base(c.Args[0])
 	c.Env = append(c.Environ(), "LC_ALL=C")
@@ -87,7 +88,7 @@ func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 	switch {
 	case err == nil:
 		return out.String(), nil
-	case ctx.Err() != nil: // out may still be written to
+	case ctx.Err() != nil: // the command may still be writing to out
 		return "", api.Errorf(api.CodeTimeout, "", "%s %s did not end in time", name, strings.Join(c.Args[1:], " "))
 	case errors.As(err, &ended):
 		said := errs.String()
@@ -99,8 +100,8 @@ func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 	return "", fmt.Errorf("run %s: %w", name, err)
 }
 
-// await waits for the end of a program. One that waits for a disk without a path cannot even be killed:
-// it is left alone a moment after ctx has ended.
+// await waits for a process to exit. A process that is blocked on a disk without a path cannot be
+// killed, so await abandons it one second after ctx is done.
 func await(ctx context.Context, wait func() error) error {
 	ended := make(chan error, 1)
 	go func() { ended <- wait() }()
@@ -117,7 +118,7 @@ func await(ctx context.Context, wait func() error) error {
 	}
 }
 
-// codeOf is the exit status in an error of run, 0 if it has none.
+// codeOf returns the exit status in an error from run, or 0 if the error has none.
 func codeOf(err error) int {
 	var f *failed
 	if errors.As(err, &f) {

@@ -57,8 +57,8 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 	return errors.Join(errs...)
 }
 
-// followSecret returns the function that gives an attached disk the secret of a new token. The
-// cluster must first confirm that this host has had the disk without interruption, because
+// followSecret returns the function that switches an attached disk to the secret of a new token.
+// The cluster must first confirm that this host has had the disk without interruption, because
 // otherwise the new sessions would deliver stale writes (SAFETY §4.8).
 func (h *Host) followSecret(c Cluster, volume string, was *held) func(context.Context) error {
 	return func(ctx context.Context) error {

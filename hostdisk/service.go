@@ -25,9 +25,9 @@ func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *held) err
 		"%s is attached by the service %s, which decides how it is mounted", w.Volume, g.Service)
 }
 
-// leaveToService makes sure that a volume of a service is not attached at boot, where the host would compete
-// with the service for it. It removes an existing record. If that record has caused this attach, it returns
-// the volume to the cluster and fails.
+// leaveToService ensures that a service's volume is not attached at boot, where the host would
+// compete with the service for it. It removes an existing boot record. If that record caused this
+// attach, leaveToService releases the volume and returns an error.
 func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.DiskGrant, was *held) error {
 	if g.Service == "" {
 		return nil
