@@ -6,7 +6,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// DiskCallerKind says in which capacity a caller attaches or detaches a disk.
+// DiskCallerKind is the role in which a caller attaches or detaches a disk.
 type DiskCallerKind string
 
 // The kinds of callers.
@@ -47,13 +47,14 @@ func (by DiskCaller) validate(host string) error {
 	return nil
 }
 
-// TenantKeys is what the disk commands need of the access machine, in addition to Tenants.
+// TenantKeys is the interface that the disk commands require of the access state machine, in
+// addition to Tenants.
 type TenantKeys interface {
 	// ValidTenantKey reports whether key belongs to a valid token of the tenant.
 	ValidTenantKey(tenant, key string) bool
 }
 
-// services is a Members that knows which volumes the HA services use.
+// services is an optional interface of Members that reports which HA service uses a volume.
 type services interface {
 	ServiceOfVolume(names ...string) string
 }
@@ -79,7 +80,7 @@ func (m *Machine) CheckCaller(by DiskCaller) error {
 		Why: fmt.Sprintf("the token of %s %s was revoked or replaced", by.Kind, by.Name)}
 }
 
-// Visible reports whether the caller may know that the volume exists.
+// Visible reports whether the caller is allowed to see the volume.
 func (m *Machine) Visible(by DiskCaller, v *Volume) bool {
 	switch by.Kind {
 	case ByHost:
@@ -91,7 +92,7 @@ func (m *Machine) Visible(by DiskCaller, v *Volume) bool {
 	return true
 }
 
-// VisibleHost reports whether the caller may know the name of a host that has a disk.
+// VisibleHost reports whether the caller is allowed to see the name of a host that has a disk.
 func (m *Machine) VisibleHost(by DiskCaller, h *DiskHost) bool {
 	switch by.Kind {
 	case ByHost:
@@ -103,9 +104,9 @@ func (m *Machine) VisibleHost(by DiskCaller, h *DiskHost) bool {
 	return true
 }
 
-// FindVolume returns the volume with the given name or UUID, for a caller who acts for host. A
-// volume that is not visible to the caller gets the same error as one that does not exist. The
-// caller must not modify the record.
+// FindVolume returns the volume with the given name or UUID, for a caller that acts for host. A
+// volume that is not visible to the caller yields the same error as one that does not exist. The
+// returned record must not be modified.
 func (m *Machine) FindVolume(by DiskCaller, host, volume string) (*Volume, error) {
 	return m.authorize(by, host, volume, m.s.FindVolume(volume))
 }
@@ -129,7 +130,8 @@ func (m *Machine) authorize(by DiskCaller, host, volume string, v *Volume) (*Vol
 	return nil, &fsm.Error{Kind: fsm.KindNotFound, Why: fmt.Sprintf("volume %q not found", volume), Next: next}
 }
 
-// refuseManaged returns an error if the caller is a managed host, which changes no attachment.
+// refuseManaged returns an error if the caller is a host that a tenant manages. Such a host may not
+// change attachments.
 func (m *Machine) refuseManaged(op string, by DiskCaller) error {
 	h := m.s.Hosts[by.Name]
 	if by.Kind != ByHost || h == nil || h.Tenant == "" {
@@ -171,9 +173,9 @@ func (s *State) SecretOutdated(h *DiskHost) bool {
 	return rec.Created > h.Since
 }
 
-// Attachment returns the record of the disk that host has, for a caller who expects the host to
-// have it. If process is not empty, that process must have the disk. Member says whether the host
-// is a node.
+// Attachment returns the record of host's attachment of v, or a conflict error if the host does not
+// have the disk. If process is not empty, that process must have the disk. member specifies whether
+// the host is a node.
 func (m *Machine) Attachment(by DiskCaller, v *Volume, host string, member bool, process string) (*DiskHost, error) {
 	if h := v.Disk.Host(host); h != nil && h.Member == member && (process == "" || h.Process == process) {
 		return h, nil
@@ -186,7 +188,8 @@ func (m *Machine) Attachment(by DiskCaller, v *Volume, host string, member bool,
 		Why: host + " does not have the disk " + v.Name + ": " + why, Next: "run clusteradm disk attach " + v.Name}
 }
 
-// nameFor returns what a message for the caller calls a host.
+// nameFor returns the name of h for use in a message, or "another host" if the caller may not see
+// the name.
 func (m *Machine) nameFor(by DiskCaller, h *DiskHost) string {
 	if m.VisibleHost(by, h) {
 		return h.Name

@@ -15,29 +15,30 @@ const opAttach = "attach disk"
 // MaxDiskHosts is the highest value of DiskAttach.MaxHosts.
 const MaxDiskHosts = 1024
 
-// DiskAttach gives a host a volume as its disk. It creates the target, the LUN, the account and
-// the access list, or it is refused. Repeating it changes nothing. Value: Volume.
+// DiskAttach attaches a volume to a host as a disk. It creates the target, the LUN, the account and
+// the access list, or it is refused as a whole. The command is idempotent. Its result is a Volume.
 type DiskAttach struct {
-	Volume    string `json:"volume"` // uuid
-	Target    string `json:"target"` // iqn for a new one
+	Volume    string `json:"volume"` // UUID
+	Target    string `json:"target"` // IQN to use if a target is created
 	Host      string `json:"host"`
 	Member    bool   `json:"member,omitempty"`
 	Initiator string `json:"initiator"`
 	Shared    bool   `json:"shared,omitempty"`
 	GFS2      bool   `json:"gfs2,omitempty"`
-	// InUse is set if a process of the host still has the disk open, under the grant Grant.
+	// InUse is set if a process on the host still has the disk open under the grant in Grant.
 	InUse bool   `json:"in_use,omitempty"`
 	Grant uint64 `json:"grant,omitempty"`
-	// Process gets the disk instead of the host's kernel. It succeeds the process After, which is
-	// dead. Target is then a new name, so After finds no target if it is still alive.
+	// Process, if set, names the process that gets the disk instead of the host's kernel. It
+	// replaces the process After, which is presumed dead. Target is then a new name, so After finds
+	// no target if it is still alive.
 	Process string `json:"process,omitempty"`
 	After   string `json:"after,omitempty"`
-	// Account, Sealed and Key are the account for a host that is new or needs a new secret.
+	// Account, Sealed and Key are the CHAP account for a host that is new or needs a new secret.
 	Account string `json:"account"`
 	Sealed  []byte `json:"sealed"`
 	Key     string `json:"key"`
 
-	// Since version 2, which every command with By has.
+	// The following fields require payload version 2, which is used whenever By is set.
 
 	By DiskCaller `json:"by,omitzero"`
 	// Held requires that the host has the disk already. The command then only replaces a secret
@@ -45,10 +46,11 @@ type DiskAttach struct {
 	Held bool `json:"held,omitempty"`
 	// ReadOnly makes the disk write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty"`
-	// MaxHosts limits the hosts of a shared disk. The first host sets it, and 0 means no limit.
+	// MaxHosts limits the number of hosts of a shared disk. The first host sets it, and 0 means no
+	// limit.
 	MaxHosts int `json:"max_hosts,omitempty"`
-	// Join names the host that has the disk exclusively. The new host gets the disk next to it,
-	// and the disk belongs to the remaining host alone when either one detaches.
+	// Join names the host that has the disk exclusively. The new host is attached in addition to
+	// that host. When either host detaches, the remaining host has the disk exclusively.
 	Join string `json:"join,omitempty"`
 }
 
@@ -82,15 +84,15 @@ func (c *DiskAttach) validateVersion2() error {
 	return c.By.validate(c.Host)
 }
 
-// AttachEffect is what a DiskAttach that is not refused does to the state.
+// AttachEffect describes how an accepted DiskAttach changes the state.
 type AttachEffect int
 
-// The effects.
+// The possible effects of a DiskAttach.
 const (
 	// AttachNothing means that the host already has the disk as requested.
 	AttachNothing AttachEffect = iota
-	// AttachUpdate means that the host has the disk, and only version 2 changes its record: it
-	// replaces the secret, or notes that an operator has approved the attachment.
+	// AttachUpdate means that the host has the disk, and the command only replaces the secret or
+	// records an operator's approval of the attachment. Only version 2 commands make these changes.
 	AttachUpdate
 	// AttachShare means that the host has the disk, which becomes shared or is marked as GFS2.
 	AttachShare
@@ -148,8 +150,8 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 	return AttachNew, m.checkNewHost(c, v, cmp.Or(v.Disk, &Disk{}))
 }
 
-// checkAgain checks the request of a host that has the disk already. The host keeps a volume that
-// its token could not attach today, because an operator or an earlier release has granted it.
+// checkAgain checks the request of a host that already has the disk. The host keeps the volume even
+// if its token could not attach it now, because an operator or an earlier release granted it.
 func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffect, error) {
 	d, shared := v.Disk, c.Shared || c.GFS2
 	switch {
@@ -174,7 +176,7 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 	if c.By.HasToken() && d.Host(c.Host) == nil && m.protected(v) {
 		next := "run clusteradm disk attach " + v.Name + " --shared --print " + c.Host +
 			" on a node, if the volume is meant to be shared"
-		if c.Process != "" { // an operator can give the disk only to the host's kernel
+		if c.Process != "" { // an operator can attach the disk only to the host's kernel
 			next = "run clusteradm disk serve iscsi://NODE/IQN/LUN --nbd SOCKET if the volume is a LUN whose " +
 				"access list admits this host, or serve it with --shared on a node"
 		}
@@ -222,7 +224,7 @@ func (d *Disk) mayResume(c *DiskAttach, shared bool, others int) bool {
 	return others == 0 && d.Last == c.Host && d.Grant == c.Grant
 }
 
-// checkOthers checks whether a host may get a disk next to the hosts that have it.
+// checkOthers checks whether a host may attach a disk that other hosts already have.
 func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, shared bool) error {
 	d, holder := v.Disk, &others[0]
 	// A host token never joins, because only the owner of both hosts can coordinate their writes.
@@ -255,7 +257,8 @@ func (m *Machine) checkAccount(c *DiskAttach, v *Volume) error {
 	h := d.Host(c.Host)
 	taken := m.s.Accounts[c.Account] != nil && h == nil && !m.ofDisk(d, c.Account)
 	if c.By.version() > 1 && h != nil {
-		// Sessions end only if the name of their account disappears, so a new secret needs a new name.
+		// Sessions are closed only if their account name disappears, so a new secret needs a new
+		// name.
 		taken = m.s.Accounts[c.Account] != nil && (h.Account != c.Account || m.replacesSecret(c, h))
 	}
 	if taken {
@@ -278,7 +281,7 @@ func refuseAttach(v *Volume, reason, why, next string) error {
 	return &fsm.Error{Kind: fsm.KindRefused, Reason: reason, Op: opAttach, Object: v.Name, Why: why, Next: next}
 }
 
-// mismatch refuses a request for a disk that is attached with other parameters.
+// mismatch returns the error for a disk that is already attached with different parameters.
 func mismatch(v *Volume, why, next string) error {
 	return &fsm.Error{Kind: fsm.KindExists, Reason: fsm.ReasonMismatch, Op: opAttach, Object: v.Name, Why: why, Next: next}
 }
@@ -294,7 +297,8 @@ func limitMismatch(v *Volume) error {
 	return mismatch(v, fmt.Sprintf("it is shared with max_hosts %d", v.Disk.MaxHosts), "repeat the request with that value")
 }
 
-// busy refuses a disk to one part of a host while another part has it.
+// busy returns the error for a request from a host on which the kernel or another process already
+// has the disk.
 func (h *DiskHost) busy(v *Volume) error {
 	why := h.Name + " has it as a disk of its kernel"
 	if h.Process != "" {
@@ -303,14 +307,15 @@ func (h *DiskHost) busy(v *Volume) error {
 	return refuseAttach(v, fsm.ReasonAttached, why, "run clusteradm disk detach "+v.Name+", on "+h.Name)
 }
 
-// diskStale refuses a host that would continue with cached data of a disk that others have had since.
+// diskStale returns the error for a host that would resume with stale cached data, because other
+// hosts may have had the disk in the meantime.
 func diskStale(v *Volume, host string) error {
 	return refuseAttach(v, fsm.ReasonStaleGrant,
 		host+" was shut out while it used the disk, and others may have written since: what it still has in memory would destroy that",
 		"reboot "+host+", or run there: clusteradm disk detach "+v.Name+" --force")
 }
 
-// sharedByOthers refuses a request for exclusive access to a shared disk.
+// sharedByOthers returns the error for a request for exclusive access to a shared disk.
 func (m *Machine) sharedByOthers(c *DiskAttach, v *Volume, reason string) error {
 	return refuseAttach(v, reason, m.nameFor(c.By, &v.Disk.Hosts[0])+" has it as a shared disk",
 		"run clusteradm disk attach "+v.Name+" --shared, if its filesystem is made for several hosts")
@@ -359,7 +364,8 @@ func (m *Machine) diskUpdate(index uint64, c *DiskAttach, d *Disk) {
 	}
 }
 
-// diskGive adds a host to the record, with everything that it needs to log in.
+// diskGive adds a host to d and sets up the account, target and access list that the host needs to
+// log in.
 func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 	h := DiskHost{Name: c.Host, Member: c.Member, Initiator: c.Initiator, Account: c.Account, Since: index,
 		Process: c.Process, ReadOnly: c.ReadOnly, Approved: c.By.Kind == ByOperator}
@@ -393,7 +399,7 @@ func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 	t := m.s.Targets[d.Target]
 	if t == nil {
 		tid := 1
-		for _, o := range m.s.ListTargets() { // by number
+		for _, o := range m.s.ListTargets() { // sorted by TID
 			if o.TID == tid {
 				tid++
 			}

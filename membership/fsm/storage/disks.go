@@ -6,42 +6,46 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// FormatWithDisks is the cluster format since which hosts attach volumes.
+// FormatWithDisks is the first cluster format in which hosts can attach volumes.
 const FormatWithDisks = 2
 
-// DiskLUN is the number of a volume under the target that is its disk.
+// DiskLUN is the LUN number of a volume in the target that is created for its disk.
 const DiskLUN = 1
 
-// Disk is how hosts have a volume as their disk. A filesystem of one machine is destroyed when two
-// mount it, so one host has it at a time: the target made for the volume lets in nobody else, and
-// no other target shows the volume. Filesystems that several hosts may mount are Shared.
+// Disk records which hosts have a volume attached as a disk. A single-host filesystem is destroyed
+// if two hosts mount it, so by default only one host has the disk at a time. The volume's dedicated
+// target admits no other initiator, and no other target exports the volume. Shared is set for
+// filesystems that several hosts may mount.
 type Disk struct {
-	Target string     `json:"target,omitempty"` // of its own; empty: no host has it
-	Hosts  []DiskHost `json:"hosts,omitempty"`  // by name
+	Target string     `json:"target,omitempty"` // the dedicated target; empty if no host has the disk
+	Hosts  []DiskHost `json:"hosts,omitempty"`  // sorted by name
 	Shared bool       `json:"shared,omitempty"`
-	// GFS2 is on it: who attaches it need not say that it is shared.
+	// GFS2 is set if the disk contains GFS2. A host then need not request shared access explicitly.
 	GFS2 bool `json:"gfs2,omitempty"`
 
-	// Last is the host that had it last for itself, and Grant since when. A host that was shut out and
-	// still has it mounted goes on only if nobody had it in between.
+	// Last is the host that most recently had the disk to itself, and Grant identifies when its
+	// access began. A host that lost its access and still has the disk mounted may resume only if
+	// no other host had the disk in the meantime.
 	Last  string `json:"last,omitempty"`
-	Grant uint64 `json:"grant,omitempty"` // log index
+	Grant uint64 `json:"grant,omitempty"` // Raft log index
 
-	// MaxHosts limits the hosts of a shared disk, and 0 means no limit. Since FormatWithTenants.
+	// MaxHosts limits the number of hosts of a shared disk, and 0 means no limit. It requires
+	// FormatWithTenants.
 	MaxHosts int `json:"max_hosts,omitempty"`
 }
 
 // DiskHost is a host that has a disk.
 type DiskHost struct {
 	Name      string `json:"name"`
-	Member    bool   `json:"member,omitempty"` // a node of the cluster, which fencing shuts out
+	Member    bool   `json:"member,omitempty"` // the host is a node, so fencing revokes its access
 	Initiator string `json:"initiator"`        // canonical
-	Account   string `json:"account"`          // with which alone it logs in
-	Since     uint64 `json:"since"`            // log index
-	// Process of the host has the disk, by a name that no other one has; "": the host's kernel.
+	Account   string `json:"account"`          // the only CHAP account with which the host may log in
+	Since     uint64 `json:"since"`            // Raft log index
+	// Process is the unique name of the process that has the disk, or "" if the host's kernel has
+	// it.
 	Process string `json:"process,omitempty"`
 
-	// Since FormatWithTenants.
+	// The following fields require FormatWithTenants.
 
 	// Grant is the host's own grant. Use Disk.GrantOf, which also handles older records.
 	Grant uint64 `json:"grant,omitempty"`
@@ -64,7 +68,7 @@ func (d *Disk) clone() *Disk {
 	return &c
 }
 
-// Host finds a host that has the disk, nil if it does not.
+// Host returns the record of the named host, or nil if that host does not have the disk.
 func (d *Disk) Host(name string) *DiskHost {
 	if d == nil {
 		return nil
@@ -77,7 +81,8 @@ func (d *Disk) Host(name string) *DiskHost {
 	return nil
 }
 
-// Exclusive reports whether one host has the volume for itself. A second host may have joined it.
+// Exclusive reports whether the volume is attached exclusively. A second host may have joined the
+// holder.
 func (d *Disk) Exclusive() bool { return d != nil && len(d.Hosts) > 0 && !d.Shared }
 
 // joined reports whether a second host has joined the holder of an exclusive disk.
@@ -116,12 +121,12 @@ func (d *Disk) continues(h *DiskHost, grant uint64) bool {
 	return grant == d.GrantOf(h) || h.Grant == 0 && d.Shared && grant > h.Since && grant <= d.Grant
 }
 
-// DiskDetach takes a disk from a host; the target refuses it from then on. Value: Volume.
+// DiskDetach detaches a disk from a host, which the target then rejects. Its result is a Volume.
 type DiskDetach struct {
-	Volume  string `json:"volume"` // uuid
+	Volume  string `json:"volume"` // UUID
 	Host    string `json:"host"`
-	Process string `json:"process,omitempty"` // only if this one has it
-	// By is the caller. Since version 2.
+	Process string `json:"process,omitempty"` // if set, detach only if this process has the disk
+	// By is the caller. It requires payload version 2.
 	By DiskCaller `json:"by,omitzero"`
 }
 
@@ -147,16 +152,18 @@ func diskKinds() []fsm.Kind {
 	}
 }
 
-// out is what machine 1 knows of nodes that cannot write any more.
+// out is an optional interface of the membership state machine that reports which nodes can no
+// longer write.
 type out interface{ IsOut(node string) bool }
 
-// isOut tells whether a host with a disk is a node that is fenced, or none any more: it cannot write.
+// isOut reports whether h is a node that cannot write, because it is fenced or is no longer a
+// member.
 func (m *Machine) isOut(h *DiskHost) bool {
 	o, ok := m.members.(out)
 	return ok && h.Member && o.IsOut(h.Name)
 }
 
-// letIn makes the hosts of d those that may log in to its target.
+// letIn replaces the access list and accounts of t, so that only the hosts of d may log in.
 func (m *Machine) letIn(t *Target, d *Disk) {
 	t.ACL, t.Auth = ACL{Accounts: map[string]string{}}, Auth{}
 	for _, h := range d.Hosts {
@@ -168,14 +175,15 @@ func (m *Machine) letIn(t *Target, d *Disk) {
 	t.Generation = m.next()
 }
 
-// ofDisk tells whether an account is one of a disk's own.
+// ofDisk reports whether an account belongs to one of the hosts of d.
 func (m *Machine) ofDisk(d *Disk, account string) bool {
 	return slices.ContainsFunc(d.Hosts, func(h DiskHost) bool { return h.Account == account })
 }
 
-// diskTake ends a host's access to d. It records who may continue with cached data of a shared disk
-// (SAFETY §4.8): only the last host to leave has missed no write. The kernel of a fenced node lost its
-// access before it leaves the record, so it does not count as the last host.
+// diskTake revokes a host's access to d. For a shared disk, it records which host may resume with
+// cached data (SAFETY §4.8). Only the last host to leave has missed no write. The kernel of a
+// fenced node loses its access before it is removed from the record, so it does not count as the
+// last host.
 func (m *Machine) diskTake(d *Disk, host string) {
 	if h := d.Host(host); h != nil && d.Shared {
 		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isOut(h)) && !m.exportedElsewhere(d) {
@@ -186,7 +194,7 @@ func (m *Machine) diskTake(d *Disk, host string) {
 }
 
 // exportedElsewhere reports whether the volume of an attached disk is also a LUN of another target.
-// Its initiators can write without the knowledge of a host that has lost the disk.
+// That target's initiators can write without the knowledge of a host that has lost the disk.
 func (m *Machine) exportedElsewhere(d *Disk) bool {
 	t := m.s.Targets[d.Target]
 	return t != nil && m.s.Volumes[t.Disk] != nil && m.foreignLUN(m.s.Volumes[t.Disk]) != nil
@@ -217,7 +225,7 @@ func (m *Machine) dropDiskHost(d *Disk, host string) {
 	if d.Hosts = slices.Delete(d.Hosts, i, i+1); len(d.Hosts) > 0 {
 		if !d.Shared { // the disk was joined, and now belongs to the remaining host
 			d.Last, d.Grant = d.Hosts[0].Name, d.Hosts[0].Grant
-			if m.isOut(&d.Hosts[0]) { // it has missed the writes since its fence
+			if m.isOut(&d.Hosts[0]) { // the node has missed the writes since it was fenced
 				d.Last = ""
 			}
 		}
@@ -228,10 +236,10 @@ func (m *Machine) dropDiskHost(d *Disk, host string) {
 	}
 	delete(m.s.Targets, d.Target)
 	m.next()
-	*d = Disk{Last: d.Last, Grant: d.Grant} // another filesystem may be made now
+	*d = Disk{Last: d.Last, Grant: d.Grant} // a different filesystem may be created now
 }
 
-// CheckDetach returns the refusal that Apply would give c in the current state, or nil. Call it
+// CheckDetach returns the error that Apply would return for c in the current state, or nil. Call it
 // inside fsm.FSM.View.
 func (m *Machine) CheckDetach(c *DiskDetach) error {
 	const op = "detach disk"
@@ -266,15 +274,16 @@ func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
 	return v.Clone(), nil
 }
 
-// takeDisks ends that a removed node has disks: another machine may get its name, and what the old
-// one knows must open nothing then.
+// takeDisks detaches all disks from a removed node. Another node may reuse the name, and the old
+// node's credentials must not give access then.
 func (m *Machine) takeDisks(index uint64, node string) {
 	m.takeDisksIf(index, node, func(*Disk, *DiskHost) bool { return true })
 }
 
-// takeShared ends that programs of a fenced node have disks that others share: those recover what it left,
-// and what a program still has to write must not come over that when the node is back. Of kernels it is
-// known when they may come back.
+// takeShared detaches the multi-host disks that processes on a fenced node have. The other hosts
+// recover the state that the node left, and a process's pending writes must not overwrite the
+// result when the node returns. Disks that the node's kernel has are kept, because the cluster can
+// determine when a kernel may safely return.
 func (m *Machine) takeShared(index uint64, node string) {
 	m.takeDisksIf(index, node, func(d *Disk, h *DiskHost) bool { return d.MultiHost() && h.Process != "" })
 }
@@ -295,7 +304,7 @@ func (m *Machine) takeDisksIf(index uint64, node string, which func(*Disk, *Disk
 	}
 }
 
-// disksOf names the volumes that a node has as disks.
+// disksOf returns the sorted names of the volumes that a node has attached as disks.
 func (m *Machine) disksOf(node string) (out []string) {
 	for _, v := range m.s.Volumes {
 		if h := v.Disk.Host(node); h != nil && h.Member {
@@ -306,7 +315,8 @@ func (m *Machine) disksOf(node string) (out []string) {
 	return out
 }
 
-// ownDisk refuses to change a target, by hand, that was made for the host of a disk.
+// ownDisk returns an error if op would manually modify the dedicated target of a disk. The
+// operations "change target" and "change lun" are allowed.
 func (m *Machine) ownDisk(op string, t *Target) error {
 	v := m.s.Volumes[t.Disk]
 	if t.Disk == "" || v == nil || op == "change target" || op == "change lun" {
@@ -319,14 +329,15 @@ func (m *Machine) ownDisk(op string, t *Target) error {
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: t.IQN, Why: why, Next: next}
 }
 
-// held refuses what would show others a volume that is the disk of a host, or take it away.
+// held returns the error for an operation that would export an attached volume to other initiators
+// or take it away from its host.
 func (v *Volume) held(op string) error {
 	h := &v.Disk.Hosts[0]
 	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
 		Why: "it is the disk of " + h.Name, Next: h.giveBack(v)}
 }
 
-// giveBack is the command that ends that a host has a volume.
+// giveBack returns a hint with the command that detaches the volume from the host.
 func (h *DiskHost) giveBack(v *Volume) string {
 	if h.Member {
 		return "run clusteradm disk detach " + v.Name + ", on " + h.Name

@@ -6,23 +6,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// A state that was saved some time ago knows little of the copies of its volumes. Members may
-// have come and gone since, and others have served; so none of its words about who is in sync
-// counts, and nothing that it says is to be erased is. All copies wait until somebody has
-// compared what they remember themselves, or until an operator makes one the truth: then
-// VolumeForce begins a new lineage, and the others are compared with that copy as a whole.
+// A cluster state that is restored from a backup has outdated information about replicas. Replicas
+// may have been added or removed since the backup, and other nodes may have been primary. The
+// restored state is therefore not trusted about which replicas are in sync, and the erasures that
+// it had scheduled are not carried out. All replicas wait until their own metadata has been
+// compared, or until an operator force-promotes one. In the latter case, VolumeForce starts a new
+// lineage, and the other replicas are compared with the promoted replica in full.
 
-// epochsSince is more than a volume goes through between two looks at it: a restored volume
-// begins above every epoch that one of its copies may have promised since it was saved.
+// epochsSince exceeds the number of epochs that a volume can go through between a backup and its
+// restore. A restored volume therefore starts above every epoch that one of its replicas may have
+// promised since the backup.
 const epochsSince = 1 << 20
 
-// Resume makes a saved state the beginning of another log. It is no command: the state has
-// been restored into a machine that nobody else has.
+// Resume prepares a saved state to be the start of a new Raft log. It is not a Raft command,
+// because the state has been restored into a state machine that is not replicated yet.
 func (m *Machine) Resume() { m.ResumeAbove(addEpochs) }
 
 func addEpochs(epoch uint64) uint64 { return epoch + epochsSince }
 
-// ResumeAbove is Resume with the function that raises the epoch of each volume.
+// ResumeAbove is like Resume, but uses raise to compute the new epoch of each volume.
 func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 	defer m.changed()
 	m.s.Workers = nil
@@ -33,7 +35,8 @@ func (m *Machine) ResumeAbove(raise func(epoch uint64) uint64) {
 		}
 	}
 
-	// What was deleted then may have been taken back since: nobody but an operator has it erased.
+	// A volume that was deleted at the time of the backup may have been undeleted since, so it no
+	// longer expires. Only an operator can have it erased.
 	for _, v := range m.s.Deleted {
 		v.resume(raise)
 		v.State, v.Kept.Until = Deleted, time.Time{}
@@ -50,10 +53,10 @@ func (v *Volume) markUnproven() {
 	c := &v.Config
 	c.ISR, c.Others, c.Incarnation = c.Members(), nil, ""
 
-	// What was being made then may be full by now.
+	// A replica that was still being created at the time of the backup may contain data by now.
 	v.State, v.Copies, v.Dropped = Ready, c.Members(), nil
 	if v.Ages = nil; v.Reaches() {
-		return // whoever serves it has the same data
+		return // every node that serves the volume accesses the same data
 	}
 	v.Ages = map[string]uint64{}
 	for _, n := range c.ISR {
@@ -61,8 +64,9 @@ func (v *Volume) markUnproven() {
 	}
 }
 
-// RollBack raises the epoch of every volume after a forced quorum. A later restore takes the replica
-// with the highest epoch for the newest, and that must not be one of the discarded history.
+// RollBack raises the epoch of every volume after a forced quorum. A later restore treats the
+// replica with the highest epoch as the newest, and that replica must not belong to the discarded
+// history.
 //
 // A volume with several replicas also gets a new lineage, because the discarded history may have
 // continued without some of them (SAFETY §1.35). That history may also have undeleted a volume, so
@@ -91,8 +95,8 @@ func (v *Volume) rollBack(index uint64, raise func(epoch uint64) uint64) {
 	}
 }
 
-// DetachHosts takes their disks from all hosts that are not nodes, in a state that is rolled back.
-// The discarded history may have given these disks to other hosts. A node needs no such step,
+// DetachHosts detaches the disks of all hosts that are not nodes, in a state that is rolled back.
+// The discarded history may have attached these disks to other hosts. A node needs no such step,
 // because it is admitted only without sessions and mounts of its earlier incarnation.
 func (m *Machine) DetachHosts(index uint64) {
 	defer m.changed()
@@ -117,7 +121,8 @@ func (m *Machine) DetachHosts(index uint64) {
 	}
 }
 
-// Unproven tells whether the volume was restored and nobody knows yet which copy is the truth.
+// Unproven reports whether the volume was restored and its authoritative replica has not been
+// determined yet.
 func (v *Volume) Unproven() bool {
 	for _, age := range v.Ages {
 		if core.IsUnproven(age) {
