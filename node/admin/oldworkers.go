@@ -9,18 +9,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/status"
 )
 
-// The cluster formats that a storage worker must know to do an operation correctly.
+// The cluster formats that a storage worker must support to perform an operation correctly.
 const (
 	formatWithSafeVerify = 2 // earlier workers overwrite good replicas with the primary's damaged blocks
 	formatWithSegments   = 3 // earlier workers move all checksums when a volume grows, which can fail halfway
 )
 
 // refuseOldWorkers refuses an operation while a node with a replica of the volume runs a storage
-// worker that does not know the given cluster format.
+// worker that does not support the given cluster format.
 func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operation string, format uint32) error {
 	p := m.Picture(ctx)
 	nodes := v.Config.Members()
-	if v.Reaches() { // any node may take it over
+	if v.Reaches() { // any node may take over the volume
 		nodes = slices.Sorted(maps.Keys(p.Members.Members))
 	}
 	if node := status.TooOldWorker(&p, nodes, format); node != "" {
@@ -29,7 +29,8 @@ func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operati
 	return nil
 }
 
-// refuseOldReplica refuses a new replica on a node whose storage worker would ignore a setting of the volume.
+// refuseOldReplica refuses a new replica on a node whose storage worker would ignore a setting of
+// the volume.
 func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node string) error {
 	format := formatToServe(v)
 	if format == 0 {
@@ -39,8 +40,8 @@ func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node st
 	return status.RequireWorkers(&p, []string{node}, format, "add a replica of volume "+v.Name)
 }
 
-// formatToServe returns the cluster format that a storage worker must know to enforce the settings
-// of a volume, or 0 if every worker enforces them.
+// formatToServe returns the cluster format that a storage worker must support to enforce the
+// settings of a volume, or 0 if every worker enforces them.
 func formatToServe(v *storage.Volume) uint32 {
 	switch {
 	case v.Disk.HasReadOnlyHost():

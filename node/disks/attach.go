@@ -23,8 +23,8 @@ import (
 // maxAccountName is the longest CHAP name (RFC 7143 6.1).
 const maxAccountName = 255
 
-// attach gives a volume to a host and returns its grant. It proposes a command only if the current
-// state accepts the command and is changed by it.
+// attach attaches a volume to a host and returns its grant. It proposes a command only if the
+// command is valid in the current state and would change that state.
 func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (any, error) {
 	legacy := d.Format() < storage.FormatWithTenants
 	if legacy && (q.ReadOnly || q.MaxHosts != 0 || q.Join != "") {
@@ -49,7 +49,7 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 			return nil, err
 		}
 	} else if c.Held {
-		return d.grant(ctx, &c) // hosts poll with held, so it does not wait for the targets
+		return d.grant(ctx, &c) // hosts poll with Held set, so do not wait for the targets
 	}
 	d.Settle(ctx, index)
 	return d.grant(ctx, &c)
@@ -61,7 +61,7 @@ func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
 	p := d.Picture(ctx)
 	v := p.Storage.Volumes[volume]
 	if v == nil {
-		return nil // the command reports it
+		return nil // the command reports the missing volume
 	}
 	return status.RequireWorkers(&p, v.Paths(p.Members.Storage()), storage.FormatWithTenants,
 		"attach volume "+v.Name+" read-only")
@@ -98,7 +98,7 @@ func (d *disks) proposeAttach(ctx context.Context, c storage.DiskAttach, legacy 
 
 const upgradeAdvice = "upgrade clusterd on every node, then run clusteradm upgrade run"
 
-// needsFormat rewords the refusal of a cluster whose format is too old for disks.
+// needsFormat rewords the error that results if the cluster format is too old for disks.
 func needsFormat(err error) error {
 	var e *fsm.Error
 	if errors.As(err, &e) && strings.Contains(e.Why, "needs cluster format") {
@@ -169,8 +169,9 @@ func (d *disks) initiator(by storage.DiskCaller, host, volume string) (string, e
 	return name, nil
 }
 
-// accountName returns the CHAP name for a new secret of a host. A secret that replaces that of an
-// earlier token gets another name, because a target closes the sessions of an account that is gone.
+// accountName returns the CHAP name for a new secret of a host. A secret that replaces the secret
+// of an earlier token gets a different name, because a target closes the sessions of an account
+// that no longer exists.
 func accountName(s *storage.State, v *storage.Volume, by storage.DiskCaller, host string) string {
 	suffix := "@" + host
 	if h := v.Disk.Host(host); h != nil && by.Kind == storage.ByHost && s.SecretOutdated(h) {
@@ -252,8 +253,9 @@ func accessOf(view machines.View, v *storage.Volume, h *storage.DiskHost) *api.D
 	return a
 }
 
-// serviceOf returns the service that a host's disk belongs to, or "". Other hosts may use a shared disk
-// next to the service, so it belongs to the service only on the node that runs the service.
+// serviceOf returns the service that a host's disk belongs to, or "". Other hosts may use a shared
+// disk concurrently with the service, so such a disk belongs to the service only on the node that
+// runs the service.
 func serviceOf(s *service.State, v *storage.Volume, host string) string {
 	if v.Disk.Shared {
 		maps.DeleteFunc(s.Services, func(_ string, x *service.Service) bool { return x.Owner == nil || x.Owner.Node != host })

@@ -17,7 +17,7 @@ import (
 // drainPoll is how often a detach checks the primary's reports.
 const drainPoll = 10 * time.Millisecond
 
-// detach takes a volume, given by name or UUID, from the host of c.
+// detach detaches a volume, given by name or UUID, from the host of c.
 func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach) (any, error) {
 	var v *storage.Volume
 	var err error
@@ -28,7 +28,8 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 		}
 	})
 	if v != nil && v.Disk != nil && len(v.Disk.Hosts) > 0 && errors.Is(err, fsm.ErrNotFound) {
-		// This may repeat a detach that timed out, and callers take not_found for success.
+		// This request may be the retry of a detach that timed out, and callers treat not_found as
+		// success.
 		if err := d.awaitDrain(ctx, v, c.Host, v.Changed); err != nil {
 			return nil, err
 		}
@@ -55,8 +56,8 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 }
 
 // awaitDrain waits until no command of a host that lost its access at index can reach the volume
-// (SAFETY §4.7). The remaining hosts of a shared disk keep writing, so their target cannot hold them
-// back as it does with the next host of an exclusive disk.
+// (SAFETY §4.7). The remaining hosts of a shared disk keep writing, so the target cannot delay them
+// as it delays the next host of an exclusive disk.
 func (d *disks) awaitDrain(ctx context.Context, v *storage.Volume, host string, index uint64) error {
 	for {
 		primary, drained := d.drained(v.Config.UUID, index)

@@ -1,6 +1,6 @@
-// Package disks serves the routes with which hosts attach volumes as disks. It validates a request,
-// checks it against the cluster state before proposing it, and returns what the host needs to log
-// in. The rules are those of membership/fsm/storage.
+// Package disks serves the API routes with which hosts attach volumes as disks. It validates a
+// request, checks it against the cluster state before proposing it, and returns what the host needs
+// to log in. The rules are implemented in membership/fsm/storage.
 package disks
 
 import (
@@ -17,7 +17,7 @@ import (
 
 type disks struct{ part.Needs }
 
-// New returns the part of the control process that manages disks and their hosts.
+// New returns the feature of the control process that manages disks and their hosts.
 func New(n part.Needs) part.Part {
 	d := &disks{n}
 	return part.Part{Routes: d.routes, Problems: d.problems, Nodes: []api.Route{{Method: "POST", Path: pathForHost,
@@ -49,7 +49,8 @@ func (d *disks) routes(mux *web.Router) {
 }
 
 // changeRoute returns the handler for attaching and detaching. The node that receives a request
-// validates it, because an old leader does not know who the caller is. The leader then executes it.
+// validates it, because a leader that runs an older release cannot identify the caller. The leader
+// then executes the request.
 func (d *disks) changeRoute(mux *web.Router) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p := web.CallerOf(r).Principal
@@ -109,8 +110,8 @@ func (d *disks) forwardedForHost(r *http.Request) (any, error) {
 	return d.execute(r, p, &q)
 }
 
-// execute runs a validated request on the leader. It catches up first, because many requests are
-// answered from the state alone.
+// execute runs a validated request on the leader. It first waits until the local state is current,
+// because many requests are served from the state alone.
 func (d *disks) execute(r *http.Request, p api.Principal, q *request) (any, error) {
 	if err := d.Current(r.Context()); err != nil {
 		return nil, err
@@ -123,7 +124,7 @@ func (d *disks) execute(r *http.Request, p api.Principal, q *request) (any, erro
 	return d.attach(r.Context(), by, host, &q.Attach)
 }
 
-// callerOf returns the caller of a disk command, and the host for which it acts. Named is the host
+// callerOf returns the caller of a disk command, and the host for which it acts. named is the host
 // in the request, which is "" or "-" if the caller acts for itself.
 func callerOf(p api.Principal, named string) (by storage.DiskCaller, host string) {
 	switch {

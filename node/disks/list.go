@@ -16,8 +16,9 @@ import (
 
 const listKind = "DiskList"
 
-// listRoute serves the list of disks. The node that receives the request of a token answers it,
-// because an old leader would return the disks of all hosts.
+// listRoute registers the route that lists disks. Before FormatWithTenants, a request with a token
+// is served by the node that receives it, because a leader that runs an older release would return
+// the disks of all hosts.
 func (d *disks) listRoute(mux *web.Router) {
 	part.ReadList(d.Picture, mux, api.PathDisks, listKind, List)
 	all := mux.Handlers["GET "+api.PathDisks]

@@ -59,7 +59,7 @@ func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
 // service or another target uses it. Earlier releases allowed that, and the hosts keep these disks.
 func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api.Problem) {
 	luns := sync.OnceValue(p.Storage.AllLUNs)
-	protected := func(v *storage.Volume) bool { // one LUN is that of the disk itself
+	protected := func(v *storage.Volume) bool { // one of the LUNs belongs to the disk itself
 		return len(luns()[v.Config.UUID]) > 1 || services.UserOf(v.Name, v.Config.UUID) != ""
 	}
 	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
@@ -82,7 +82,8 @@ func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api
 	return out
 }
 
-// blockedReplacements reports the replica replacements that wait for an attached host to log in at the new node.
+// blockedReplacements reports the replica replacements that are waiting for an attached host to log
+// in to the new node.
 func blockedReplacements(p status.Picture) (out []api.Problem) {
 	var spots []placement.Spot
 	for node, l := range p.Leases {
