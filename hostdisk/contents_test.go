@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// sparse is a disk of zeroes with some bytes in it.
+// sparse is a disk that contains zeros, except for a few bytes.
 type sparse struct{ at map[int64]byte }
 
 func (s sparse) ReadAt(p []byte, off int64) (int, error) {
@@ -26,7 +26,8 @@ func (s sparse) ReadAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// A filesystem is made only on a disk that holds nothing, with or without a signature.
+// A filesystem is created only on a disk that contains no data, whether or not the data has a
+// signature.
 func TestWhatHoldsDataIsNotEmpty(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 40
@@ -42,7 +43,7 @@ func TestWhatHoldsDataIsNotEmpty(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	// Of a disk on which little was written no byte is left out.
+	// If little was written to a disk, every written byte is read.
 	little := places([]span{{3 << 30, 4 << 30}, {size - 4096, size}}, size)
 	if err := holds(t.Context(), sparse{map[int64]byte{4<<30 - 1: 1}}, little, nil); !errors.Is(err, errHolds) {
 		t.Errorf("one byte: %v", err)
@@ -52,7 +53,8 @@ func TestWhatHoldsDataIsNotEmpty(t *testing.T) {
 	}
 }
 
-// A mkfs that was killed after any of its writes is known by what it has left. Whatever else is there is not.
+// The remains of a mkfs that was killed after any of its writes are recognized as such. Other data
+// is not mistaken for them.
 func TestKilledMkfs(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "strace")
@@ -61,7 +63,7 @@ func TestKilledMkfs(t *testing.T) {
 		size int64
 	}{{"ext4", 64 << 20}, {"xfs", 320 << 20}, {"ext4", 3 << 30}} {
 		if x.size > readMost/8 && os.Getenv(testproc.ProveEnv) == "" {
-			continue // the same, for minutes
+			continue // the same test, but it takes minutes
 		}
 		t.Run(fmt.Sprint(x.kind, x.size>>20), func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +76,7 @@ func TestKilledMkfs(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "disk")
 			parts := places([]span{{0, x.size}}, x.size)
 			kills := 0
-			for n := 1; ; n += 1 + n/testproc.Count(t, 2) { // with a high count after every write
+			for n := 1; ; n += 1 + n/testproc.Count(t, 2) { // a high count kills mkfs after every write
 				f, err := os.Create(path)
 				if err != nil {
 					t.Fatal(err)
@@ -92,7 +94,7 @@ func TestKilledMkfs(t *testing.T) {
 				if !ended {
 					kills++
 				}
-				// What passes for a filesystem is one.
+				// A disk that is recognized as a filesystem must pass the filesystem check.
 				if is, err := filesystemOf(t.Context(), path); err != nil || is != "" && is != x.kind {
 					t.Errorf("killed at write %d it is %q: %v", n, is, err)
 				} else if is != "" {
@@ -110,7 +112,7 @@ func TestKilledMkfs(t *testing.T) {
 						t.Fatal(err)
 					}
 					if x.kind == "xfs" && at == 0 {
-						continue // its own superblock
+						continue // the XFS superblock is at offset 0
 					}
 					if _, err := f.WriteAt([]byte{1}, at); err != nil {
 						t.Fatal(err)
@@ -135,7 +137,7 @@ func TestKilledMkfs(t *testing.T) {
 	}
 }
 
-// On a disk of the kernel a killed mkfs is finished, and data are left alone.
+// On a real block device, an interrupted mkfs is run again, and existing data is not overwritten.
 func TestMkfsOnADisk(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "strace", "losetup", "mkfs.ext4", "e2fsck")

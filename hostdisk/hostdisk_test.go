@@ -24,7 +24,7 @@ func TestWishesThatCannotComeTrue(t *testing.T) {
 	}
 }
 
-// renewed is a cluster in which each name is that of one volume.
+// renewed is a Cluster that returns the same WWID for every volume name, and records detaches.
 type renewed struct {
 	wwid string
 	gave []string
@@ -39,7 +39,8 @@ func (r *renewed) Detach(_ context.Context, volume string) error {
 	return nil
 }
 
-// A host that was off while its volume was deleted does not come back with the next one of that name.
+// A host that was down while its volume was deleted does not attach a new volume of the same name
+// at boot.
 func TestAnotherVolumeOfTheName(t *testing.T) {
 	t.Parallel()
 	c, ask := &renewed{wwid: "3new"}, api.DiskAttach{Volume: "db"}
@@ -57,7 +58,8 @@ func TestAnotherVolumeOfTheName(t *testing.T) {
 	}
 }
 
-// The kernel names a folder without links: only by that name is it found that a disk is mounted there.
+// The kernel reports mount points with symbolic links resolved, so a mount is found only under the
+// resolved path.
 func TestFoldersBehindLinks(t *testing.T) {
 	t.Parallel()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
@@ -82,8 +84,8 @@ func TestFoldersBehindLinks(t *testing.T) {
 	}
 }
 
-// What iscsid.conf of a host says for its other targets does not come into the way of ours: open-iscsi
-// copies it into each new record.
+// Settings in a host's iscsid.conf for its other targets do not affect our sessions, although
+// open-iscsi copies them into each new record.
 func TestOtherDefaultsOfTheHost(t *testing.T) {
 	t.Parallel()
 	record := []byte(`# BEGIN RECORD 2.1.8
@@ -110,7 +112,7 @@ node.session.timeo.replacement_timeout = 120
 	}
 }
 
-// A record that a power cut has emptied or cut off is made anew.
+// A record that a power failure has emptied or truncated is recreated.
 func TestBrokenRecords(t *testing.T) {
 	t.Parallel()
 	const good = "# BEGIN RECORD 2.1.8\nnode.name = iqn.x\nnode.conn[0].address = 192.0.2.1\n# END RECORD\n"
@@ -126,7 +128,7 @@ func TestBrokenRecords(t *testing.T) {
 	}
 }
 
-// The script for a host on which nothing of ours runs is one that a shell takes, with each portal in it.
+// The script for a host without Blockhouse is valid shell syntax and contains every portal.
 func TestScript(t *testing.T) {
 	t.Parallel()
 	text := Script(&api.DiskGrant{Volume: "db", Host: "web1", Target: "iqn.2026-11.x:c.disk.db", LUN: 1, WWID: "3602",
@@ -147,7 +149,8 @@ func TestScript(t *testing.T) {
 	}
 }
 
-// gfs2 without locks is a filesystem of one machine: two mount it without a word, and destroy it.
+// GFS2 with lock_nolock is a single-host filesystem. Two hosts can mount it without any error,
+// which destroys it.
 func TestGFS2WithoutLocksIsNotShared(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

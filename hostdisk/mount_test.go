@@ -53,7 +53,7 @@ func TestFsckOutlastsTheDeadline(t *testing.T) {
 	}
 }
 
-// A cancellation ends a check before the deadline, and with KeepCancellation also after it.
+// A cancellation stops a check before the deadline, and with KeepCancellation also after it.
 func TestCancellationWithoutDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -123,7 +123,8 @@ func TestGrowCommands(t *testing.T) {
 	}
 }
 
-// GFS2 is mounted by the helper that asks this host's clusterd, and its refusal keeps its reason and advice.
+// GFS2 is mounted by the helper that queries this host's clusterd, and a refusal keeps its reason
+// and advice.
 func TestGFS2Admission(t *testing.T) {
 	fakeProgram(t, "clusteradm", `echo "mount.gfs2: $* at $BLOCKHOUSE_SOCKET" >&2; echo "next: clusteradm fence list" >&2; exit 32`)
 	err := (&Host{Socket: "/run/x.sock"}).mountGFS2(t.Context(), &Wish{Volume: "g", Mount: "/srv", Options: "noatime"}, "/dev/x", false)

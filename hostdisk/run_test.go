@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// umount on a disk without a path is deaf to every signal. Who called it has its answer all the same.
+// umount on a disk without a path cannot be interrupted by any signal. The caller must still get a
+// result.
 func TestAProgramThatCannotBeKilled(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)

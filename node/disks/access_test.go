@@ -166,7 +166,7 @@ func TestEarlierAttachmentSurvivesTheUpgrade(t *testing.T) {
 	if g := l.attach(web1, q); g.Secret != "secret-of-format2" {
 		t.Errorf("%+v", g)
 	}
-	// The earlier release returned the grant of the host that came last.
+	// The earlier release returned the grant of the host that attached last.
 	l.attach(web1, api.DiskAttach{Volume: "db", Held: true, InUse: true, Grant: l.cluster.Index()})
 
 	l.attach(root, api.DiskAttach{Volume: "db", Host: "web2", Shared: true})

@@ -42,7 +42,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// leader is a control process that leads, and has the log for itself.
+// leader is a fake control process that is the leader and the only user of the Raft log.
 type leader struct {
 	host.Host
 	t       *testing.T
@@ -73,7 +73,7 @@ func (l *leader) Apply(_ context.Context, c fsm.Command) (fsm.Result, error) {
 	return r, r.Err
 }
 
-// lab is a leader's router, and that of a node which passes everything on to it.
+// lab holds the router of a leader, and the router of a follower that forwards every request to it.
 type lab struct {
 	*leader
 	here, there *web.Router
@@ -206,7 +206,7 @@ func by(r *http.Request, c web.Caller) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), web.KeyCaller, c))
 }
 
-// ask sends a request and reads the answer; code is that of a refusal.
+// ask sends a request and decodes the response. code is the error code if the request is refused.
 func ask[T any](t *testing.T, at *web.Router, c web.Caller, method, path string, in any) (out T, code api.Code,
 	text string) {
 	t.Helper()
@@ -214,7 +214,7 @@ func ask[T any](t *testing.T, at *web.Router, c web.Caller, method, path string,
 	return out, e.Code, e.Message
 }
 
-// call sends a request and returns the answer, or the error, which is zero after a success.
+// call sends a request and returns the response, or the error, which is zero after a success.
 func call[T any](ctx context.Context, t *testing.T, at *web.Router, c web.Caller, method, path string, in any) (out T, _ api.Error) {
 	t.Helper()
 	b, err := json.Marshal(in)
@@ -251,7 +251,8 @@ func hostCaller(name, token, tenant string) web.Caller {
 	return web.Caller{Principal: api.Principal{Kind: api.KindHost, Name: name, Key: keyOf(token), Tenant: tenant}}
 }
 
-// A host hears all that it needs to log in, the same each time, whichever node it asks.
+// A host receives everything that it needs to log in. The response is the same each time and from
+// every node.
 func TestGrants(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -269,7 +270,8 @@ func TestGrants(t *testing.T) {
 	if again.Secret != g.Secret || again.Grant != g.Grant {
 		t.Errorf("%+v, then %+v", g, again)
 	}
-	for c, holder := range map[web.Caller]string{web1: "another host", root: "n1"} { // at n2, which does not lead
+	// sent to n2, which is not the leader
+	for c, holder := range map[web.Caller]string{web1: "another host", root: "n1"} {
 		if _, code, text := ask[api.DiskGrant](t, l.there, c, "POST", api.PathDisks, db); code != api.CodeRefused ||
 			!strings.Contains(text, holder+" has it") {
 			t.Errorf("%v: %s %s", c, code, text)
@@ -304,7 +306,8 @@ func TestGrants(t *testing.T) {
 	}
 }
 
-// A program of a host has a disk by its own name: no other one is told that it has it, or gives it back.
+// A process attaches a disk under its own name. No other process is reported as having the disk or
+// can detach it.
 func TestServedGrants(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
@@ -339,7 +342,7 @@ func TestServedGrants(t *testing.T) {
 	}
 }
 
-// A cluster that still has older nodes says what to do first.
+// A cluster that still has older nodes returns an error that explains what to do first.
 func TestOlderClusters(t *testing.T) {
 	t.Parallel()
 	l := newLabIn(t, 1)

@@ -31,7 +31,8 @@ func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
 	l.attach(web1, q)
 }
 
-// A new leader knows nothing about a node's storage worker until the node has renewed its lease.
+// A new leader has no information about a node's storage worker until the node has renewed its
+// lease.
 func TestReadOnlyDiskNeedsALeaseReport(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

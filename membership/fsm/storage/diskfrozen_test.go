@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// Disk commands of version 1 compute what release 4e3ede85 computes. The digest comes from running
-// this test in that release.
+// Disk commands of version 1 produce the same results as in release 4e3ede85. The digest comes from
+// running this test in that release.
 func TestDiskCommandsOfVersion1AreFrozen(t *testing.T) {
 	t.Parallel()
 	const want = "c6b71d0670de613a1a6bdbe68c2f10c1730abc4904a503986256e45a7d1ef944"

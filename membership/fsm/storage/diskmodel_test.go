@@ -155,7 +155,7 @@ func (m *diskModel) backupOrRestore() {
 	}
 }
 
-// write lets every host with access write, and checks who has an exclusive disk.
+// write lets every host with access write, and checks which hosts have an exclusive disk.
 func (m *diskModel) write() {
 	d := m.vol().Disk
 	if d == nil {

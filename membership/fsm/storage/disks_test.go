@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// outsiders is a Members that knows who is fenced.
+// outsiders is a Members that reports which nodes are fenced.
 type outsiders struct {
 	members
 	fenced map[string]bool
@@ -29,7 +29,8 @@ func attachOf(host string) DiskAttach {
 		Account: "disk:v1@" + host, Sealed: make([]byte, 40), Key: "0011223344556677"}
 }
 
-// holders are who may log in to the volume, by the record that targets act on.
+// holders returns the initiators that may log in to the volume, according to the record that the
+// targets enforce.
 func (l *lab) holders() string {
 	t := l.s.Targets[diskIQN]
 	if t == nil {
@@ -49,7 +50,7 @@ func (l *lab) refused(c fsm.Command, why string) {
 	}
 }
 
-// One host has a volume until it gives it back, or cannot write any more.
+// One host has a volume until it detaches the volume or can no longer write.
 func TestOneHostHasADisk(t *testing.T) {
 	t.Parallel()
 	l, fenced := diskLab(t)
@@ -98,7 +99,7 @@ func TestOneHostHasADisk(t *testing.T) {
 	}
 }
 
-// The next machine of a removed node's name begins without its disks and secrets.
+// A new node that reuses a removed node's name does not inherit its disks and secrets.
 func TestRemovedNodesHaveNoDisks(t *testing.T) {
 	t.Parallel()
 	l, _ := diskLab(t)
@@ -110,7 +111,7 @@ func TestRemovedNodesHaveNoDisks(t *testing.T) {
 	l.must(attachOf("h2"))
 }
 
-// What a host still has in memory of a disk must not come over what others wrote since.
+// A host's stale cached data must not overwrite what other hosts have written since.
 func TestAStaleHostGetsNoDisk(t *testing.T) {
 	t.Parallel()
 	l, fenced := diskLab(t)
@@ -119,7 +120,7 @@ func TestAStaleHostGetsNoDisk(t *testing.T) {
 	mounted.InUse, mounted.Grant = true, l.vol().Disk.Grant
 
 	l.must(DiskDetach{Volume: volID, Host: "h1"})
-	l.must(mounted) // nobody had it in between
+	l.must(mounted) // no other host had the disk in the meantime
 	fenced["h1"] = true
 	l.must(attachOf("h2"))
 	l.must(DiskDetach{Volume: volID, Host: "h2"})
@@ -129,7 +130,7 @@ func TestAStaleHostGetsNoDisk(t *testing.T) {
 	l.refused(mounted, "shut out while it used the disk")
 }
 
-// Filesystems for several hosts are attached by several.
+// Several hosts can attach a disk that is meant for a cluster filesystem.
 func TestSharedDisks(t *testing.T) {
 	t.Parallel()
 	l, _ := diskLab(t)
@@ -152,14 +153,14 @@ func TestSharedDisks(t *testing.T) {
 	l.must(DiskDetach{Volume: volID, Host: "h2"})
 
 	l.must(of("h1", false, false))
-	l.must(of("h1", false, true)) // it has seen what is on it
+	l.must(of("h1", false, true)) // h1 has detected GFS2 on the disk
 	l.must(of("h2", false, false))
 	if names := l.s.Targets[diskIQN].Auth.Incoming; !slices.Equal(names, []string{"disk:v1@h1", "disk:v1@h2"}) {
 		t.Errorf("accounts %v", names)
 	}
 }
 
-// A volume that others reach through another target is nobody's own disk.
+// A volume that another target exports cannot be attached exclusively.
 func TestALUNForOthersIsNoDisk(t *testing.T) {
 	t.Parallel()
 	l, _ := diskLab(t)
@@ -171,8 +172,9 @@ func TestALUNForOthersIsNoDisk(t *testing.T) {
 	l.must(shared)
 }
 
-// A program of a host has a disk as a kernel does, under a target that is its own: what it still has to write
-// when it has lost the disk finds no way, also if the next one logs in with the same name.
+// A process attaches a disk as a kernel does, but under its own target. After the process has lost
+// the disk, its pending writes cannot reach the volume, even if its successor logs in with the same
+// initiator name.
 func TestServedDisks(t *testing.T) {
 	t.Parallel()
 	l, fenced := diskLab(t)
@@ -210,7 +212,8 @@ func TestServedDisks(t *testing.T) {
 	l.refused(of("h1", "c", "c"), "a disk of its kernel")
 	l.must(DiskDetach{Volume: volID, Host: "h1"})
 
-	// Others have recovered what a fenced host left on a shared disk. On its own one nobody did.
+	// A fence detaches a shared disk, because other hosts recover the state that the fenced host
+	// left. An exclusive disk stays attached, because no other host has recovered it.
 	shared := of("h1", "d", "")
 	shared.Shared = true
 	l.must(shared)
