@@ -430,9 +430,11 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 		return d, g, err
 	}
 	if ask.GFS2 {
-		if g, err = c.Attach(ctx, ask); err != nil {
-			return d, g, err
+		shared, err := c.Attach(ctx, ask)
+		if err != nil {
+			return d, g, err // the caller needs the first grant to undo the attachment
 		}
+		g = shared
 	}
 
 	if w.Mkfs != "" && d.Filesystem != w.Mkfs {

@@ -47,7 +47,7 @@ type Server struct {
 	totals   totals
 	limit    eventLimit
 
-	applyMu sync.Mutex // one Apply, Cut or Close at a time
+	applyMu sync.Mutex // serializes Apply and Close
 
 	mu        sync.Mutex
 	closed    bool
