@@ -35,6 +35,10 @@ func (a *Access) inventory() *inventory {
 	})
 	rotation, setting := a.Keys.Change()
 	in.hostsEnded = rotation.HostsEndedAt(setting.Changed)
+	// A node drops the old authority shortly after the rotation is recorded as done.
+	if ca, err := rotation.Authority(); err == nil && rotation.Number > 0 && !rotation.Open() {
+		in.authorities = []string{pki.KeyID(ca.RawSubjectPublicKeyInfo)}
+	}
 	return in
 }
 
