@@ -152,7 +152,7 @@ type TargetDelete struct {
 	Force bool   `json:"force,omitempty"`
 }
 
-// NextFree, used as a LUN number, selects the lowest free number starting at 1. LUN 0 is assigned
+// NextFree is the LUN number that selects the lowest free number starting at 1. LUN 0 is assigned
 // only on request, because tutorials and tgtadm expect a controller there.
 const NextFree = -1
 
