@@ -5,8 +5,9 @@
 // Place and ends in one of three ways (SAFETY §8):
 //
 //   - The owner reports that nothing of the service is left on it.
-//   - The owner is fenced by a method that kills all its processes.
-//   - The owner is fenced by another method, and its lease and the following KillTime have expired.
+//   - The owner is fenced, with evidence that none of its processes is running (power fencing, a
+//     reboot or manual confirmation).
+//   - The owner is fenced in another way, and its lease and the following KillTime have expired.
 //
 // The diagram shows these paths:
 //

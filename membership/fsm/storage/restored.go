@@ -10,7 +10,7 @@ import (
 // may have been added or removed since the backup, and other nodes may have been primary. The
 // restored state is therefore not trusted about which replicas are in sync, and the erasures that
 // it had scheduled are not carried out. All replicas wait until their own metadata has been
-// compared, or until an operator force-promotes one. In the latter case, VolumeForce starts a new
+// compared, or until an operator force-promotes one. In both cases, VolumeForce starts a new
 // lineage, and the other replicas are compared with the promoted replica in full.
 
 // epochsSince exceeds the number of epochs that a volume can go through between a backup and its
