@@ -210,6 +210,7 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 			s.handle(w, r, swap)
 		})
 	}
+	var open sync.WaitGroup // the connections
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: 10 * time.Second, MaxHeaderBytes: maxHeader,
 		TLSConfig: s.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols), ErrorLog: stdlog.New(events, "", 0),
@@ -217,11 +218,13 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			tcp := c.(*tls.Conn).NetConn()
 			gate.Add(tcp)
+			open.Add(1)
 			return context.WithValue(ctx, connKey{}, tcp)
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
 			if state == http.StateClosed {
 				gate.Remove(c.(*tls.Conn).NetConn())
+				open.Done()
 			}
 		}}
 	// Nodes send one request per connection. Other clients must not keep their connections open
@@ -234,8 +237,7 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 	if err := srv.ServeTLS(ln, "", ""); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve as arbiter: %w", err)
 	}
-	s.mu.Lock() // wait for a swap in progress
-	defer s.mu.Unlock()
+	open.Wait() // this includes a swap in progress
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,6 +105,16 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 	})
 	srv := &http.Server{Handler: p.Handler(mux), ConnContext: p.Context, TLSConfig: p.files.ServerTLS("http/1.1")}
 	srv.TLSConfig.SessionTicketsDisabled = true // a pipe has no buffer for a ticket that the client does not read
+	// After it refuses a large request, net/http keeps the connection's goroutine for half a second.
+	var open sync.WaitGroup
+	srv.ConnState = func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			open.Add(1)
+		case http.StateClosed:
+			open.Done()
+		}
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -116,6 +127,7 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 			t.Error(err)
 		}
 		<-done
+		open.Wait()
 		p.Log.Close()
 	})
 	return p
