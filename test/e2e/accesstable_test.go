@@ -263,7 +263,7 @@ func (w *accessWorld) do(c *api.Client, method string, q call) (string, error) {
 	}
 	for {
 		err := c.Do(ctx, method, q.path, q.body, &answer)
-		if err == nil || api.AsError(err).Code != api.CodeNoQuorum { // a busy machine can cause an election
+		if err == nil || !notDelivered(err) {
 			return string(answer), err
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -22,9 +22,25 @@ type provisioner struct {
 	a *api.Client
 }
 
+// do repeats a request while a busy machine keeps it from reaching a leader.
+func (p provisioner) do(method, path string, in, out any) error {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		err := p.a.Do(p.t.Context(), method, path, in, out)
+		if err == nil || !notDelivered(err) || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// notDelivered reports whether a request failed before any leader could decide it.
+func notDelivered(err error) bool {
+	code := api.AsError(err).Code
+	return code == api.CodeUnreachable || code == api.CodeNoQuorum
+}
+
 func (p provisioner) ok(method, path string, in, out any) {
 	p.t.Helper()
-	if err := p.a.Do(p.t.Context(), method, path, in, out); err != nil {
+	if err := p.do(method, path, in, out); err != nil {
 		p.t.Fatalf("%s %s %+v: %v", method, path, in, err)
 	}
 }
@@ -39,7 +55,7 @@ func (p provisioner) create(q api.VolumeCreate) (v api.Volume) {
 func (p provisioner) fails(want, method, path string, in any) api.Error {
 	p.t.Helper()
 	var got api.Error
-	if err := p.a.Do(p.t.Context(), method, path, in, nil); err != nil {
+	if err := p.do(method, path, in, nil); err != nil {
 		got = *api.AsError(err)
 	}
 	if strings.TrimSpace(fmt.Sprint(got.Code, " ", got.Reason)) != want {

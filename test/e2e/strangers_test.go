@@ -122,7 +122,7 @@ func discover(ctx context.Context, addr string, i int) {
 // node with a valid token must be able to join meanwhile. With BLOCKHOUSE_PROVE the test sends
 // 10000 requests within a minute.
 func TestStrangersCostNothing(t *testing.T) {
-	t.Parallel()
+	// This test is not parallel, because its flood starves the clients of other tests in this process.
 	joins, halves, within := 600, 90, 4*time.Second
 	if testproc.Count(t, 0) > 0 {
 		joins, halves, within = 10000, 1000, time.Minute
