@@ -38,9 +38,11 @@ func (p *refusals) problems(node string) (out []api.Problem) {
 func (jo *Joins) refusals() refusals {
 	now, a := jo.Clock.Now(), &jo.adm
 	p := refusals{HeldOut: map[string]time.Duration{}, Doubles: map[string][]string{}, Unclean: map[string]unclean{}}
+	// LeaseLeft takes the member's lock, under which Granted takes a.mu, so it must be called first.
+	leased := jo.LeaseLeft() > 0
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.refused != nil && jo.LeaseLeft() <= 0 {
+	if a.refused != nil && !leased {
 		p.Refused = api.AsError(a.refused)
 	}
 	for n, end := range a.held {
